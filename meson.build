@@ -17,38 +17,55 @@ if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')  # coverage in everything the fuzzers reach
 endif
 
+root_dep = declare_dependency(include_directories: '.')
 thread_dep = dependency('threads')
-fmt_dep = [dependency('fmt'), thread_dep]
-xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
+cli11_dep = dependency('CLI11')
 flatbuffers_dep = dependency('flatbuffers')
+fmt_dep = dependency('fmt')
+httplib_dep = dependency('cpp-httplib')
+json_dep = dependency('nlohmann_json')
+openssl_dep = dependency('openssl')
+prometheus_dep = dependency('prometheus-cpp-core')
+toml_dep = dependency('tomlplusplus')
 uring_dep = dependency('liburing', version: '>=2.3')
-flatc = find_program('flatc')
+xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 
-# The engine of a cluster. ./dev has it found (consensus/libraft.sh).
-raft_oldest = '0.22'
-raft_dep = dependency('raft', version: '>=' + raft_oldest, required: false)
-if not raft_dep.found() and dependency('raft', required: false).found()
-  warning('libraft @0@ is refused: before @1@ two nodes may apply different commands, and acknowledged writes get lost'.format(
-    dependency('raft').version(), raft_oldest))
+# libraft before 0.22 can lose acknowledged writes.
+raft_dep = declare_dependency()
+if get_option('cluster')
+  raft_dep = dependency('raft', version: '>=0.22', include_type: 'system')
 endif
-summary('cluster', raft_dep.found() ? 'libraft ' + raft_dep.version() : 'not built: no libraft >= ' + raft_oldest)
 
-root_inc = include_directories('.')
-sdk_inc = include_directories('actors')
-
-# flatc options every schema of the project and of its users is compiled with. Traits and constexpr names are what
-# actors/lockstep/message.hpp builds typed sends from; the .bfbs travels in the journal.
+# Every schema is compiled with these options. The SDK builds typed messages from the generated traits and names.
+# The embedded binary schema is stored in the journal.
+flatc = find_program('flatc')
 flatc_args = ['--cpp', '--cpp-std', 'c++17', '--scoped-enums', '--gen-name-strings', '--require-explicit-ids',
   '--warnings-as-errors', '--bfbs-gen-embed', '--bfbs-comments', '--bfbs-builtins']
+# Usage: custom_target(input: 'NAME.fbs', kwargs: compile_schema)
+compile_schema = {
+  'output': ['@BASENAME@_generated.h', '@BASENAME@_bfbs_generated.h'],
+  'command': [flatc, flatc_args, '-o', '@OUTDIR@', '@INPUT@'],
+}
 
+# The folders add to these source lists, and tests/meson.build builds them.
+fakes = []
+allocation_tests = []
+threads_tests = []
+
+# In dependency order; tests/layers_test.py enforces it.
+subdir('base/pch')
 subdir('base')
-subdir('consensus')
 subdir('schemas')
-subdir('journal')
 subdir('actors')
+subdir('journal')
+subdir('consensus')
+subdir('clients')
 subdir('runtime')
 subdir('replay')
-subdir('install')
-subdir('actors/examples')
-subdir('tests')
-subdir('bench')
+subdir('server')
+subdir('tools')
+if not meson.is_subproject()
+  subdir('examples')
+  subdir('tests')
+  subdir('bench')
+endif

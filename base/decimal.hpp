@@ -8,7 +8,9 @@
 #include <charconv>
 #include <concepts>
 #include <memory>
+#include <cstdint>
 #include <optional>
+#include <string>
 #include <string_view>
 #include <system_error>
 
@@ -23,6 +25,13 @@ template <std::integral Number>
   if (error != std::errc{} || rest != end) return std::nullopt;
   const bool leading_zero = text != "0" && (text.starts_with('0') || text.starts_with("-0"));
   return leading_zero ? std::nullopt : std::optional(number);
+}
+
+/// Formats 1234567 as "1,234,567".
+[[nodiscard]] inline std::string with_separators(std::uint64_t number) {
+  std::string digits = std::to_string(number);
+  for (std::size_t at = digits.size(); at > 3; at -= 3) digits.insert(at - 3, 1, ',');
+  return digits;
 }
 
 }  // namespace lockstep

@@ -7,7 +7,7 @@ if get_option('bench')
     'support/plot.cpp', 'support/regime.cpp', 'support/report.cpp', 'support/results.cpp', 'support/rounds.cpp',
     'support/table.cpp', 'support/tsc.cpp', 'support/usl.cpp',
     dependencies: [base_dep, thread_dep, dependency('CLI11')])
-  bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, thread_dep])
+  bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, pch_dep])
 
   subdir('actors')
   subdir('arena')

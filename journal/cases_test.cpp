@@ -10,9 +10,9 @@
 #include <cerrno>
 #include <cstring>
 
-#include "journal/directory.hpp"
-#include "journal/hash_log.hpp"
-#include "journal/inspect.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 

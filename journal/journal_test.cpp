@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
-#include "journal/posix_disk.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 

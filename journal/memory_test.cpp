@@ -4,9 +4,9 @@
 
 #include <doctest/doctest.h>
 
-#include "journal/hash_log.hpp"
-#include "journal/inspect.hpp"
-#include "journal/skips.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/repair/skips.hpp"
 #include "journal/testing/heap_count.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"

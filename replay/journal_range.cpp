@@ -7,7 +7,6 @@
 #include <string>
 
 #include "base/decimal.hpp"
-#include "replay/progress.hpp"
 
 namespace lockstep {
 namespace {

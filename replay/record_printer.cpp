@@ -12,10 +12,10 @@
 #include <utility>
 
 #include "control_generated.h"
-#include "lockstep/message.hpp"
-#include "replay/progress.hpp"
-#include "runtime/agents/genesis.hpp"
-#include "runtime/json_text.hpp"
+#include "lockstep/detail/message.hpp"
+#include "runtime/core/genesis.hpp"
+#include "base/json_text.hpp"
+#include "base/decimal.hpp"
 
 namespace lockstep {
 

@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "journal/reader.hpp"
+#include "journal/read/reader.hpp"
 #include "replay/message_decoder.hpp"
 
 namespace lockstep {

@@ -1,65 +1,156 @@
 # SPDX-License-Identifier: Apache-2.0
-# Each subfolder adds its sources to runtime_sources and its tests itself.
 runtime_sources = files(
-  'admin_server.cpp',
-  'bounded_http_server.cpp',
-  'agents/checkpoint_agent.cpp',
-  'agents/journal_agent.cpp',
-  'agents/snapshot_agent.cpp',
-  'breadcrumbs.cpp',
-  'cluster/member.cpp',
-  'cluster/membership_page.cpp',
-  'cluster/mending.cpp',
-  'config.cpp',
-  'hash_page.cpp',
-  'metrics.cpp',
-  'node.cpp',
-  'node_cluster.cpp',
-  'node_history.cpp',
-  'node_repair.cpp',
-  'node_status.cpp',
-  'node_storing.cpp',
-  'recorded_roots.cpp',
-  'watchdog.cpp',
+  'cluster/divergence/checkpoint_agreement.cpp',
+  'cluster/divergence/evidence.cpp',
+  'cluster/log_entry.cpp',
+  'cluster/member_metrics.cpp',
+  'cluster/membership/membership_desk.cpp',
+  'cluster/membership/membership_history.cpp',
+  'cluster/membership/rescue.cpp',
+  'cluster/read_gate.cpp',
+  'cluster/repair/batch_frames.cpp',
+  'cluster/repair/batch_shelf.cpp',
+  'cluster/repair/journal_repair.cpp',
+  'cluster/replicator.cpp',
+  'cluster/replicator_actions.cpp',
+  'cluster/replicator_fence.cpp',
+  'cluster/replicator_members.cpp',
+  'cluster/replicator_repairs.cpp',
+  'cluster/replicator_snapshots.cpp',
+  'cluster/snapshot/snapshot_fetch.cpp',
+  'cluster/snapshot/snapshot_frames.cpp',
+  'cluster/snapshot/snapshot_keeper.cpp',
+  'cluster/snapshot/snapshot_manifest.cpp',
+  'cluster/stored_log.cpp',
+  'cluster/transport/build_id.cpp',
+  'cluster/transport/clock_watch.cpp',
+  'cluster/transport/peer_addresses.cpp',
+  'cluster/transport/peer_auth.cpp',
+  'cluster/transport/peer_frames.cpp',
+  'cluster/transport/peer_link.cpp',
+  'cluster/transport/peer_mesh.cpp',
+  'core/batch_pool.cpp',
+  'core/checkpoint.cpp',
+  'core/genesis.cpp',
+  'core/runner.cpp',
+  'executor/actor_host.cpp',
+  'executor/breadcrumbs.cpp',
+  'executor/execution.cpp',
+  'executor/executor.cpp',
+  'executor/executor_agent.cpp',
+  'executor/executor_delivery.cpp',
+  'executor/mail.cpp',
+  'executor/page_quota.cpp',
+  'executor/session_desk.cpp',
+  'executor/session_table.cpp',
+  'executor/shard.cpp',
+  'executor/shard_sweep.cpp',
+  'executor/watchdog.cpp',
+  'io/endpoint.cpp',
+  'io/epoll/disk_threads.cpp',
+  'io/epoll/epoll_disk.cpp',
+  'io/epoll/epoll_network.cpp',
+  'io/epoll/epoll_reactor.cpp',
+  'io/io_caps.cpp',
+  'io/network_split.cpp',
+  'io/private_file.cpp',
+  'io/proc_files.cpp',
+  'io/reactor.cpp',
+  'io/receive_buffers.cpp',
+  'io/sockets.cpp',
+  'io/tls/tls_credentials.cpp',
+  'io/tls/tls_network.cpp',
+  'io/uring/buffer_ring.cpp',
+  'io/uring/ring.cpp',
+  'io/uring/uring_disk.cpp',
+  'io/uring/uring_network.cpp',
+  'io/uring/uring_reactor.cpp',
+  'io/uring/zero_copy.cpp',
+  'log/actor_log.cpp',
+  'log/blocking_log_writer.cpp',
+  'log/record_log.cpp',
+  'log/uring_log_writer.cpp',
+  'memory/hash_tree.cpp',
+  'memory/region.cpp',
+  'memory/shard_memory.cpp',
+  'perimeter/codec.cpp',
+  'perimeter/connection.cpp',
+  'perimeter/intake.cpp',
+  'perimeter/native_codec.cpp',
+  'perimeter/outbox.cpp',
+  'perimeter/perimeter.cpp',
+  'perimeter/resp_codec.cpp',
+  'perimeter/resp_commands.cpp',
+  'perimeter/resp_parser.cpp',
+  'sequencer/sequencer.cpp',
+  'sequencer/session_directory.cpp',
+  'storage/checkpoint_agent.cpp',
+  'storage/journal_agent.cpp',
+  'storage/snapshot_agent.cpp',
 )
-prometheus_dep = dependency('prometheus-cpp-core')
-httplib_dep = dependency('cpp-httplib')
-toml_dep = dependency('tomlplusplus')
-json_dep = dependency('nlohmann_json')
-runtime_deps = [base_dep, journal_dep, thread_dep, prometheus_dep, httplib_dep, toml_dep, json_dep]
+runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep]
+runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep])
+runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
-subdir('memory')
-subdir('ring')
-subdir('io')
-subdir('log')
-subdir('agents')
-subdir('cluster')
-subdir('load')
-
-# Executors and what feeds them, for all who run history: node, replay, probes.
-execution_deps = [sequencing_dep, executor_dep, thread_dep]
-execution_lib = static_library('lockstep_execution', 'agents/executor_agent.cpp', 'execution.cpp', 'history_run.cpp',
-  'history_start.cpp', 'runner.cpp', include_directories: [root_inc, sdk_inc], dependencies: execution_deps)
-execution_dep = declare_dependency(link_with: execution_lib, dependencies: execution_deps)
-runtime_deps += execution_dep
-
-runtime_lib = static_library('lockstep_runtime', runtime_sources, include_directories: [root_inc, sdk_inc],
-  dependencies: runtime_deps)
-runtime_dep = declare_dependency(link_with: runtime_lib, include_directories: sdk_inc, dependencies: runtime_deps)
-
-test('runner', executable('runner_test', 'runner_test.cpp', dependencies: [runtime_dep, doctest_dep]), suite: 'tsan')
-test('breadcrumbs', executable('breadcrumbs_test', 'breadcrumbs_test.cpp', dependencies: [runtime_dep, doctest_dep]))
-test('admin', executable('admin_test', 'admin_server_test.cpp', dependencies: [runtime_dep, doctest_dep]))
-test('config', executable('config_test', 'config_test.cpp', dependencies: [runtime_dep, doctest_dep]))
-test('hash_page', executable('hash_page_test', 'hash_page_test.cpp', dependencies: [runtime_dep, doctest_dep]))
-test('recorded_roots', executable('recorded_roots_test', 'recorded_roots_test.cpp', dependencies: [runtime_dep, doctest_dep]))
-test('snapshot', executable('snapshot_test', 'snapshot_test.cpp',
-  dependencies: [runtime_dep, journal_testing_dep, test_messages_dep, doctest_dep]))
-# Replaces operator new, so it is a program of its own.
-test('history_memory', executable('history_memory_test', 'history_memory_test.cpp', heap_count_source,
-  dependencies: [execution_dep, journal_testing_dep, test_messages_dep, doctest_dep]))
-if raft_dep.found()
-  test('member', executable('member_test', 'cluster/member_test.cpp', 'cluster/membership_page_test.cpp',
-    'cluster/rescue_test.cpp',
-    dependencies: [runtime_dep, journal_testing_dep, doctest_dep]))
+runtime_tests = files(
+  'cluster/divergence/checkpoint_agreement_test.cpp',
+  'cluster/divergence/evidence_test.cpp',
+  'cluster/member_metrics_test.cpp',
+  'cluster/membership/membership_desk_test.cpp',
+  'cluster/membership/membership_history_test.cpp',
+  'cluster/read_gate_test.cpp',
+  'cluster/repair/batch_frames_test.cpp',
+  'cluster/replicator_test.cpp',
+  'cluster/transport/clock_watch_test.cpp',
+  'cluster/transport/peer_frames_test.cpp',
+  'cluster/transport/peer_link_test.cpp',
+  'cluster/transport/peer_mesh_test.cpp',
+  'core/genesis_test.cpp',
+  'executor/bank_test.cpp',
+  'executor/breadcrumbs_test.cpp',
+  'executor/executor_test.cpp',
+  'executor/handler_log_test.cpp',
+  'executor/session_desk_test.cpp',
+  'executor/session_table_test.cpp',
+  'io/tls/tls_credentials_test.cpp',
+  'io/tls/tls_network_test.cpp',
+  'memory/hash_tree_test.cpp',
+  'memory/region_test.cpp',
+  'memory/shard_memory_test.cpp',
+  'memory/tick_arena_test.cpp',
+  'perimeter/native_codec_test.cpp',
+  'perimeter/perimeter_session_test.cpp',
+  'perimeter/perimeter_test.cpp',
+  'perimeter/query_rounds_test.cpp',
+  'perimeter/resp_codec_test.cpp',
+  'perimeter/resp_parser_test.cpp',
+  'sequencer/sequencer_test.cpp',
+  'sequencer/session_directory_test.cpp',
+  'storage/snapshot_test.cpp',
+)
+threads_tests += files(
+  'core/runner_test.cpp',
+  'executor/executor_threads_test.cpp',
+  'io/connection_test.cpp',
+  'io/disk_test.cpp',
+  'io/network_test.cpp',
+  'io/uring/ring_test.cpp',
+  'io/wake_test.cpp',
+  'log/log_fault_test.cpp',
+  'log/record_log_test.cpp',
+  'perimeter/perimeters_test.cpp',
+  'ring/byte_ring_test.cpp',
+  'ring/spsc_ring_test.cpp',
+)
+allocation_tests += files(
+  'executor/executor_allocation_test.cpp',
+)
+seccomp_tests = files(
+  'io/io_caps_test.cpp',
+  'io/restart_test.cpp',
+  'io/uring/zero_copy_test.cpp',
+)
+if get_option('cluster')
+  runtime_tests += files('cluster/membership/rescue_test.cpp')
 endif
+fakes += files('io/testing/test_support.cpp')

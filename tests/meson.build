@@ -1,9 +1,47 @@
 # SPDX-License-Identifier: Apache-2.0
+python = find_program('python3')
+
+doctest_headers_dep = dependency('doctest')
+doctest_dep = declare_dependency(
+  link_with: static_library('doctest_main', 'doctest_main.cpp', dependencies: doctest_headers_dep,
+    override_options: 'optimization=0'),
+  dependencies: doctest_headers_dep)
+
+# Simulated disks, networks and engines from the testing/ folders.
+fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [runtime_dep, pch_dep])
+fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages)
+
+# Unit tests are stored beside their subjects and listed in each folder's meson.build. NAME becomes tests/NAME_test.
+unit_tests = {
+  'base': [base_tests, base_dep],
+  'actors': [[actors_tests, test_messages], actors_dep],
+  'journal': [journal_tests, [journal_dep, fakes_dep]],
+  'runtime': [runtime_tests, [server_dep, fakes_dep]],
+  'replay': [replay_tests, [replay_dep, fakes_dep]],
+  'server': [server_tests, [server_dep, fakes_dep]],
+  'tools': [tools_tests, [tools_dep, fakes_dep]],
+  'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
+  # Concurrent code from all folders. ThreadSanitizer builds only this program.
+  'threads': [threads_tests, [tools_dep, fakes_dep, bank_dep, kv_dep]],
+  # These tests replace operator new.
+  'allocation': [allocation_tests, [replay_dep, fakes_dep]],
+  # These tests fork, so their process must have no other threads.
+  'seccomp': [seccomp_tests, [runtime_dep, fakes_dep]],
+}
+if get_option('cluster')
+  unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}
+endif
+foreach name, parts : unit_tests
+  program = executable(name + '_test', parts[0], dependencies: [parts[1], doctest_dep, test_pch_dep],
+    override_options: 'optimization=0')
+  test(name, program, suite: 'unit', workdir: meson.project_source_root(), timeout: 600)
+endforeach
+
 subdir('determinism')
 subdir('fuzz')
 subdir('simulation')
-subdir('threads')
 if not get_option('unit_only')
+  test('layers', python, args: files('layers_test.py'))
   subdir('compile_fail')
   subdir('end_to_end')
   subdir('faults')

@@ -30,9 +30,9 @@ exit_with() { return "$1"; }
 
 attempt "campaigns over a simulated disk" "$here"/faults/torture.sh $form "$build"
 attempt "$seeds seeds of a simulated node" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal
-cluster=$build/consensus/consensus_simulation_test
+cluster=$build/tests/consensus_test
 if [[ -x $cluster ]]; then
-  attempt "$seeds seeds of five kinds of simulated clusters" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal
+  attempt "$seeds seeds of five kinds of simulated clusters" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
   attempt "seeds of simulated clusters of whole nodes, for $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 else
   attempt "seeds of simulated clusters (there is no libraft)" exit_with 77
@@ -45,7 +45,7 @@ for example in bank kv; do
     attempt "rounds of three members, $example (there is no libraft)" exit_with 77
   fi
 done
-kv=$build/actors/examples/kv/kv
+kv=$build/examples/kv/kv
 adder=$build/tests/end_to_end/poison/poison
 attempt "kill -9 under load, $kills times" python3 "$here"/end_to_end/kv_crash_test.py "$kv" $kills
 attempt "a file system cut off under load, $cuts times" python3 "$here"/end_to_end/power_cut_test.py "$kv" $cuts

@@ -11,7 +11,7 @@
 #include <span>
 #include <vector>
 
-#include "lockstep/actor_type.hpp"
+#include "lockstep/detail/actor_type.hpp"
 
 namespace lockstep {
 

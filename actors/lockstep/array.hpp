@@ -4,7 +4,7 @@
 /// Array: a fixed array, in place, whose index is checked. It lies in its owner, so it announces no writes of its own;
 /// a default-constructed one holds default values. An aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

@@ -19,7 +19,7 @@
 #include <string>
 #include <string_view>
 
-#include "lockstep/persistent.hpp"
+#include "lockstep/detail/persistent.hpp"
 
 namespace lockstep {
 

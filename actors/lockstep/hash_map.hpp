@@ -21,7 +21,7 @@
 #include <bit>
 #include <tuple>
 
-#include "lockstep/key.hpp"
+#include "lockstep/detail/key.hpp"
 
 namespace lockstep {
 

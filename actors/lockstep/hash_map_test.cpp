@@ -15,7 +15,7 @@ using lockstep::HashMap;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -128,7 +128,7 @@ TEST_SUITE("hash_map") {
   }
 
   TEST_CASE("two hundred thousand entries go in, are found, and go out again") {
-    ArenaFixture fixture(std::uint64_t{1} << 25, std::size_t{1} << 24);
+    StandaloneArena fixture(std::uint64_t{1} << 25, std::size_t{1} << 24);
     HashMap<std::uint64_t, std::uint64_t> map;
     constexpr std::uint64_t n = 200'000;
     for (std::uint64_t i = 0; i < n; ++i) map[i] = i;
@@ -142,7 +142,7 @@ TEST_SUITE("hash_map") {
   }
 
   TEST_CASE("an emptied table holds no trace of what was in it") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     HashMap<std::uint64_t, std::uint64_t> map;
     map.reserve(200);
     fixture.commit();
@@ -173,7 +173,7 @@ TEST_SUITE("hash_map") {
   }
 
   TEST_CASE("values that own memory move and go with their entries") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {
       HashMap<String, Vector<String>> map;

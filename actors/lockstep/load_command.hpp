@@ -14,8 +14,8 @@
 #include <span>
 
 #include "lockstep/address.hpp"
-#include "lockstep/encode.hpp"
-#include "lockstep/message.hpp"
+#include "lockstep/detail/encode.hpp"
+#include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
 
 namespace lockstep {

@@ -17,7 +17,7 @@
 
 #include <tuple>
 
-#include "lockstep/map_iterator.hpp"
+#include "lockstep/detail/map_iterator.hpp"
 
 namespace lockstep {
 

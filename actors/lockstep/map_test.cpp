@@ -14,7 +14,7 @@ using lockstep::Map;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -165,7 +165,7 @@ TEST_SUITE("map") {
   }
 
   TEST_CASE("a million entries in random order go in, are found, and go out again") {
-    ArenaFixture fixture(std::uint64_t{1} << 26, std::size_t{1} << 24);
+    StandaloneArena fixture(std::uint64_t{1} << 26, std::size_t{1} << 24);
     Map<std::uint64_t, std::uint64_t> map;
     constexpr std::uint64_t n = 1'000'000;
     const auto key = [](std::uint64_t i) { return i * 0x9E3779B97F4A7C15ULL; };
@@ -185,14 +185,14 @@ TEST_SUITE("map") {
   }
 
   TEST_CASE("keys that only grow fill their leaves") {
-    ArenaFixture fixture(std::uint64_t{1} << 24, std::size_t{1} << 26);
+    StandaloneArena fixture(std::uint64_t{1} << 24, std::size_t{1} << 26);
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100'000; ++i) map[i] = i;
     CHECK(allocated_bytes(fixture) < 100'000 * 19);  // 16 bytes an entry, and little else
   }
 
   TEST_CASE("a walk over a map that is not const may change values") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Map<std::uint32_t, std::uint32_t> map;
     for (std::uint32_t i = 0; i < 1000; ++i) map[i] = i;
     fixture.commit();
@@ -204,7 +204,7 @@ TEST_SUITE("map") {
   }
 
   TEST_CASE("peek, get, contains and a const walk write nothing") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100; ++i) map[i] = i;
     fixture.commit();
@@ -218,7 +218,7 @@ TEST_SUITE("map") {
   }
 
   TEST_CASE("maps of maps and of vectors are cloned with all they hold") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {
       Map<String, Map<std::uint64_t, Vector<String>>> map;

@@ -5,7 +5,7 @@
 /// owner, so it announces no writes of its own. Not copyable (`clone()` is explicit). What it holds may own arena
 /// memory: use it inside a handler only.
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

@@ -17,7 +17,7 @@ using lockstep::Optional;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::TwinState;
 
 namespace {
@@ -74,7 +74,7 @@ TEST_SUITE("optional and array") {
   }
 
   TEST_CASE("an emptied optional is zero bytes, and gives back what it held") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Optional<String> text(String("a string of more than twelve bytes"));
     const auto copy = text.clone();
     CHECK(copy == text);

@@ -20,7 +20,7 @@
 
 #include <bit>
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

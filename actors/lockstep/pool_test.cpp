@@ -13,7 +13,7 @@
 using lockstep::Handle;
 using lockstep::Pool;
 using lockstep::String;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::TwinState;
 
 namespace {
@@ -93,7 +93,7 @@ TEST_SUITE("pool") {
   }
 
   TEST_CASE("a handle of an erased object does not name its slot's next tenant") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Pool<std::uint64_t> pool;
     const auto first = pool.insert(1);
     CHECK(pool.erase(first));
@@ -111,7 +111,7 @@ TEST_SUITE("pool") {
   }
 
   TEST_CASE("references stay valid while the pool grows") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Pool<std::uint64_t> pool;
     std::uint64_t& first = pool[pool.insert(7)];
     for (std::uint64_t i = 0; i < 10'000; ++i) pool.insert(i);
@@ -121,7 +121,7 @@ TEST_SUITE("pool") {
   }
 
   TEST_CASE("objects are visited in order of index, and may be changed on the way") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Pool<std::uint64_t> pool;
     for (std::uint64_t i = 0; i < 100; ++i) pool.insert(i);
     pool.erase({50, 1});

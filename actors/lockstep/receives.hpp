@@ -11,7 +11,7 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "lockstep/message.hpp"
+#include "lockstep/detail/message.hpp"
 
 namespace lockstep {
 

@@ -13,7 +13,7 @@
 
 #include <bit>
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

@@ -12,7 +12,7 @@
 
 using lockstep::Ring;
 using lockstep::String;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -118,7 +118,7 @@ TEST_SUITE("ring") {
   }
 
   TEST_CASE("a queue of steady length never grows") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Ring<std::uint64_t> ring;
     for (std::uint64_t i = 0; i < 8; ++i) ring.push_back(i);
     const auto before = lockstep::testing::allocated_bytes(fixture);
@@ -132,7 +132,7 @@ TEST_SUITE("ring") {
   }
 
   TEST_CASE("taking from an empty ring throws, and so traps") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Ring<int> ring;
     CHECK_THROWS_AS(ring.pop_front(), std::out_of_range);
     CHECK_THROWS_AS(ring.pop_back(), std::out_of_range);

@@ -14,7 +14,7 @@
 #include <compare>
 #include <string_view>
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

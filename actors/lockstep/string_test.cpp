@@ -10,7 +10,7 @@
 
 using lockstep::String;
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -65,7 +65,7 @@ TEST_SUITE("string") {
   }
 
   TEST_CASE("up to twelve bytes take no block, and shrinking to them gives the block back") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     String text("twelve bytes");
     CHECK(allocated_bytes(fixture) == 0);
     text.push_back('!');
@@ -76,7 +76,7 @@ TEST_SUITE("string") {
   }
 
   TEST_CASE("equal short strings are equal bytes, whatever they held before") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     String fresh("abc");
     String used("something much longer than that");
     used.assign("abcdefghij");
@@ -85,7 +85,7 @@ TEST_SUITE("string") {
   }
 
   TEST_CASE("a part of a string may be assigned and appended to itself") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     String text("0123456789abcdef");
     text.append(text.view().substr(10));
     text.append(text.view());
@@ -97,7 +97,7 @@ TEST_SUITE("string") {
   }
 
   TEST_CASE("strings are ordered by bytes as unsigned, the shorter first") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     CHECK(String("a") < String("b"));
     CHECK(String("a") < String("aa"));
     CHECK(String("z") < String("\xC3\xA9"));
@@ -106,7 +106,7 @@ TEST_SUITE("string") {
   }
 
   TEST_CASE("moving hands the block over") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     String from("a string of more than twelve bytes");
     String to = std::move(from);
     CHECK(from.empty());  // NOLINT(bugprone-use-after-move): empty by contract

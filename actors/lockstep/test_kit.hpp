@@ -27,7 +27,7 @@
 #include <string_view>
 
 #include "lockstep/actor.hpp"
-#include "lockstep/encode.hpp"
+#include "lockstep/detail/encode.hpp"
 
 namespace lockstep {
 

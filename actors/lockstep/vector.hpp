@@ -16,7 +16,7 @@
 #include <initializer_list>
 #include <span>
 
-#include "lockstep/elements.hpp"
+#include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
 

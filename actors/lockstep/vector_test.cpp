@@ -13,7 +13,7 @@
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::testing::ArenaFixture;
+using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -157,7 +157,7 @@ TEST_SUITE("vector") {
   }
 
   TEST_CASE("an index past the size throws, and so traps") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Vector<int> vector;
     CHECK_THROWS_AS(static_cast<void>(vector[0]), std::out_of_range);
     CHECK_THROWS_AS(vector.pop_back(), std::out_of_range);
@@ -170,7 +170,7 @@ TEST_SUITE("vector") {
   }
 
   TEST_CASE("an element may be pushed into its own vector while it grows") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     Vector<String> vector;
     vector.emplace_back("a string of more than twelve bytes");
     for (int i = 0; i < 100; ++i) vector.emplace_back(vector.peek(0).view());
@@ -178,7 +178,7 @@ TEST_SUITE("vector") {
   }
 
   TEST_CASE("temporaries and moved-from vectors give their memory back") {
-    ArenaFixture fixture;
+    StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {
       Vector<Vector<std::uint64_t>> outer;
@@ -195,7 +195,7 @@ TEST_SUITE("vector") {
   }
 
   TEST_CASE("a vector that grows past the arena traps and can be undone") {
-    ArenaFixture fixture(1 << 16);
+    StandaloneArena fixture(1 << 16);
     const auto before = fixture.copy_image();
     const auto fill = [] {
       Vector<std::uint64_t> vector;

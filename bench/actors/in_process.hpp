@@ -16,9 +16,9 @@
 #include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "control_generated.h"
-#include "runtime/agents/frames.hpp"
-#include "runtime/agents/sequencer.hpp"
-#include "runtime/execution.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/executor/execution.hpp"
 
 namespace lockstep::bench {
 

@@ -11,10 +11,10 @@
 #include "base/clock.hpp"
 #include "base/cpu_relax.hpp"
 #include "bench/support/cpu.hpp"
-#include "runtime/agents/frames.hpp"
-#include "runtime/agents/sequencer.hpp"
-#include "runtime/execution.hpp"
-#include "runtime/runner.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -17,7 +17,7 @@
 #include "bench/support/table.hpp"
 #include "kv.hpp"
 #include "lockstep/load_command.hpp"
-#include "runtime/load/load_report.hpp"
+#include "tools/load/load_report.hpp"
 
 namespace lockstep::bench {
 namespace {

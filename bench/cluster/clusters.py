@@ -136,7 +136,7 @@ class Lockstep:
     def __init__(self, build, program, work):
         os.mkdir(work)
         self.build, self.work, self.acknowledged = build, work, 0
-        self.cluster = Cluster(f"{build}/actors/examples/{program}/{program}", work)
+        self.cluster = Cluster(f"{build}/examples/{program}/{program}", work)
         self.start, self.kill, self.leader, self.end = (self.cluster.start, self.cluster.kill, self.cluster.leader,
                                                         self.cluster.end)
         with urllib.request.urlopen(f"http://{self.cluster.admin(0)}/status", timeout=10) as answer:
@@ -166,7 +166,7 @@ class Lockstep:
         """All that was answered is in the journals, and what the three came to is equal."""
         self.cluster.wait_level()
         self.cluster.stop()
-        tool = f"{self.build}/replay/lockstep"
+        tool = f"{self.build}/tools/lockstep"
         run(tool, "hash", "compare", *[self.cluster.data(i) for i in range(3)])
         info = json.loads(run(tool, "journal", "info", "--json", self.cluster.data(0)))
         if info["last_seq"] < self.acknowledged:

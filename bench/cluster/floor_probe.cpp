@@ -26,7 +26,7 @@
 #include "bench/support/need.hpp"
 #include "bench/support/regime.hpp"
 #include "bench/support/report.hpp"
-#include "journal/posix_disk.hpp"
+#include "journal/disk/posix_disk.hpp"
 
 namespace lockstep::bench {
 namespace {

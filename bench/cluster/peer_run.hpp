@@ -9,7 +9,7 @@
 #include <memory>
 
 #include "bench/cluster/peer_session.hpp"
-#include "runtime/load/load.hpp"
+#include "tools/load/load.hpp"
 
 namespace lockstep::bench {
 

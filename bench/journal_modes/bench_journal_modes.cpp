@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
 /// What does it cost a matching engine's thread to leave 200,000 execution reports of 128 bytes behind, made by the
-/// book of actors/examples/matching_engine out of its order flow? A write(2) each, a record log with each of its
+/// book of examples/matching_engine out of its order flow? A write(2) each, a record log with each of its
 /// writers, and the journal; back to back, and one a microsecond. Then what durability costs beside the disk itself.
 
 #include <fmt/format.h>
@@ -20,7 +20,7 @@
 #include "bench/support/rounds.hpp"
 #include "bench/support/table.hpp"
 #include "flow_run.hpp"
-#include "journal/aligned_buffer.hpp"
+#include "base/aligned_buffer.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::bench {
@@ -255,7 +255,7 @@ void measure_latency(double seconds, const Results& results, Table& figures) {
   results.plot("durable latency", plot);
 }
 
-/// What a thread costs that spins on the CPU from which the disk is written (docs/failure-modes.md).
+/// What a thread costs that spins on the CPU from which the disk is written (docs/guides/troubleshooting.md).
 void measure_beside_spinner(double seconds, Table& figures) {
   const ScratchDirectory directory;
   const DurableLoad load(disk_block_bytes, 50);

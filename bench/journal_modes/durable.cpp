@@ -12,13 +12,13 @@
 
 #include "base/clock.hpp"
 #include "bench/support/need.hpp"
-#include "journal/format.hpp"
-#include "journal/posix_disk.hpp"
-#include "journal/reader.hpp"
+#include "journal/format/format.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/read/reader.hpp"
 #include "journal/testing/batches.hpp"
-#include "journal/writer.hpp"
+#include "journal/write/writer.hpp"
 #include "runtime/io/reactor.hpp"
-#include "runtime/io/ring.hpp"
+#include "runtime/io/uring/ring.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -11,11 +11,11 @@
 #include "bench/journal_modes/hot_thread.hpp"
 #include "bench/support/cpu.hpp"
 #include "bench/support/need.hpp"
-#include "journal/posix_disk.hpp"
-#include "journal/reader.hpp"
-#include "journal/writer.hpp"
-#include "runtime/agents/journal_agent.hpp"
-#include "runtime/agents/sequencer.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/write/writer.hpp"
+#include "runtime/storage/journal_agent.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 #include "runtime/io/reactor.hpp"
 
 namespace lockstep::bench {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: actors/examples/kv/kv bench/node/peer_load
+# builds: examples/kv/kv bench/node/peer_load
 """The key-value example beside redis-server, nats-server (JetStream) and etcd, one node each, over TCP on loopback.
 
 usage: bench_node.py BUILD [--seconds N] [--out DIR] [--requests N]
@@ -33,7 +33,7 @@ over HTTP/1.1, which has no pipelining: for a pipeline of P it gets 50 x P conne
 
 
 def start_servers(build, work):
-    kv, peer_load = f"{build}/actors/examples/kv/kv", f"{build}/bench/node/peer_load"
+    kv, peer_load = f"{build}/examples/kv/kv", f"{build}/bench/node/peer_load"
 
     def directory(name):
         os.mkdir(f"{work}/{name}")

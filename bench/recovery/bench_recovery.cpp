@@ -20,9 +20,9 @@
 #include "bench/support/options.hpp"
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
-#include "journal/posix_disk.hpp"
-#include "runtime/history_start.hpp"
-#include "runtime/runner.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "replay/history_start.hpp"
+#include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {
 namespace {

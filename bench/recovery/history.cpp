@@ -10,11 +10,11 @@
 #include "base/clock.hpp"
 #include "bench/snapshot/ledger.hpp"
 #include "bench/support/need.hpp"
-#include "journal/directory.hpp"
-#include "journal/posix_disk.hpp"
-#include "runtime/agents/journal_agent.hpp"
-#include "runtime/agents/snapshot_agent.hpp"
-#include "runtime/node.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "runtime/storage/journal_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "server/node.hpp"
 
 namespace lockstep::bench {
 

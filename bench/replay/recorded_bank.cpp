@@ -12,14 +12,14 @@
 #include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "bench/support/need.hpp"
-#include "journal/posix_disk.hpp"
-#include "runtime/agents/checkpoint_agent.hpp"
-#include "runtime/agents/frames.hpp"
-#include "runtime/agents/journal_agent.hpp"
-#include "runtime/agents/sequencer.hpp"
-#include "runtime/history_run.hpp"
-#include "runtime/recorded_roots.hpp"
-#include "runtime/runner.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/storage/journal_agent.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "replay/history_run.hpp"
+#include "replay/recorded_roots.hpp"
+#include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {
 namespace {

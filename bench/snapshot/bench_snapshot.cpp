@@ -24,9 +24,9 @@
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "bench/support/tsc.hpp"
-#include "journal/posix_disk.hpp"
-#include "runtime/agents/snapshot_agent.hpp"
-#include "runtime/runner.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -11,9 +11,9 @@
 
 #include "bank.hpp"
 #include "base/assert.hpp"
-#include "runtime/agents/frames.hpp"
-#include "runtime/agents/sequencer.hpp"
-#include "runtime/execution.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/executor/execution.hpp"
 
 namespace lockstep::bench {
 

@@ -1,3 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-executable('bench_snapshot', 'bench_snapshot.cpp', bank_messages, include_directories: bank_inc,
-  dependencies: [bench_dep, runtime_dep, sdk_dep])
+executable('bench_snapshot', 'bench_snapshot.cpp', dependencies: [bank_dep, bench_dep, tools_dep, actors_dep])

@@ -6,9 +6,9 @@
 #include <random>
 #include <vector>
 
-#include "journal/aligned_buffer.hpp"
-#include "journal/batch.hpp"
-#include "journal/block.hpp"
+#include "base/aligned_buffer.hpp"
+#include "journal/format/batch.hpp"
+#include "journal/format/block.hpp"
 
 namespace lockstep {
 

@@ -7,7 +7,7 @@
 #include <random>
 #include <vector>
 
-#include "journal/snapshot_writer.hpp"
+#include "journal/snapshot/snapshot_writer.hpp"
 
 namespace lockstep {
 

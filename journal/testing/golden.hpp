@@ -12,6 +12,7 @@
 #include <fstream>
 #include <span>
 #include <sstream>
+#include <stdexcept>
 #include <string>
 #include <vector>
 
@@ -50,12 +51,13 @@ inline std::vector<std::byte> undump(const std::string& text) {
   return bytes;
 }
 
-/// The golden file's text.
-inline std::string golden(const std::string& name, std::span<const std::byte> bytes) {
-  const std::string path = fmt::format("{}/{}", LOCKSTEP_GOLDEN_DIRECTORY, name);
+/// Returns the text of a golden file. `path` is relative to the repository root, which must be the working directory.
+inline std::string golden(const std::string& path, std::span<const std::byte> bytes) {
   if (std::getenv("LOCKSTEP_WRITE_GOLDEN") != nullptr) std::ofstream(path) << dump(bytes);
+  const std::ifstream file(path);
+  if (!file) throw std::runtime_error("cannot open " + path + "; run the test from the repository root");
   std::ostringstream text;
-  text << std::ifstream(path).rdbuf();
+  text << file.rdbuf();
   return text.str();
 }
 

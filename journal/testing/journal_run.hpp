@@ -7,10 +7,10 @@
 #include <deque>
 #include <memory>
 
-#include "journal/reader.hpp"
-#include "journal/recovery.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/write/recovery.hpp"
 #include "journal/testing/batches.hpp"
-#include "journal/writer.hpp"
+#include "journal/write/writer.hpp"
 
 namespace lockstep {
 

@@ -11,7 +11,7 @@
 
 #include "base/assert.hpp"
 #include "base/system_error.hpp"
-#include "journal/aligned_buffer.hpp"
+#include "base/aligned_buffer.hpp"
 
 namespace lockstep {
 namespace {

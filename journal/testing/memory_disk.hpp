@@ -19,7 +19,7 @@
 #include <set>
 #include <string>
 
-#include "journal/disk.hpp"
+#include "journal/disk/disk.hpp"
 #include "journal/testing/disk_faults.hpp"
 #include "journal/testing/memory_file.hpp"
 

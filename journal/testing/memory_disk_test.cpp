@@ -11,7 +11,7 @@
 #include <cstring>
 #include <set>
 
-#include "journal/aligned_buffer.hpp"
+#include "base/aligned_buffer.hpp"
 
 namespace lockstep {
 namespace {

@@ -7,7 +7,7 @@
 #include <optional>
 
 #include "control_generated.h"
-#include "lockstep/message.hpp"
+#include "lockstep/detail/message.hpp"
 
 namespace lockstep::cluster {
 

@@ -14,7 +14,7 @@
 
 #include "base/error.hpp"
 #include "consensus/entry.hpp"
-#include "journal/batch.hpp"
+#include "journal/format/batch.hpp"
 
 namespace lockstep::cluster {
 

@@ -8,8 +8,8 @@
 #include <vector>
 
 #include "consensus/engine.hpp"
-#include "runtime/cluster/membership_view.hpp"
-#include "runtime/metrics.hpp"
+#include "runtime/cluster/membership/membership_view.hpp"
+#include "base/metrics.hpp"
 
 namespace lockstep::cluster {
 

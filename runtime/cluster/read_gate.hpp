@@ -31,8 +31,8 @@
 #include <vector>
 
 #include "consensus/engine.hpp"
-#include "runtime/agents/leadership.hpp"
-#include "runtime/cluster/peer_frames.hpp"
+#include "runtime/core/leadership.hpp"
+#include "runtime/cluster/transport/peer_frames.hpp"
 
 namespace lockstep::cluster {
 

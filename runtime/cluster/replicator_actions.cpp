@@ -10,7 +10,7 @@
 
 #include "base/assert.hpp"
 #include "base/log.hpp"
-#include "journal/block.hpp"
+#include "journal/format/block.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/stored_log.hpp"
 

@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/evidence.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {

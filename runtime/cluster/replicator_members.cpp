@@ -5,9 +5,9 @@
 #include <algorithm>
 
 #include "base/assert.hpp"
-#include "runtime/cluster/evidence.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/peer_addresses.hpp"
+#include "runtime/cluster/transport/peer_addresses.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {

@@ -3,7 +3,7 @@
 #include <algorithm>
 
 #include "base/log.hpp"
-#include "journal/holes.hpp"
+#include "journal/read/holes.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {

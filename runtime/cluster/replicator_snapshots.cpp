@@ -2,7 +2,7 @@
 // Replicator: snapshots: those of its own node, and those that members give each other.
 #include "base/assert.hpp"
 #include "base/log.hpp"
-#include "journal/snapshot_install.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {

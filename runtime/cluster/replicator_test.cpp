@@ -11,7 +11,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/snapshot_manifest.hpp"
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 
 using namespace lockstep;

@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <utility>
 
-#include "journal/reader.hpp"
+#include "journal/read/reader.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/snapshot_manifest.hpp"
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 
 namespace lockstep::cluster {
 

@@ -4,15 +4,15 @@
 /// StoredLog: what a member finds of the cluster's log in its own journal at a start: the snapshot it goes on from and
 /// the entries, from which the engine starts, and how far they are known to be committed. What is behind that may still
 /// lose an election, and must not be executed yet. Reads the journal once, from where the hard state says that the log
-/// begins (journal/log_base.hpp). Blocking; one thread.
+/// begins (journal/format/log_base.hpp). Blocking; one thread.
 
 #include <string>
 
 #include "base/error.hpp"
 #include "consensus/engine.hpp"
-#include "journal/disk.hpp"
-#include "journal/hard_state.hpp"
-#include "journal/snapshot_reader.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
 
 namespace lockstep::cluster {
 

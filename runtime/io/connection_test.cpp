@@ -9,7 +9,7 @@
 #include <thread>
 
 #include "base/clock.hpp"
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

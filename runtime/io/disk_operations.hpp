@@ -12,7 +12,7 @@
 #include <span>
 #include <vector>
 
-#include "journal/disk.hpp"
+#include "journal/disk/disk.hpp"
 
 namespace lockstep::io {
 

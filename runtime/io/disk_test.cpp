@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "journal/disk.hpp"
+#include "journal/disk/disk.hpp"
 
 #include <cerrno>
 #include <csignal>
@@ -8,7 +8,7 @@
 #include <set>
 #include <thread>
 
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

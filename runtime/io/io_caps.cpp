@@ -11,11 +11,11 @@
 
 #include "base/descriptor.hpp"
 #include "base/system_error.hpp"
-#include "runtime/io/buffer_ring.hpp"
+#include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/proc_files.hpp"
-#include "runtime/io/ring.hpp"
-#include "runtime/io/uring_abi.hpp"
-#include "runtime/io/zero_copy.hpp"
+#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/uring_abi.hpp"
+#include "runtime/io/uring/zero_copy.hpp"
 
 namespace lockstep::io {
 namespace {

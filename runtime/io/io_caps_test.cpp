@@ -15,7 +15,7 @@
 #include <cstring>
 
 #include "base/log.hpp"
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

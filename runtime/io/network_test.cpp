@@ -9,7 +9,7 @@
 #include <random>
 #include <thread>
 
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

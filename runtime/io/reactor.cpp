@@ -2,9 +2,9 @@
 #include "runtime/io/reactor.hpp"
 
 #include "base/log.hpp"
-#include "runtime/io/epoll_reactor.hpp"
+#include "runtime/io/epoll/epoll_reactor.hpp"
 #include "runtime/io/io_caps.hpp"
-#include "runtime/io/uring_reactor.hpp"
+#include "runtime/io/uring/uring_reactor.hpp"
 
 namespace lockstep::io {
 namespace {

@@ -12,7 +12,7 @@
 #include <string_view>
 
 #include "base/error.hpp"
-#include "journal/disk.hpp"
+#include "journal/disk/disk.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep::io {

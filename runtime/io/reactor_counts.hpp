@@ -4,7 +4,7 @@
 /// ReactorCounts: what the owner of a reactor counts while it works, so that any thread may read it.
 
 #include "runtime/io/reactor.hpp"
-#include "runtime/metrics.hpp"
+#include "base/metrics.hpp"
 
 namespace lockstep::io {
 

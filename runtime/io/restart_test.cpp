@@ -4,7 +4,7 @@
 
 #include <csignal>
 
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

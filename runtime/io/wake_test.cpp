@@ -6,7 +6,7 @@
 #include <random>
 #include <thread>
 
-#include "runtime/io/test_support.hpp"
+#include "runtime/io/testing/test_support.hpp"
 #include "runtime/io/waker.hpp"
 
 using namespace lockstep;

@@ -12,7 +12,7 @@
 #include <memory>
 #include <string>
 
-#include "lockstep/log_sink.hpp"
+#include "lockstep/detail/log_sink.hpp"
 #include "runtime/log/record_log.hpp"
 
 namespace lockstep {

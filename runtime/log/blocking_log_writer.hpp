@@ -3,7 +3,7 @@
 
 /// BlockingLogWriter: LogWriter by pwrite(2), one buffer, one write at a time.
 
-#include "journal/aligned_buffer.hpp"
+#include "base/aligned_buffer.hpp"
 #include "runtime/log/log_writer.hpp"
 
 namespace lockstep {

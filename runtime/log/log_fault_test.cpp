@@ -9,7 +9,7 @@
 #include <thread>
 
 #include "runtime/log/blocking_log_writer.hpp"
-#include "runtime/log/log_test_support.hpp"
+#include "runtime/log/testing/log_test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::log_test;

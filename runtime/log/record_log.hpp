@@ -31,7 +31,7 @@
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
 #include "runtime/log/log_writer.hpp"
-#include "runtime/metrics.hpp"
+#include "base/metrics.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/ring/cache_line.hpp"
 

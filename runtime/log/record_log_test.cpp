@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <thread>
 
-#include "runtime/log/log_test_support.hpp"
+#include "runtime/log/testing/log_test_support.hpp"
 #include "runtime/log/uring_log_writer.hpp"
 
 using namespace lockstep;

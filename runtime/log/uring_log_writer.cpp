@@ -105,7 +105,7 @@ Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_
       ErrorCode::usage,
       fmt::format("sqpoll_cpu {}: the polling thread needs a CPU beside those of the {} threads that append and "
                   "write, and there are {}; on a shared one it stalls them for milliseconds "
-                  "(docs/failure-modes.md). Leave sqpoll_cpu out, or insist with sqpoll_forced",
+                  "(docs/guides/troubleshooting.md). Leave sqpoll_cpu out, or insist with sqpoll_forced",
                   cpu, busy_threads, allowed.size()));
 }
 

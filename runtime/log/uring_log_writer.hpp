@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/aligned_buffer.hpp"
-#include "runtime/io/ring.hpp"
+#include "base/aligned_buffer.hpp"
+#include "runtime/io/uring/ring.hpp"
 #include "runtime/log/log_writer.hpp"
 
 namespace lockstep {

@@ -26,7 +26,7 @@
 
 #include "base/digest.hpp"
 #include "base/error.hpp"
-#include "lockstep/arena.hpp"
+#include "lockstep/detail/arena.hpp"
 #include "runtime/memory/hash_tree.hpp"
 #include "runtime/memory/region.hpp"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include <lockstep/persistent.hpp>
+#include <lockstep/detail/persistent.hpp>
 
 struct Bank {
   std::uint64_t total = 0;

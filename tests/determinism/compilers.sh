@@ -7,7 +7,7 @@ set -euo pipefail
 source "$(dirname "$0")/../end_to_end/support.sh"
 [[ $# -ge 2 ]] || die "usage: compilers.sh BUILD-OF-THE-NODE BUILD..."
 
-bank=$1/actors/examples/bank/bank; shift
+bank=$1/examples/bank/bank; shift
 start_node capture "$bank" --data "$work/data"
 node=$node_pid
 "$bank" bench --connect "$(address capture listen)" --requests 60000 >/dev/null

@@ -1,4 +1,3 @@
 # SPDX-License-Identifier: Apache-2.0
 # Built by ./dev test with each compiler and optimisation level, and run by compilers.sh beside it.
-executable('replay_probe', 'replay_probe.cpp', bank_messages, include_directories: bank_inc,
-  dependencies: execution_dep)
+executable('replay_probe', 'replay_probe.cpp', dependencies: [bank_dep, replay_dep, pch_dep])

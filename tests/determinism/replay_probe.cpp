@@ -12,8 +12,8 @@
 #include <string_view>
 
 #include "bank.hpp"
-#include "journal/posix_disk.hpp"
-#include "runtime/history_run.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "replay/history_run.hpp"
 
 namespace {
 

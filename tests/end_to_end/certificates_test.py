@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three members that talk TLS, with certificates made as docs/cluster.md says: a client's requests run once each while one
+"""Three members that talk TLS, with certificates made as docs/internals/cluster.md says: a client's requests run once each while one
 of them gets a new certificate; whoever has none, or talks in plain, is kept out, and both sides' logs say why.
 usage: certificates_test.py BANK TOOL CUSTOMER"""
 

@@ -48,8 +48,8 @@ class Rounds:
     def __init__(self, options, network):
         self.options, self.network = options, network
         build, directory = options.build, options.data
-        self.program = f"{build}/actors/examples/{options.example}/{options.example}"
-        self.tool = f"{build}/replay/lockstep"
+        self.program = f"{build}/examples/{options.example}/{options.example}"
+        self.tool = f"{build}/tools/lockstep"
         self.members = Members(self.program, self.tool, directory, network, settings, election_ms=options.election_ms)
         self.history = History(f"{directory}/history.jsonl")
         self.load = loads[options.example](network, self.history, seed=options.seed, clients_count=options.clients,

@@ -70,7 +70,7 @@ def check_metrics(cluster):
             labels = f'{{node="{other}"}}'
             assert ("lockstep_cluster_peer_lag_batches" + labels in page) == (i == leader and other != i + 1), page
             assert page.get("lockstep_cluster_peer_connected" + labels) == (None if other == i + 1 else "1"), page
-    with open(os.path.dirname(__file__) + "/../../docs/alerts.yml") as rules:
+    with open(os.path.dirname(__file__) + "/../../docs/guides/alerts.yml") as rules:
         # But for those that only a node with an actors' log has, or one whose journal is being mended.
         asked = set(re.findall(r"lockstep_\w+", rules.read())) - {"lockstep_actor_log_failed", "lockstep_repairing"}
     assert asked and not [name for name in asked if f"# TYPE {name} " not in pages[leader]], asked

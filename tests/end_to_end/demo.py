@@ -85,7 +85,7 @@ class Customer:
 class Demo:
     def __init__(self, build, work, requests):
         self.work, self.requests = work, requests
-        self.bank, self.lockstep = f"{build}/actors/examples/bank/bank", f"{build}/replay/lockstep"
+        self.bank, self.lockstep = f"{build}/examples/bank/bank", f"{build}/tools/lockstep"
         self.programs = f"{build}/tests/end_to_end/customer"
         self.cluster, self.customers, self.dead = None, [], None
 
@@ -116,7 +116,7 @@ class Demo:
         self.replay()
         step("One history, the same bits: on three nodes, through the death of one, and on 1, 2 and 4 executors.")
         say(f"To go on by hand: {os.path.relpath(self.bank)} and {os.path.relpath(self.lockstep)}; "
-            "docs/operations.md starts a cluster")
+            "docs/guides/operations.md starts a cluster")
 
     def load(self):
         step(f"3. {self.requests} requests more: deposits, withdrawals, and transfers between branches on different shards")

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A reader of the journal, written from docs/journal.md alone and sharing no code with the tools: if the page were wrong,
+"""A reader of the journal, written from docs/reference/journal-format.md alone and sharing no code with the tools: if the page were wrong,
 or the format moved away from it, the tests that hold the two against each other would fail."""
 
 import ctypes

@@ -34,7 +34,7 @@ def info(directory, status=0):
 
 
 def blocks(path):
-    """(offset, header) of each block of a segment, by the layout of docs/journal.md."""
+    """(offset, header) of each block of a segment, by the layout of docs/reference/journal-format.md."""
     with open(path, "rb") as file:
         bytes_ = file.read()
     at = block_bytes

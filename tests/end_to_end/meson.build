@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 # Whole programs over real sockets and files. Each starts its own nodes and leaves none behind.
-python = find_program('python3')
 subdir('customer')
 subdir('poison')
 end_to_end = {
@@ -19,7 +18,7 @@ end_to_end = {
   'session_crash': [bank, customer],
   'snapshot': [kv, lockstep],
 }
-if raft_dep.found()
+if get_option('cluster')
   end_to_end += {
     'certificates': [bank, lockstep, customer],
     'cluster': [bank, lockstep, customer],
@@ -37,7 +36,7 @@ endforeach
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # A round for each of some faults; ./dev torture has fifty of all. A member of a busy machine is not to stand for election at
 # each hiccup.
-if raft_dep.found()
+if get_option('cluster')
   faults = {'bank': 'kill,stop,partition,two,deaf,mute,vanish', 'kv': 'kill,stop,partition,two,full,damage,replace'}
   foreach example, program : {'bank': [bank, teller], 'kv': [kv]}
     test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, depends: [lockstep, program],

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A program outside the tree, as docs/your-program.md builds it: from an installed lockstep, by the template's Makefile. The
+"""A program outside the tree, as docs/guides/first-application.md builds it: from an installed lockstep, by the template's Makefile. The
 README's actor must compile too, as it stands there.
 usage: own_program_test.py BUILD SOURCE COMPILER"""
 
@@ -32,7 +32,7 @@ def make(folder, *targets):
 
 
 def template(folder):
-    shutil.copytree(f"{source}/actors/examples/standalone", folder)
+    shutil.copytree(f"{source}/examples/standalone", folder)
     make(folder, "all", "test")
     data = folder + "/data"
     with Node(folder + "/shelf", data) as node:
@@ -51,7 +51,7 @@ def readme_actor(folder):
     with open(folder + "/bank.cpp", "w") as file:
         file.write(actor)
     options = run(*pkg_config, "--variable=flatc_options", "lockstep").split()
-    run("flatc", *options, "-o", folder, source + "/actors/examples/bank/bank.fbs")
+    run("flatc", *options, "-o", folder, source + "/examples/bank/bank.fbs")
     flags = run(*pkg_config, "--cflags", "lockstep").split()
     run(*compiler.split(), "-std=c++23", "-fsyntax-only", "-Wall", "-Wextra", "-Werror", *flags, folder + "/bank.cpp")
 

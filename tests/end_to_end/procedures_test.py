@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two procedures of docs/operations.md, command by command: three members are upgraded to a program that behaves otherwise;
+"""Two procedures of docs/guides/operations.md, command by command: three members are upgraded to a program that behaves otherwise;
 then all are lost, and a copy of one's directory becomes a new cluster. usage: procedures_test.py POISON LOCKSTEP"""
 
 import json

@@ -8,7 +8,7 @@
 
 #include <cerrno>
 
-#include "journal/recovery.hpp"
+#include "journal/write/recovery.hpp"
 #include "tests/faults/campaign.hpp"
 #include "tests/faults/scenarios.hpp"
 

@@ -15,9 +15,9 @@
 #include <cstring>
 #include <memory>
 
-#include "journal/block.hpp"
-#include "journal/directory.hpp"
-#include "journal/hard_state.hpp"
+#include "journal/format/block.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hard_state.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
 #include "tests/faults/promises.hpp"

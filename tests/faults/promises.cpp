@@ -6,10 +6,10 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/inspect.hpp"
-#include "journal/reader.hpp"
-#include "journal/recovery.hpp"
-#include "journal/repair.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/write/recovery.hpp"
+#include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
 
 namespace lockstep::faults {

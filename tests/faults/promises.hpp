@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/batch.hpp"
+#include "journal/format/batch.hpp"
 #include "journal/testing/memory_disk.hpp"
 
 namespace lockstep::faults {

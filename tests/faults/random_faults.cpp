@@ -12,7 +12,7 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "journal/recovery.hpp"
+#include "journal/write/recovery.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
 #include "tests/faults/promises.hpp"

@@ -6,13 +6,13 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/directory.hpp"
-#include "journal/hash_log.hpp"
-#include "journal/holes.hpp"
-#include "journal/inspect.hpp"
-#include "journal/recovery.hpp"
-#include "journal/repair.hpp"
-#include "journal/skips.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/read/holes.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/write/recovery.hpp"
+#include "journal/repair/repair.hpp"
+#include "journal/repair/skips.hpp"
 
 namespace lockstep::faults {
 namespace {

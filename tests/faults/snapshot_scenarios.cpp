@@ -3,11 +3,11 @@
 
 #include <optional>
 
-#include "journal/directory.hpp"
-#include "journal/hard_state.hpp"
-#include "journal/slice.hpp"
-#include "journal/snapshot_restore.hpp"
-#include "journal/snapshots.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/repair/slice.hpp"
+#include "journal/snapshot/snapshot_restore.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/example_snapshot.hpp"
 #include "tests/faults/scenarios.hpp"
 

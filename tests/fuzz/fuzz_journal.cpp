@@ -10,13 +10,13 @@
 #include <span>
 #include <vector>
 
-#include "journal/batch.hpp"
-#include "journal/directory.hpp"
-#include "journal/hash_log.hpp"
-#include "journal/inspect.hpp"
-#include "journal/recovery.hpp"
+#include "journal/format/batch.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/write/recovery.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/agents/genesis.hpp"
+#include "runtime/core/genesis.hpp"
 
 namespace {
 

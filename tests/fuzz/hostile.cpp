@@ -7,8 +7,8 @@
 #include <string_view>
 
 #include "base/assert.hpp"
-#include "runtime/agents/testing/bank_resp.hpp"
-#include "runtime/agents/testing/perimeter_bench.hpp"
+#include "runtime/testing/bank_resp.hpp"
+#include "runtime/testing/perimeter_bench.hpp"
 
 namespace lockstep::testing {
 namespace {

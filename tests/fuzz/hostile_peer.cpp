@@ -9,11 +9,11 @@
 #include <vector>
 
 #include "base/assert.hpp"
-#include "journal/batch.hpp"
-#include "runtime/agents/testing/fake_network.hpp"
+#include "journal/format/batch.hpp"
+#include "runtime/testing/fake_network.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/peer_mesh.hpp"
-#include "runtime/cluster/snapshot_frames.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/cluster/snapshot/snapshot_frames.hpp"
 
 namespace lockstep::testing {
 namespace {

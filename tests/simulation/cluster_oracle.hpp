@@ -18,7 +18,7 @@
 #include <vector>
 
 #include "consensus/testing/forwarding_engine.hpp"
-#include "journal/hash_log.hpp"
+#include "journal/format/hash_log.hpp"
 
 namespace lockstep::testing {
 

@@ -7,8 +7,8 @@
 #include <utility>
 
 #include "bank.hpp"
-#include "journal/hard_state.hpp"
-#include "journal/snapshot_install.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/disk_damage.hpp"

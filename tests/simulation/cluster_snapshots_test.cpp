@@ -6,8 +6,8 @@
 #include <map>
 
 #include "bank.hpp"
-#include "journal/hard_state.hpp"
-#include "journal/snapshots.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 using namespace lockstep;

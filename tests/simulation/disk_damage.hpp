@@ -10,7 +10,7 @@
 #include <string>
 #include <vector>
 
-#include "journal/directory.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/testing/memory_disk.hpp"
 
 namespace lockstep::testing {

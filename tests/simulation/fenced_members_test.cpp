@@ -5,10 +5,10 @@
 #include <map>
 
 #include "bank.hpp"
-#include "journal/hard_state.hpp"
-#include "runtime/breadcrumbs.hpp"
-#include "runtime/cluster/evidence.hpp"
-#include "runtime/cluster/mending.hpp"
+#include "journal/format/hard_state.hpp"
+#include "runtime/executor/breadcrumbs.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
+#include "server/mending.hpp"
 #include "tests/simulation/biased_branch.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 

@@ -9,7 +9,7 @@
 #include <optional>
 #include <random>
 
-#include "journal/snapshots.hpp"
+#include "journal/snapshot/snapshots.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
 #include "tests/simulation/simulated_node.hpp"

@@ -5,7 +5,7 @@
 #include <optional>
 
 #include "bank.hpp"
-#include "runtime/cluster/membership_desk.hpp"
+#include "runtime/cluster/membership/membership_desk.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 using namespace lockstep;

@@ -1,11 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 # Whole nodes on one thread, over a simulated disk, network and clock.
 test('simulation', executable('simulation_test', 'kv_simulation_test.cpp',
-  'register_history_test.cpp', 'session_simulation_test.cpp', kv_resp_sources, bank_messages, include_directories: [kv_inc, bank_inc], dependencies: [replay_dep, journal_testing_dep, doctest_dep]), timeout: 400)
-if raft_dep.found()
+  'register_history_test.cpp', 'session_simulation_test.cpp', dependencies: [kv_dep, bank_dep, tools_dep, fakes_dep, doctest_dep, pch_dep]), timeout: 400)
+if get_option('cluster')
   # Calls that tests come between; each goes to a function of the same name with __wrap_ before it (product_seams.cpp).
-  product_seams_lib = static_library('lockstep_product_seams', 'product_seams.cpp', dependencies: replay_dep)
-  product_seams_dep = declare_dependency(link_with: product_seams_lib, dependencies: engine_mutants_dep, link_args: [
+  product_seams_lib = static_library('lockstep_product_seams', 'product_seams.cpp', dependencies: [tools_dep, pch_dep])
+  product_seams_dep = declare_dependency(link_with: product_seams_lib, dependencies: fakes_dep, link_args: [
     '-Wl,--wrap=_ZN8lockstep9consensus16make_raft_engineERKNS0_11RaftOptionsE',
     '-Wl,--wrap=_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateEPKNS_14SnapshotReaderE',
     '-Wl,--wrap=_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
@@ -15,7 +15,7 @@ if raft_dep.found()
     '-Wl,--wrap=_ZN8lockstep9Sequencer7go_backERKNS_15HistoryPositionE',
   ])
   cluster_simulation_test = executable('cluster_simulation_test', 'cluster_simulation_test.cpp', 'membership_simulation_test.cpp',
-    bank_messages, include_directories: bank_inc, dependencies: [product_seams_dep, replay_dep, journal_testing_dep, doctest_dep])
+    dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep])
   # A sanitizer makes a seed fifty times as long.
   test('cluster-simulation', cluster_simulation_test, timeout: 400,
     env: get_option('b_sanitize') == 'none' ? [] : ['LOCKSTEP_SEEDS=5'])
@@ -26,15 +26,11 @@ if raft_dep.found()
         env: ['LOCKSTEP_FIRST_SEED=' + first_seed, 'LOCKSTEP_SEEDS=150'])
     endforeach
   endif
-  test('cluster-snapshots', executable('cluster_snapshots_test', 'cluster_snapshots_test.cpp', bank_messages,
-    include_directories: bank_inc, dependencies: [product_seams_dep, replay_dep, journal_testing_dep, doctest_dep]), timeout: 400)
-  test('cluster-repair', executable('cluster_repair_test', 'cluster_repair_test.cpp', bank_messages,
-    include_directories: bank_inc, dependencies: [product_seams_dep, replay_dep, journal_testing_dep, doctest_dep]), timeout: 400)
-  test('fenced-members', executable('fenced_members_test', 'fenced_members_test.cpp', bank_messages,
-    include_directories: bank_inc, dependencies: [product_seams_dep, replay_dep, journal_testing_dep, doctest_dep]), timeout: 400)
+  test('cluster-snapshots', executable('cluster_snapshots_test', 'cluster_snapshots_test.cpp', dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep]), timeout: 400)
+  test('cluster-repair', executable('cluster_repair_test', 'cluster_repair_test.cpp', dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep]), timeout: 400)
+  test('fenced-members', executable('fenced_members_test', 'fenced_members_test.cpp', dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep]), timeout: 400)
   if get_option('b_sanitize') == 'none'  # what it finds is no matter of memory, and it may trip over itself
-    test('cluster-mutants', executable('cluster_mutants_test', 'cluster_mutants_test.cpp', bank_messages,
-      include_directories: bank_inc, dependencies: [product_seams_dep, replay_dep, journal_testing_dep, doctest_dep]),
+    test('cluster-mutants', executable('cluster_mutants_test', 'cluster_mutants_test.cpp', dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep]),
       timeout: 600)
   endif
 endif

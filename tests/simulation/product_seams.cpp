@@ -5,9 +5,9 @@
 
 #include <string>
 
-#include "runtime/agents/sequencer.hpp"
-#include "runtime/agents/session_table.hpp"
-#include "runtime/cluster/checkpoint_agreement.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/executor/session_table.hpp"
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_gate.hpp"
 #include "runtime/cluster/stored_log.hpp"
 

@@ -17,9 +17,9 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "lockstep/encode.hpp"
+#include "lockstep/detail/encode.hpp"
 #include "lockstep/wire.hpp"
-#include "runtime/agents/testing/fake_network.hpp"
+#include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::testing {
 

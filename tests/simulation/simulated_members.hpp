@@ -22,9 +22,9 @@
 
 #include "base/assert.hpp"
 #include "consensus/testing/engine_mutants.hpp"
-#include "journal/hash_log.hpp"
-#include "journal/inspect.hpp"
-#include "journal/reader.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/read/reader.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 #include "tests/simulation/cluster_oracle.hpp"
 #include "tests/simulation/member_clock.hpp"

@@ -14,8 +14,8 @@
 
 #include "base/clock.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/agents/testing/fake_network.hpp"
-#include "runtime/node.hpp"
+#include "runtime/testing/fake_network.hpp"
+#include "server/node.hpp"
 
 namespace lockstep::testing {
 

@@ -12,7 +12,7 @@
 #include <memory>
 #include <vector>
 
-#include "lockstep/testing/arena_fixture.hpp"
+#include "lockstep/detail/standalone_arena.hpp"
 
 namespace lockstep::testing {
 
@@ -23,7 +23,7 @@ struct Op {
   std::uint64_t value;
 };
 
-[[nodiscard]] inline std::uint64_t allocated_bytes(ArenaFixture& fixture) {
+[[nodiscard]] inline std::uint64_t allocated_bytes(StandaloneArena& fixture) {
   return std::as_const(fixture.arena()).header().allocated_bytes;
 }
 
@@ -32,7 +32,7 @@ class TwinState {
  public:
   explicit TwinState(std::uint64_t capacity_bytes = std::uint64_t{1} << 22) : capacity_bytes_(capacity_bytes) {
     for (auto& twin : twins_) {
-      twin = std::make_unique<ArenaFixture>(capacity_bytes_, budget_bytes);
+      twin = std::make_unique<StandaloneArena>(capacity_bytes_, budget_bytes);
       twin->use();
       REQUIRE(twin->arena().allocate(sizeof(State)) == Arena::first_block);
       ::new (static_cast<void*>(twin->arena().at(Arena::first_block))) State{};
@@ -64,7 +64,7 @@ class TwinState {
 
   /// Goes on with the first twin's bytes at another address.
   void relocate() {
-    auto moved = std::make_unique<ArenaFixture>(twins_[0]->arena().image(), capacity_bytes_, budget_bytes);
+    auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, budget_bytes);
     std::swap(twins_[0], moved);
   }
 
@@ -74,13 +74,13 @@ class TwinState {
  private:
   static constexpr std::size_t budget_bytes = std::size_t{1} << 22;
 
-  State& enter(ArenaFixture& twin) {
+  State& enter(StandaloneArena& twin) {
     twin.use();
     return *reinterpret_cast<State*>(twin.arena().at(Arena::first_block));
   }
 
   std::uint64_t capacity_bytes_;
-  std::unique_ptr<ArenaFixture> twins_[2];
+  std::unique_ptr<StandaloneArena> twins_[2];
   std::vector<std::byte> before_;
   std::uint64_t start_bytes_ = 0;
 };

@@ -14,7 +14,7 @@
 #include <utility>
 
 #include "base/assert.hpp"
-#include "runtime/io/tls_credentials.hpp"
+#include "runtime/io/tls/tls_credentials.hpp"
 
 namespace lockstep::testing {
 

@@ -1,0 +1,367 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/client.hpp"
+
+#include <arpa/inet.h>
+#include <doctest/doctest.h>
+#include <netinet/in.h>
+#include <sys/socket.h>
+#include <unistd.h>
+
+#include <memory>
+#include <thread>
+#include <vector>
+
+#include "runtime/testing/served_bench.hpp"
+
+using namespace lockstep;
+using namespace lockstep::testing;
+using Kind = ClientError::Kind;
+
+namespace {
+
+Client connected(const ServedBench& node, std::chrono::milliseconds request_timeout = std::chrono::seconds(20)) {
+  auto client = Client::connect({.port = node.port(), .request_timeout = request_timeout});
+  REQUIRE(client.has_value());
+  return std::move(*client);
+}
+
+/// A loopback listener of which nobody accepts.
+struct DeafListener {
+  DeafListener() : descriptor(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
+    sockaddr_in address{};
+    address.sin_family = AF_INET;
+    address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
+    REQUIRE(::bind(descriptor, reinterpret_cast<const sockaddr*>(&address), sizeof address) == 0);
+    REQUIRE(::listen(descriptor, 1) == 0);
+    socklen_t size = sizeof address;
+    ::getsockname(descriptor, reinterpret_cast<sockaddr*>(&address), &size);
+    port = ntohs(address.sin_port);
+  }
+  ~DeafListener() { ::close(descriptor); }
+  int descriptor;
+  std::uint16_t port = 0;
+};
+
+}  // namespace
+
+TEST_CASE("a request comes back as the message it was answered with") {
+  for (const io::Backend backend : {io::Backend::epoll, io::Backend::automatic}) {
+    ServedBench node({}, backend);
+    Client client = connected(node);
+    const auto answer = client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
+    REQUIRE(answer.has_value());
+    REQUIRE(answer->as<Deposit>() != nullptr);
+    CHECK(answer->as<Deposit>()->amount() == 250);
+    CHECK(answer->as<Withdraw>() == nullptr);
+    CHECK(client.node().session != 0);
+    CHECK(client.in_flight() == 0);
+  }
+}
+
+TEST_CASE("a struct message and a query go the same way") {
+  ServedBench node;
+  Client client = connected(node);
+  const auto bumped = client.request<Bump>(ref<Teller>(1), std::int64_t{-3});
+  REQUIRE(bumped.has_value());
+  CHECK(bumped->as<Bump>()->amount() == -3);
+  const auto asked = client.request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE(asked.has_value());
+  CHECK(asked->as<GetBalance>()->account() == 44);
+}
+
+TEST_CASE("many requests may be in flight and be collected in any order") {
+  ServedBench node;
+  Client client = connected(node);
+  std::vector<std::uint64_t> numbers;
+  for (std::int64_t i = 0; i != 20'000; ++i) {
+    const auto number = client.send<Deposit>(ref<Teller>(1), std::uint64_t{1}, i);
+    REQUIRE(number.has_value());
+    numbers.push_back(*number);
+  }
+  for (std::size_t i = numbers.size(); i-- != 10'000;) {
+    const auto answer = client.collect(numbers[i]);
+    REQUIRE(answer.has_value());
+    CHECK(answer->as<Deposit>()->amount() == static_cast<std::int64_t>(i));
+  }
+  std::size_t rest = 0;
+  for (; client.in_flight() != 0; ++rest) REQUIRE(client.collect_any().has_value());
+  CHECK(rest == 10'000);
+}
+
+TEST_CASE("what the node refuses is an error with its code, and the connection goes on") {
+  ServedBench node;
+  Client client = connected(node);
+  const auto number = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {});
+  REQUIRE(number.has_value());
+  const auto refused = client.collect(*number);
+  REQUIRE_FALSE(refused.has_value());
+  CHECK(refused.error().kind == Kind::refused);
+  CHECK(refused.error().code == wire::WireError::unknown_type);
+  CHECK(refused.error().message.find("receives") != std::string::npos);
+  CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
+}
+
+TEST_CASE("a message beyond the node's limit is not sent") {
+  ServedBench node;
+  Client client = connected(node);
+  const std::vector<std::byte> large(client.node().max_payload_bytes + 1);
+  const auto sent = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large);
+  REQUIRE_FALSE(sent.has_value());
+  CHECK(sent.error().kind == Kind::misuse);
+  CHECK(client.in_flight() == 0);
+}
+
+TEST_CASE("a number that is not in flight cannot be collected") {
+  ServedBench node;
+  Client client = connected(node);
+  CHECK(client.collect(99).error().kind == Kind::misuse);
+  CHECK(client.collect_any().error().kind == Kind::misuse);
+}
+
+TEST_CASE("an answer that does not come in time is a timeout, and the next request is answered") {
+  ServedBench node;
+  Client client = connected(node, std::chrono::milliseconds(50));
+  node.set_silent(true);
+  const auto late = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
+  REQUIRE_FALSE(late.has_value());
+  CHECK(late.error().kind == Kind::timeout);
+  node.set_silent(false);
+  Client patient = connected(node);
+  CHECK(patient.request<Bump>(ref<Teller>(1), std::int64_t{2}).has_value());
+}
+
+TEST_CASE("a node that stops closes its clients, and calls that find no other in time say so") {
+  ServedBench node;
+  Client client = connected(node, std::chrono::milliseconds(300));
+  node.stop();
+  ClientError error;
+  for (;;) {
+    const auto answer = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
+    if (answer) continue;
+    error = answer.error();
+    break;
+  }
+  CHECK(error.kind == Kind::closed);
+  CHECK(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).error().kind == Kind::closed);
+}
+
+TEST_CASE("a request that could not be sent yet is in flight, and its number is told") {
+  auto node = std::make_unique<ServedBench>();
+  Client client = connected(*node, std::chrono::milliseconds(100));
+  node.reset();
+  std::size_t told = 0;
+  for (std::int64_t i = 0; i != 2000; ++i)  // more than is gathered before it is handed to the kernel
+    if (client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44})) ++told;
+  CHECK(told == 2000);
+  CHECK(client.in_flight() == told);
+}
+
+TEST_CASE("what times out stays in flight and can be collected later") {
+  ServedBench node;
+  Client client = connected(node, std::chrono::milliseconds(50));
+  node.set_silent(true);
+  const auto number = client.send<Bump>(ref<Teller>(1), std::int64_t{7});
+  REQUIRE(number.has_value());
+  CHECK(client.collect(*number).error().kind == Kind::timeout);
+  CHECK(client.in_flight() == 1);
+  node.set_silent(false);
+  auto answer = client.collect(*number);
+  for (int i = 0; i < 100 && !answer; ++i) answer = client.collect(*number);
+  REQUIRE(answer.has_value());
+  CHECK(answer->as<Bump>()->amount() == 7);
+}
+
+TEST_CASE("a node that has forgotten the session leaves open requests unknown, and the next go on in a new one") {
+  auto node = std::make_unique<ServedBench>();
+  const std::uint16_t port = node->port();
+  Client client = connected(*node);
+  REQUIRE(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
+  node->set_silent(true);
+  const auto open = client.send<Bump>(ref<Teller>(1), std::int64_t{2});
+  REQUIRE(open.has_value());
+  REQUIRE(client.flush().has_value());
+  node.reset();
+  node = std::make_unique<ServedBench>(NodeBench::Options{}, io::Backend::epoll, port);
+  CHECK(client.collect(*open).error().kind == Kind::unknown);
+  const auto next = client.request<Bump>(ref<Teller>(1), std::int64_t{3});
+  REQUIRE(next.has_value());
+  CHECK(next->as<Bump>()->amount() == 3);
+}
+
+TEST_CASE("queries do not hide that a session is idle, and need none") {
+  NodeBench::Options options;
+  options.perimeter.codec.session_expiry_ms = 100;
+  ServedBench node(options);
+  Client client = connected(node);
+  REQUIRE(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
+  const std::uint64_t first = client.node().session;
+  CHECK(first != 0);
+  for (int i = 0; i < 4; ++i) {
+    std::this_thread::sleep_for(std::chrono::milliseconds(20));
+    CHECK(client.request<GetBalance>(ref<Teller>(1), std::uint64_t{7}).has_value());
+  }
+  CHECK(client.node().session == 0);
+  CHECK(node.connections() == 2);
+  CHECK(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
+  CHECK(client.node().session > first);
+}
+
+TEST_CASE("nobody at an address, and somebody who says nothing, are both unreachable, in time") {
+  std::uint16_t free_port = 0;
+  {
+    free_port = DeafListener().port;
+  }
+  const auto nobody = Client::connect({.port = free_port});
+  REQUIRE_FALSE(nobody.has_value());
+  CHECK(nobody.error().kind == Kind::unreachable);
+  CHECK(nobody.error().message.find(std::to_string(free_port)) != std::string::npos);
+
+  const DeafListener silent;
+  const auto unanswered = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
+  REQUIRE_FALSE(unanswered.has_value());
+  CHECK(unanswered.error().kind == Kind::unreachable);
+}
+
+TEST_CASE("a client of several nodes goes to the one that lets requests in, and on to another when that is gone") {
+  Leadership follows;
+  Leadership leads;
+  leads.stamping = true;
+  ServedBench follower({.leadership = &follows});
+  auto leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads});
+  ServedBench next({.leadership = &leads});
+  auto client = Client::connect({.port = follower.port(),
+                                 .others = {{.port = leader->port()}, {.port = next.port()}},
+                                 .request_timeout = std::chrono::seconds(20)});
+  REQUIRE_MESSAGE(client.has_value(), client.error().message);
+  const auto answer = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
+  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
+  CHECK(answer->as<Deposit>()->amount() == 250);
+  const std::uint64_t first_session = client->node().session;
+  CHECK(first_session != 0);
+  leader.reset();
+  // The next one has never heard of the session: these are not members of one cluster.
+  const auto again = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1});
+  CHECK((again.has_value() || again.error().kind == Kind::unknown));
+  CHECK(client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}).has_value());
+}
+
+TEST_CASE("a client that only asks goes to the node that leads, and stays where it is when older state will do") {
+  Leadership follows;
+  Leadership leads;
+  leads.stamping = true;
+  ServedBench follower({.leadership = &follows});
+  ServedBench leader({.leadership = &leads});
+  auto client = Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}});
+  REQUIRE(client.has_value());
+  for (std::uint64_t account = 1; account <= 3; ++account) {
+    const auto answer = client->query_stale<GetBalance>(ref<Teller>(1), account);
+    REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
+    CHECK(answer->as<GetBalance>()->account() == account);
+  }
+  CHECK(leader.connections() == 0);
+  for (std::uint64_t account = 1; account <= 3; ++account) {
+    const auto answer = client->request<GetBalance>(ref<Teller>(1), account);
+    REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
+    CHECK(answer->as<GetBalance>()->account() == account);
+  }
+  CHECK(leader.connections() == 1);
+  CHECK(follower.connections() == 1);
+}
+
+TEST_CASE("while nobody leads, a client that only asks tries each node now and then, and is answered in the end") {
+  Leadership one;
+  Leadership other;
+  ServedBench first({.leadership = &one});
+  ServedBench second({.leadership = &other});
+  auto client = Client::connect(
+      {.port = first.port(), .others = {{.port = second.port()}}, .request_timeout = std::chrono::milliseconds(200)});
+  REQUIRE(client.has_value());
+  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE(number.has_value());
+  const auto early = client->collect(*number);
+  REQUIRE_FALSE(early.has_value());
+  CHECK((early.error().kind == Kind::closed || early.error().kind == Kind::timeout));
+  CHECK(first.connections() + second.connections() < 100);
+  other.stamping = true;
+  auto answer = client->collect(*number);
+  for (int i = 0; i < 100 && !answer; ++i) answer = client->collect(*number);
+  CHECK(answer.has_value());
+}
+
+TEST_CASE("of several nodes, one that owes an answer and is silent is left for the next") {
+  ServedBench hung;
+  ServedBench node;
+  auto client = Client::connect({.port = hung.port(),
+                                 .others = {{.port = node.port()}},
+                                 .request_timeout = std::chrono::seconds(20),
+                                 .silence_timeout = std::chrono::milliseconds(100)});
+  REQUIRE(client.has_value());
+  hung.set_silent(true);
+  const auto answer = client->request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
+  CHECK(answer->as<GetBalance>()->account() == 44);
+}
+
+TEST_CASE("of several nodes, none is left for a pause that the program made itself") {
+  ServedBench node;
+  ServedBench other;
+  auto client = Client::connect({.port = node.port(),
+                                 .others = {{.port = other.port()}},
+                                 .request_timeout = std::chrono::seconds(20),
+                                 .silence_timeout = std::chrono::seconds(1)});
+  REQUIRE(client.has_value());
+  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE(number.has_value());
+  std::this_thread::sleep_for(std::chrono::milliseconds(1100));
+  CHECK(client->collect(*number).has_value());
+  CHECK(other.connections() == 0);
+}
+
+TEST_CASE("of two nodes that are silent, neither is waited for for ever, and one may yet answer") {
+  ServedBench first;
+  ServedBench second;
+  auto client = Client::connect({.port = first.port(),
+                                 .others = {{.port = second.port()}},
+                                 .request_timeout = std::chrono::milliseconds(300),
+                                 .silence_timeout = std::chrono::milliseconds(50)});
+  REQUIRE(client.has_value());
+  first.set_silent(true);
+  second.set_silent(true);
+  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE(number.has_value());
+  const auto late = client->collect(*number);
+  REQUIRE_FALSE(late.has_value());
+  CHECK((late.error().kind == Kind::timeout || late.error().kind == Kind::closed));
+  first.set_silent(false);
+  auto answer = client->collect(*number);
+  for (int i = 0; i < 100 && !answer; ++i) answer = client->collect(*number);
+  CHECK(answer.has_value());
+}
+
+TEST_CASE("of several nodes, one that takes long over its hello is waited for when there is no other") {
+  Leadership follows;
+  Leadership leads;
+  leads.stamping = true;
+  ServedBench follower({.leadership = &follows});
+  auto leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads});
+  const std::uint16_t port = leader->port();
+  auto client = Client::connect({.port = port,
+                                 .others = {{.port = follower.port()}},
+                                 .connect_timeout = std::chrono::milliseconds(100),
+                                 .request_timeout = std::chrono::seconds(20)});
+  REQUIRE_MESSAGE(client.has_value(), client.error().message);
+  leader.reset();
+  leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads}, io::Backend::epoll, port);
+  leader->set_pause(std::chrono::milliseconds(200));
+  const auto answer = client->request<Bump>(ref<Teller>(1), std::int64_t{7});
+  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
+  CHECK(answer->as<Bump>()->amount() == 7);
+}
+
+TEST_CASE("of several nodes, one that says nothing leaves the others their time") {
+  const DeafListener deaf;
+  ServedBench node;
+  const auto client = Client::connect(
+      {.port = deaf.port, .others = {{.port = node.port()}}, .connect_timeout = std::chrono::milliseconds(600)});
+  CHECK(client.has_value());
+}

@@ -1,0 +1,13 @@
+# SPDX-License-Identifier: Apache-2.0
+clients_sources = files(
+  'cpp/client.cpp',
+  'cpp/connection.cpp',
+  'cpp/socket.cpp',
+)
+clients_deps = [actors_dep, declare_dependency(include_directories: 'cpp')]
+clients_lib = static_library('lockstep_clients', clients_sources, dependencies: [clients_deps, pch_dep])
+clients_dep = declare_dependency(link_with: clients_lib, dependencies: clients_deps)
+
+threads_tests += files(
+  'cpp/client_test.cpp',
+)

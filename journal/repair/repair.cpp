@@ -1,0 +1,362 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/repair/repair.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+#include <optional>
+#include <ranges>
+
+#include "base/assert.hpp"
+#include "journal/read/damaged_header.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/disk/file_copy.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/write/recovery.hpp"
+#include "journal/repair/segment_builder.hpp"
+#include "journal/read/segment_scan.hpp"
+
+namespace lockstep {
+namespace {
+
+std::string path_of(const std::string& directory, std::uint64_t id) {
+  return directory + "/" + segment_name(id);
+}
+
+/// The header a segment is written anew with.
+Result<SegmentHeader> header_for(Disk& disk, const std::string& directory, std::uint64_t id, const HardState& state) {
+  BlockStream segment(disk);
+  const bool own = segment.open(path_of(directory, id)) && segment.header_known() &&
+                   segment.header().segment_id == id && segment.header().cluster_id == state.cluster_id;
+  if (own) return segment.header();
+  if (const auto header = derived_segment_header(disk, directory, id, state, true)) return *header;
+  return fail(ErrorCode::corrupt, fmt::format("nothing in {} tells what the header of {} was; restore {} from a backup "
+                                              "or another replica",
+                                              directory, segment_name(id), directory));
+}
+
+/// Makes the file that is ready under `temporary` the segment, and keeps a copy of the one it replaces.
+Result<void> replace_segment(Disk& disk, const std::string& directory, std::uint64_t id, const std::string& temporary) {
+  const auto files = list_journal(disk, directory);
+  if (!files) return std::unexpected(files.error());
+  if (std::ranges::binary_search(files->segments, id))
+    if (auto kept = keep_bad_copy(disk, directory, id); !kept) return kept;
+  if (auto renamed = disk.rename(temporary, path_of(directory, id)); !renamed) return renamed;
+  return disk.sync_directory(directory);
+}
+
+/// The segment as it is, but for its header.
+Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_t id, const SegmentHeader& header) {
+  const std::string name = segment_name(id) + ".tmp";
+  if (auto copied = copy_damaged_file(disk, path_of(directory, id), directory, name); !copied) return copied;
+  auto file = disk.open(directory + "/" + name, OpenMode::write_direct);
+  if (!file) return std::unexpected(file.error());
+  AlignedBuffer sector(sizeof header);
+  std::memcpy(sector.data(), &header, sizeof header);
+  auto result = disk.write(*file, 0, sector.span());
+  if (result) result = disk.sync(*file);
+  disk.close(*file);
+  if (result) result = replace_segment(disk, directory, id, directory + "/" + name);
+  if (!result) static_cast<void>(disk.remove(directory + "/" + name));
+  return result;
+}
+
+class Filling {
+ public:
+  Filling(Disk& disk, const std::string& directory, const Hole& hole, std::span<const StoredBatch> batches)
+      : disk_(disk), directory_(directory), hole_(hole), batches_(batches) {}
+  Result<std::size_t> run();
+
+ private:
+  /// A sound block of the damaged segment that is worth keeping.
+  struct Kept {
+    std::uint64_t offset = 0;
+    BlockHeader header;
+    HistoryPosition after;
+    bool is_behind = false;  ///< the hole
+  };
+  Result<void> check_batches() const;
+  Result<void> gather();
+  [[nodiscard]] std::size_t find_hole() const;
+  Result<void> write_file(SegmentBuilder& file, std::size_t& filled);
+  Result<void> add_kept(SegmentBuilder& file, const Kept& kept);
+  Result<void> add_schema(SegmentBuilder& file);
+
+  Disk& disk_;
+  const std::string& directory_;
+  const Hole& hole_;
+  std::span<const StoredBatch> batches_;
+  HardState state_;
+  HistoryPosition before_;  ///< what the segment's first block follows from
+  std::vector<Kept> kept_;
+  std::uint64_t bytes_behind_ = 0;
+};
+
+Result<void> Filling::check_batches() const {
+  HistoryPosition position = hole_.before;
+  for (const auto& [batch, term, is_committed] : batches_) {
+    const BatchHeader& header = *batch.header;
+    const auto refuse = [&](std::string_view why) {
+      return fail(ErrorCode::diverged,
+                  fmt::format("batch {} does not fill the hole behind batch {} of {}/{}: {}", header.index,
+                              position.index, directory_, segment_name(hole_.segment_id), why));
+    };
+    if (header.index != position.index + 1) return refuse("its index does not follow");
+    if (header.first_seq != position.seq + 1) return refuse("its sequence numbers do not follow");
+    if (header.prev_chain != position.chain) return refuse("its chain does not follow");
+    if (const auto defect = batch_defect(batch)) return refuse(*defect);
+    position = position_after(header);
+    if (hole_.chain && header.index > hole_.last_index) return refuse("the hole ends before it");
+    if (hole_.chain && header.index == hole_.last_index && header.chain != *hole_.chain)
+      return refuse("its chain differs from what follows the hole");
+    if (hole_.term_behind != 0 && term > hole_.term_behind)
+      return refuse("what follows the hole is of an earlier term");
+  }
+  return {};
+}
+
+Result<void> Filling::gather() {
+  before_ = hole_.before;
+  BlockStream segment(disk_);
+  if (!open_past_header(segment, disk_, directory_, hole_.segment_id, state_) || !segment.header_known()) return {};
+  do {
+    for (;;) {
+      const BlockExamination block = segment.examine();
+      if (auto error = unusable(segment, block, true)) return std::unexpected(std::move(*error));
+      if (block.verdict != BlockVerdict::valid) break;
+      const HistoryPosition before =
+          is_ignorable(block.header->type) && !kept_.empty() ? kept_.back().after : position_before(*block.header);
+      kept_.push_back({segment.offset(), *block.header, position_behind(before, block)});
+      segment.accept(block);
+    }
+  } while (segment.resume_behind());
+  const auto behind = kept_.begin() + static_cast<std::ptrdiff_t>(find_hole());
+  if (behind != kept_.begin()) before_ = position_before(kept_.front().header);
+  // Where the history's end is gone, what is still there belongs to none.
+  if (!hole_.chain)
+    kept_.erase(behind, kept_.end());
+  else
+    for (Kept& kept : std::ranges::subrange(behind, kept_.end())) kept.is_behind = true;
+  std::erase_if(kept_, [](const Kept& kept) {
+    return kept.header.type == BlockType::mark || kept.header.type == BlockType::seal;
+  });
+  for (const Kept& kept : kept_) bytes_behind_ += kept.is_behind ? kept.header.total_bytes : 0;
+  return {};
+}
+
+/// How many of the blocks stand before the hole: it is where they cease to follow one another, at the batch before it.
+/// An index alone does not tell, since it runs back where batches were taken back. A history without an end goes on
+/// behind that batch, whatever else followed.
+std::size_t Filling::find_hole() const {
+  if (hole_.header != Hole::Header::sound || (hole_.chain && !hole_.lacks_batches())) return kept_.size();
+  for (std::size_t i = 1; i < kept_.size(); ++i)
+    if (kept_[i - 1].after == hole_.before &&
+        (!hole_.chain ||
+         (!is_ignorable(kept_[i].header.type) && continuity_defect(hole_.before, kept_[i].header).has_value())))
+      return i;
+  return !kept_.empty() && kept_.back().after == hole_.before ? kept_.size() : 0;
+}
+
+/// Batches explain themselves by the schema before them; another segment has it too.
+Result<void> Filling::add_schema(SegmentBuilder& file) {
+  const std::uint64_t wanted = !kept_.empty()      ? kept_.front().header.schema_id
+                               : !batches_.empty() ? batches_.front().batch.header->schema_id
+                                                   : 0;
+  const bool has_one = std::ranges::any_of(kept_, [](const Kept& k) { return k.header.type == BlockType::schema; });
+  if (wanted == 0 || has_one) return {};
+  auto files = list_journal(disk_, directory_);
+  if (!files) return std::unexpected(files.error());
+  for (const std::uint64_t id : files->segments) {
+    BlockStream segment(disk_);
+    if (!segment.open(path_of(directory_, id)) || !segment.header_known()) continue;
+    const BlockExamination block = segment.examine();
+    const bool found = block.verdict == BlockVerdict::valid && block.header->type == BlockType::schema &&
+                       block.header->schema_id == wanted;
+    if (!found || block.header->total_bytes + bytes_behind_ > file.room()) continue;
+    BlockHeader header = control_header(BlockType::schema, segment.header(), before_);
+    header.schema_id = wanted;
+    return file.add(header, block.payload);
+  }
+  return {};
+}
+
+Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
+  auto source = disk_.open(path_of(directory_, hole_.segment_id), OpenMode::read);
+  if (!source) return std::unexpected(source.error());
+  AlignedBuffer block(kept.header.total_bytes);
+  const auto got = disk_.read(*source, kept.offset, block.span());
+  disk_.close(*source);
+  if (!got) return std::unexpected(got.error());
+  const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
+  const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
+  if (*got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
+    return fail(ErrorCode::io,
+                fmt::format("{} reads differently each time; check its disk", path_of(directory_, hole_.segment_id)));
+  return file.add(kept.header, payload.first(kept.header.payload_bytes));
+}
+
+Result<void> Filling::write_file(SegmentBuilder& file, std::size_t& filled) {
+  if (auto started = file.start(); !started) return started;
+  if (auto added = add_schema(file); !added) return added;
+  for (const Kept& kept : kept_)
+    if (!kept.is_behind)
+      if (auto added = add_kept(file, kept); !added) return added;
+  for (; filled < batches_.size(); ++filled) {
+    const auto& [batch, term, is_committed] = batches_[filled];
+    if (block_total_bytes(batch.payload.size()) + bytes_behind_ > file.room()) break;
+    BlockHeader header = batch_block(*batch.header);
+    header.term = term;
+    header.commit_index = term == 0 || !is_committed ? 0 : batch.header->index;
+    if (auto added = file.add(header, batch.payload); !added) return added;
+  }
+  for (const Kept& kept : kept_)
+    if (kept.is_behind)
+      if (auto added = add_kept(file, kept); !added) return added;
+  return file.finish();
+}
+
+Result<std::size_t> Filling::run() {
+  if (auto checked = check_batches(); !checked) return std::unexpected(checked.error());
+  const auto state = look_at_hard_state(disk_, directory_);
+  if (!state) return std::unexpected(state.error());
+  state_ = *state;
+  const auto header = header_for(disk_, directory_, hole_.segment_id, state_);
+  if (!header) return std::unexpected(header.error());
+  if (hole_.header == Hole::Header::restored) {
+    if (auto written = write_header(disk_, directory_, hole_.segment_id, *header); !written)
+      return std::unexpected(written.error());
+    return 0;
+  }
+  if (auto gathered = gather(); !gathered) return std::unexpected(gathered.error());
+
+  const std::string temporary = path_of(directory_, hole_.segment_id) + ".tmp";
+  std::size_t filled = 0;
+  Result<void> result;
+  {
+    SegmentBuilder file(disk_, temporary, *header, before_);
+    result = write_file(file, filled);
+  }
+  if (result) result = replace_segment(disk_, directory_, hole_.segment_id, temporary);
+  if (result) return filled;
+  static_cast<void>(disk_.remove(temporary));
+  return std::unexpected(result.error());
+}
+
+std::string range_text(const Hole& hole) {
+  return hole.chain ? fmt::format("batches {} to {}", hole.before.index + 1, hole.last_index)
+                    : fmt::format("batches {} to {} at least", hole.before.index + 1, hole.last_index);
+}
+
+/// What a hole's repair did, in a line.
+std::string done_text(const Hole& hole) {
+  const std::string name = segment_name(hole.segment_id);
+  return hole.header == Hole::Header::restored
+             ? fmt::format(
+                   "{}: its header is what it was again ({}); the damaged file is kept, with .bad behind its name",
+                   name, hole.cause)
+             : fmt::format(
+                   "{}: written anew from its sound blocks ({}); the damaged file is kept, with .bad behind its name",
+                   name, hole.cause);
+}
+
+/// Writing a segment anew ends it where its sound blocks end: not to be done over what only an operator gives up, nor
+/// over an end that is known to have been there.
+bool may_be_written(std::span<const Hole> holes, const Hole& hole, bool accept_tail) {
+  if (hole.lacks_batches()) return false;
+  if (hole.header == Hole::Header::restored) return true;
+  return std::ranges::none_of(holes, [&](const Hole& other) {
+    if (other.segment_id != hole.segment_id || !other.lacks_batches()) return false;
+    return other.is_doubted ? !accept_tail : !other.chain || hole.header == Hole::Header::derived;
+  });
+}
+
+/// Which hole needs no other data, the first of them; holes.size() when none does.
+std::size_t find_derivable(std::span<const Hole> holes, bool accept_tail) {
+  const auto found =
+      std::ranges::find_if(holes, [&](const Hole& hole) { return may_be_written(holes, hole, accept_tail); });
+  return static_cast<std::size_t>(found - holes.begin());
+}
+
+}  // namespace
+
+std::string describe(const Hole& hole) {
+  return fmt::format("{}: {}: {}", segment_name(hole.segment_id),
+                     hole.lacks_batches() ? range_text(hole) + " are missing" : "no batch is missing", hole.cause);
+}
+
+Result<std::size_t> fill_hole(Disk& disk, const std::string& directory, const Hole& hole,
+                              std::span<const StoredBatch> batches) {
+  return Filling(disk, directory, hole, batches).run();
+}
+
+Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Hole& hole) {
+  const auto state = look_at_hard_state(disk, directory);
+  if (!state) return std::unexpected(state.error());
+  const auto header = header_for(disk, directory, hole.segment_id, *state);
+  return header ? Result<std::uint64_t>(header->segment_bytes) : std::unexpected(header.error());
+}
+
+/// The state that says so comes first, then the segments behind from the last one on: a crash at any step leaves the
+/// hole, or the journal that ends before it.
+Result<void> end_before_hole(Disk& disk, const std::string& directory, HardStateFile& state, const Hole& hole) {
+  HardState next = state.value();
+  LOCKSTEP_ASSERT(hole.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::limbo,
+                  "a journal would end before what is known to be there");
+  next.newest_segment_id = hole.segment_id;
+  if (auto stored = state.store(next); !stored) return stored;
+  const auto files = list_journal(disk, directory);
+  if (!files) return std::unexpected(files.error());
+  for (const std::uint64_t id : std::ranges::reverse_view(files->segments)) {
+    if (id <= hole.segment_id) break;
+    if (auto kept = keep_bad_copy(disk, directory, id); !kept) return kept;
+    if (auto removed = disk.remove(path_of(directory, id)); !removed) return removed;
+    if (auto synced = disk.sync_directory(directory); !synced) return synced;
+  }
+  Hole end = hole;
+  end.chain.reset();
+  end.header = Hole::Header::sound;
+  const auto written = fill_hole(disk, directory, end, {});
+  return written ? Result<void>{} : std::unexpected(written.error());
+}
+
+Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bool accept_tail) {
+  if (auto there = require_journal(disk, directory); !there) return std::unexpected(there.error());
+  RepairReport report;
+  {
+    const auto lock = DirectoryLock::take(disk, directory);
+    if (!lock) return std::unexpected(lock.error());
+    for (std::optional<Hole> last;;) {
+      auto holes = find_holes(disk, directory);
+      if (!holes) return std::unexpected(holes.error());
+      const std::size_t derivable = find_derivable(*holes, accept_tail);
+      const Hole* next = derivable < holes->size() ? &(*holes)[derivable] : nullptr;
+      const bool no_progress = next != nullptr && last && last->segment_id == next->segment_id &&
+                               last->before == next->before && last->header == next->header;
+      if (next == nullptr || no_progress) {
+        report.left = std::move(*holes);
+        break;
+      }
+      if (auto filled = fill_hole(disk, directory, *next, {}); !filled) return std::unexpected(filled.error());
+      last = *next;
+      report.done.push_back(done_text(*next));
+    }
+  }
+  if (!report.left.empty() || !accept_tail) return report;
+  const auto info = inspect_journal(disk, directory, InspectDepth::blocks);
+  if (!info) return std::unexpected(info.error());
+  // Without one there is nothing to give up, and all else is the next start's.
+  if (std::ranges::find(info->findings, TailClass::ambiguous, &Finding::tail) == info->findings.end()) return report;
+  std::vector<Finding> findings;
+  const auto recovered = recover(disk, {.directory = directory, .create = false, .accept_tail = true}, &findings);
+  if (!recovered) return std::unexpected(recovered.error());
+  for (const Finding& finding : findings)
+    report.done.push_back(
+        finding.tail == TailClass::ambiguous
+            ? fmt::format("{}; cut: the history ends at batch {}; the file is kept as it was with .bad behind its name",
+                          describe(finding), recovered->position.index)
+            : fmt::format("{}; cut, or left out, as a start does", describe(finding)));
+  return report;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,185 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/snapshot/snapshot_install.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+#include "base/aligned_buffer.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/disk/directory_lock.hpp"
+#include "journal/snapshot/sealed_start.hpp"
+#include "journal/snapshot/snapshots.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr const char* temporary_name = "install.tmp";
+
+Digest checksum_of(const InstallPage& page) {
+  return xxh3_128(object_bytes(page).subspan(sizeof(Digest)));
+}
+
+Result<InstallPage> read_page(Disk& disk, const std::string& path) {
+  auto file = disk.open(path, OpenMode::read);
+  if (!file) return std::unexpected(file.error());
+  InstallPage page;
+  const auto got = disk.read(*file, 0, std::as_writable_bytes(std::span(&page, 1)));
+  disk.close(*file);
+  if (!got) return std::unexpected(got.error());
+  if (*got == sizeof page && page.magic == install_magic && page.version > install_version)
+    return fail(ErrorCode::incompatible, fmt::format("{}: written by a newer version; use that", path));
+  if (*got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
+      page.checksum != checksum_of(page))
+    return fail(ErrorCode::corrupt,
+                fmt::format("{}: what was decided about a fetched snapshot cannot be read; take a copy of another "
+                            "member's journal",
+                            path));
+  return page;
+}
+
+/// One install, from whatever a crash left of it.
+class Install {
+ public:
+  Install(Disk& disk, const std::string& directory, const InstallPage& page)
+      : disk_(disk), directory_(directory), page_(page) {}
+
+  Result<void> carry_out();
+
+ private:
+  [[nodiscard]] std::string path(const std::string& name) const { return directory_ + "/" + name; }
+  Result<SnapshotHeader> take_snapshot();
+  Result<void> begin_journal(HardStateFile& state, const SnapshotHeader& header);
+  Result<void> clean_up();
+
+  Disk& disk_;
+  const std::string& directory_;
+  const InstallPage& page_;
+};
+
+Result<void> Install::carry_out() {
+  auto state = HardStateFile::open(disk_, directory_);
+  if (!state) return std::unexpected(state.error());
+  if (auto locked = lock_with_patience(disk_, state->file(), held_by_another(directory_)); !locked) return locked;
+  if (state->value().cluster_id != page_.cluster_id)
+    return fail(ErrorCode::incompatible,
+                fmt::format("{}: of another cluster than the journal; remove it", path(install_name)));
+  const bool named = state->value().snapshot_index == page_.index && state->value().snapshot_digest == page_.digest;
+  if (!named) {
+    auto header = take_snapshot();
+    if (!header) return std::unexpected(header.error());
+    if (auto begun = begin_journal(*state, *header); !begun) return begun;
+  }
+  return clean_up();
+}
+
+/// Under its name, durably; of the bytes that were decided on.
+Result<SnapshotHeader> Install::take_snapshot() {
+  const auto names = disk_.list(directory_);
+  if (!names) return std::unexpected(names.error());
+  const std::string named = path(snapshot_name(page_.index));
+  if (std::ranges::find(*names, install_snapshot_name) != names->end())
+    if (auto renamed = disk_.rename(path(install_snapshot_name), named); !renamed)
+      return std::unexpected(renamed.error());
+  if (auto synced = disk_.sync_directory(directory_); !synced) return std::unexpected(synced.error());
+  const auto snapshot = SnapshotReader::open(disk_, named);
+  if (!snapshot) return std::unexpected(snapshot.error());
+  if (snapshot->digest() != page_.digest || snapshot->header().chain != page_.chain)
+    return fail(ErrorCode::corrupt, fmt::format("{} is not the snapshot that was fetched to go on from", named));
+  return snapshot->header();
+}
+
+/// From the store on, the old segments are as good as gone.
+Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& header) {
+  const auto files = list_journal(disk_, directory_);
+  if (!files) return std::unexpected(files.error());
+  for (const std::string& half_made : files->temporary)  // of a segment, by a crash
+    if (auto removed = disk_.remove(path(half_made)); !removed) return removed;
+  HardState next = state.value();
+  std::uint64_t last = std::max<std::uint64_t>(next.newest_segment_id, 1);
+  if (!files->segments.empty()) last = std::max(last, files->segments.back());
+  if (auto made = make_sealed_start(disk_, directory_, header, next.replica_id, last + 1); !made) return made;
+  next.oldest_segment_id = next.newest_segment_id = last + 1;
+  next.snapshot_index = next.durable_index = page_.index;
+  next.snapshot_chain = next.durable_chain = page_.chain;
+  next.snapshot_digest = page_.digest;
+  next.previous_snapshot_index = 0;
+  next.config_index = page_.config_index;
+  next.config_bytes = page_.config_bytes;
+  std::memcpy(next.config, page_.config, sizeof next.config);
+  const auto base = log_base_of(next);
+  if (!base) return std::unexpected(base.error());
+  next.snapshot_term = (*base)->term;
+  if (next.limbo_index <= page_.index) next.recovery_state = RecoveryState::normal, next.limbo_index = 0;
+  return state.store(next);
+}
+
+Result<void> Install::clean_up() {
+  const auto others = list_snapshots(disk_, directory_);
+  if (!others) return std::unexpected(others.error());
+  for (const std::uint64_t index : *others) {
+    if (index == page_.index) continue;
+    if (auto removed = disk_.remove(path(snapshot_name(index))); !removed) return removed;
+  }
+  if (auto removed = disk_.remove(path(install_name)); !removed) return removed;
+  return disk_.sync_directory(directory_);
+}
+
+}  // namespace
+
+Result<void> decide_install(Disk& disk, const std::string& directory, const ClusterId& cluster, const Digest& chain,
+                            const Digest& digest, const LogBase& base) {
+  HardState place;
+  put_log_base(base, place);
+  InstallPage page;
+  page.cluster_id = cluster;
+  page.index = base.index;
+  page.chain = chain;
+  page.digest = digest;
+  page.config_index = place.config_index;
+  page.config_bytes = place.config_bytes;
+  std::memcpy(page.config, place.config, sizeof page.config);
+  page.checksum = checksum_of(page);
+  const std::string temporary = directory + "/" + temporary_name;
+  static_cast<void>(disk.remove(temporary));
+  auto file = disk.open(temporary, OpenMode::create_direct);
+  if (!file) return std::unexpected(file.error());
+  AlignedBuffer bytes(sizeof page);
+  std::memcpy(bytes.data(), &page, sizeof page);
+  auto result = disk.write(*file, 0, bytes.span());
+  if (result) result = disk.sync(*file);
+  disk.close(*file);
+  // The name of what it speaks of is durable before its own.
+  if (result) result = disk.sync_directory(directory);
+  if (result) result = disk.rename(temporary, directory + "/" + install_name);
+  if (result) result = disk.sync_directory(directory);
+  return result;
+}
+
+Result<bool> carry_out_install(Disk& disk, const std::string& directory) {
+  const auto there = disk.list(directory);
+  if (!there) return false;  // no directory: a start makes it, or refuses
+  const auto has = [](const std::vector<std::string>& names, const char* name) {
+    return std::ranges::find(names, name) != names.end();
+  };
+  if (!has(*there, install_name) && !has(*there, install_snapshot_name) && !has(*there, temporary_name)) return false;
+  const auto lock = DirectoryLock::take(disk, directory);
+  if (!lock) return std::unexpected(lock.error());
+  const auto names = disk.list(directory);
+  if (!names) return std::unexpected(names.error());
+  const bool decided = has(*names, install_name);
+  if (decided) {
+    const auto page = read_page(disk, directory + "/" + install_name);
+    if (!page) return std::unexpected(page.error());
+    if (auto done = Install(disk, directory, *page).carry_out(); !done) return std::unexpected(done.error());
+  }
+  for (const char* const name : {install_snapshot_name, temporary_name}) {
+    if (!has(*names, name) || (decided && name == install_snapshot_name)) continue;
+    if (auto removed = disk.remove(directory + "/" + name); !removed) return std::unexpected(removed.error());
+  }
+  return decided;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,145 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/snapshot/snapshot_install.hpp"
+
+#include <doctest/doctest.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "journal/format/directory.hpp"
+#include "journal/snapshot/snapshots.hpp"
+#include "journal/testing/example_snapshot.hpp"
+#include "journal/testing/golden.hpp"
+#include "journal/testing/journal_run.hpp"
+#include "journal/testing/memory_disk.hpp"
+
+namespace lockstep {
+namespace {
+
+const std::string directory = "member";
+const HistoryPosition far{500, 9000, 1'700'000'000'000'000'000, {17, 4}};
+const LogBase base{500, 6, 3, {std::byte{7}, std::byte{8}}};
+
+/// A member's journal of some segments with a snapshot of its own, and one it has fetched that is far ahead.
+struct Member {
+  Member() {
+    auto run = JournalRun::start(disk, directory, history, 7);
+    REQUIRE(run);
+    JournalWriter& writer = (*run)->writer();
+    for (int i = 0; i < 60; ++i) REQUIRE((*run)->append_random());
+    writer.store_vote(5, 3);
+    REQUIRE(writer.close());
+    cluster = writer.hard_state().cluster_id;
+    REQUIRE(ExampleSnapshot(position_after(history[39]), cluster, {{600}, {528, 9000}}).write(disk, directory));
+    const std::string name = directory + "/" + snapshot_name(far.index);
+    REQUIRE(ExampleSnapshot(far, cluster, {{700}, {528, 5000}}).write(disk, directory));
+    digest = SnapshotReader::open(disk, name)->digest();
+    REQUIRE(disk.rename(name, directory + "/" + install_snapshot_name));
+    REQUIRE(disk.sync_directory(directory));
+  }
+  [[nodiscard]] Result<void> decide() { return decide_install(disk, directory, cluster, far.chain, digest, base); }
+
+  MemoryDisk disk;
+  std::vector<BatchHeader> history;
+  ClusterId cluster;
+  Digest digest;
+};
+
+/// What a start finds: the batch at which the history ends.
+std::uint64_t start(MemoryDisk& disk) {
+  const auto installed = carry_out_install(disk, directory);
+  REQUIRE_MESSAGE(installed, installed.error().message);
+  const auto recovered = recover(disk, {.directory = directory, .seed = 3});
+  REQUIRE_MESSAGE(recovered, recovered.error().message);
+  return recovered->position.index;
+}
+
+void check_whole(MemoryDisk& disk, const Member& member) {
+  const auto choice = choose_snapshot(disk, directory);
+  REQUIRE_MESSAGE(choice, choice.error().message);
+  REQUIRE(choice->snapshot);
+  CHECK(choice->snapshot->digest() == member.digest);
+  CHECK(list_snapshots(disk, directory)->size() == 1);
+  const auto state = look_at_hard_state(disk, directory);
+  REQUIRE(state);
+  CHECK((state->term == 5 && state->voted_for == 3));
+  CHECK((state->snapshot_index == far.index && state->snapshot_term == base.term));
+  CHECK(log_base_of(*state).value() == base);
+  const auto files = list_journal(disk, directory);
+  REQUIRE(files);
+  CHECK(files->segments == std::vector<std::uint64_t>{state->oldest_segment_id});
+  const auto names = disk.list(directory);
+  CHECK(std::ranges::find(*names, install_name) == names->end());
+  CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
+}
+
+TEST_CASE("a member goes on behind the snapshot that it decided to install, with the vote it had") {
+  Member member;
+  REQUIRE(member.decide());
+  CHECK(start(member.disk) == far.index);
+  check_whole(member.disk, member);
+  // And appends there.
+  const auto again = recover(member.disk, {.directory = directory, .seed = 3});
+  REQUIRE(again);
+  CHECK(again->position == far);
+}
+
+TEST_CASE("a snapshot that was fetched and not decided on goes at the next start, and the journal stays") {
+  Member member;
+  CHECK(start(member.disk) == 60);
+  const auto names = member.disk.list(directory);
+  CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
+  CHECK_FALSE(carry_out_install(member.disk, directory).value());
+}
+
+TEST_CASE("a crash at any step of an install leaves the journal as it was or the snapshot in its place") {
+  Member whole;
+  const std::uint64_t before = whole.disk.operations();
+  REQUIRE(whole.decide());
+  const std::uint64_t decided = whole.disk.operations() - before;
+  REQUIRE(carry_out_install(whole.disk, directory));
+  const std::uint64_t steps = whole.disk.operations() - before;
+  REQUIRE(steps > 20);
+  std::uint64_t old = 0;
+  std::uint64_t installed = 0;
+  for (std::uint64_t at = 1; at <= steps; ++at) {
+    for (std::uint64_t seed = 1; seed <= 4; ++seed) {
+      CAPTURE(at);
+      CAPTURE(seed);
+      Member member;
+      member.disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
+      if (member.decide()) (void)carry_out_install(member.disk, directory);
+      MemoryDisk after = member.disk.after_power_cut(seed);
+      // A second crash, while what the first left is carried out.
+      after.fail_at(1 + (at * 7 + seed) % 20, MemoryDisk::Fault::power_cut, EIO);
+      (void)carry_out_install(after, directory);
+      MemoryDisk last = after.after_power_cut(seed);
+      const std::uint64_t end = start(last);
+      CHECK((end == 60 || end == far.index));
+      if (at > decided) CHECK(end == far.index);
+      if (end == far.index) check_whole(last, member);
+      ++(end == far.index ? installed : old);
+    }
+  }
+  CHECK(old > 0);
+  CHECK(installed > 0);
+}
+
+TEST_CASE("what was decided is a page of this layout, and a damaged one is refused") {
+  Member member;
+  REQUIRE(decide_install(member.disk, directory, {1, 2}, {3, 4}, {5, 6}, base));
+  const std::string path = directory + "/" + install_name;
+  const auto bytes = member.disk.bytes(path);
+  REQUIRE(bytes.size() == sizeof(InstallPage));
+  CHECK(dump(bytes) == golden("journal/golden/install_page.txt", bytes));
+  for (const std::uint64_t byte : {0U, 20U, 50U, 100U, 110U, 4000U}) {
+    MemoryDisk damaged = member.disk.copy();
+    damaged.flip_bit(path, byte * 8);
+    CHECK_FALSE(carry_out_install(damaged, directory));
+  }
+  CHECK(carry_out_install(member.disk, directory).error().code == ErrorCode::incompatible);  // another cluster's
+}
+
+}  // namespace
+}  // namespace lockstep

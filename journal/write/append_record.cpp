@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/write/append_record.hpp"
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+#include "base/aligned_buffer.hpp"
+#include "journal/format/batch.hpp"
+#include "journal/format/block.hpp"
+
+namespace lockstep {
+namespace {
+
+/// A batch of the one record.
+struct RecordBatch {
+  AlignedBuffer buffer;
+  BatchHeader header;
+
+  RecordBatch(const HistoryPosition& after, RecordHeader record, std::span<const std::byte> payload,
+              std::int64_t now_ns, std::uint64_t schema_id)
+      : buffer(record_bytes(payload.size())) {
+    record.length = static_cast<std::uint32_t>(payload.size());
+    record.seq = after.seq + 1;
+    record.timestamp_ns = std::max(after.time_ns, now_ns);
+    record.check = record_check(record, payload);
+    std::memcpy(buffer.data(), &record, sizeof record);
+    if (!payload.empty()) std::memcpy(buffer.data() + sizeof record, payload.data(), payload.size());
+    pad_for_journal(buffer.span(), record_bytes(payload.size()));
+    header = seal_batch(after, {.payload = buffer.span().first(record_bytes(payload.size())),
+                                .record_count = 1,
+                                .first_time_ns = record.timestamp_ns,
+                                .last_time_ns = record.timestamp_ns,
+                                .schema_id = schema_id});
+  }
+  [[nodiscard]] BatchView view() const { return {&header, buffer.span().first(header.payload_bytes)}; }
+};
+
+/// Turns the writer until `done`, or it has failed.
+template <class Done>
+Result<void> turn_until(JournalWriter& writer, Done&& done) {
+  for (std::int64_t turn_ns = 0; !done(); turn_ns += 1000) {
+    writer.poll(turn_ns);
+    if (writer.failure()) return std::unexpected(*writer.failure());
+    if (writer.out_of_space()) return std::unexpected(*writer.out_of_space());
+  }
+  return {};
+}
+
+}  // namespace
+
+Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeader record,
+                                  std::span<const std::byte> payload, std::int64_t now_ns,
+                                  std::span<const std::byte> schema, const JournalOptions& options,
+                                  std::uint64_t term) {
+  const HistoryPosition after = recovered.position;
+  auto writer = JournalWriter::open(disk, std::move(recovered), options, schema);
+  if (!writer) return std::unexpected(writer.error());
+  const RecordBatch batch(after, record, payload, now_ns, (*writer)->schema_id());
+  if (auto room = turn_until(**writer, [&] { return (*writer)->can_append(); }); !room)
+    return std::unexpected(room.error());
+  (*writer)->append(batch.view(), term);
+  if (auto durable = turn_until(**writer, [&] { return (*writer)->durable_index() == batch.header.index; }); !durable)
+    return std::unexpected(durable.error());
+  if (auto closed = (*writer)->close(); !closed) return std::unexpected(closed.error());
+  return batch.header;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,535 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <doctest/doctest.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "journal/format/directory.hpp"
+#include "journal/format/hash_log.hpp"
+#include "journal/read/holes.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/repair/repair.hpp"
+#include "journal/testing/journal_run.hpp"
+#include "journal/testing/memory_disk.hpp"
+
+namespace lockstep {
+namespace {
+
+const std::string directory = "data";
+
+/// A member's journal, with a model of its history beside it.
+struct Member {
+  explicit Member(int batches, std::uint64_t seed = 1) : maker(seed) {
+    start(seed);
+    append(batches);
+  }
+  void start(std::uint64_t seed) {
+    writer.reset();
+    auto recovered = recover(disk, {.directory = directory, .cluster = true, .seed = seed});
+    REQUIRE_MESSAGE(recovered, recovered.error().message);
+    REQUIRE(recovered->position.index == history.size());
+    auto opened = JournalWriter::open(disk, std::move(*recovered), small_journal, {});
+    REQUIRE(opened);
+    writer = std::move(*opened);
+  }
+  void poll(int turns = 1) {
+    for (int i = 0; i < turns; ++i) writer->poll(now_ns += 1000);
+  }
+  bool wait(auto until) {
+    for (int turn = 0; turn < 500; ++turn) {
+      if (until()) return true;
+      if (writer->failure()) return false;
+      poll();
+    }
+    return false;
+  }
+  bool append_one() {
+    if (!wait([&] { return writer->can_append(); })) return false;
+    alive.push_back(maker.make({1500}));
+    history.push_back(alive.back().header);
+    writer->append(alive.back().view());
+    return true;
+  }
+  bool settle() {
+    return wait([&] { return writer->durable_index() == history.size() && !writer->truncating(); });
+  }
+  void append(int batches) {
+    for (int i = 0; i < batches; ++i) REQUIRE(append_one());
+    REQUIRE(settle());
+  }
+  /// Another leader's history goes on from batch `index`.
+  Result<void> go_back(std::uint64_t index) {
+    const HistoryPosition target = index == 0 ? HistoryPosition{} : position_after(history[index - 1]);
+    if (auto asked = writer->truncate_to(target); !asked) return asked;
+    history.resize(index);
+    maker = BatchMaker(1000 + ++elections, target);
+    return {};
+  }
+  void check_history(MemoryDisk& where) {
+    CHECK(read_and_compare(where, directory, history).value() == history.size());
+    const auto info = inspect_journal(where, directory, InspectDepth::records);
+    REQUIRE_MESSAGE(info, info.error().message);
+    CHECK(info->sound());
+    CHECK(info->last.index == history.size());
+    CHECK(find_holes(where, directory)->empty());
+  }
+
+  MemoryDisk disk;
+  BatchMaker maker;
+  std::vector<BatchHeader> history;
+  std::deque<OwnedBatch> alive;
+  std::unique_ptr<JournalWriter> writer;
+  std::int64_t now_ns = 0;
+  std::uint64_t elections = 0;
+};
+
+std::vector<std::vector<std::byte>> payloads_of(MemoryDisk& disk) {
+  auto reader = JournalReader::open(disk, directory);
+  REQUIRE(reader);
+  std::vector<std::vector<std::byte>> payloads;
+  while (const auto batch = reader->next().value()) payloads.emplace_back(batch->payload.begin(), batch->payload.end());
+  return payloads;
+}
+
+/// The first such block of the first segment.
+void damage(MemoryDisk& disk, auto is_meant) {
+  const std::string path = directory + "/" + segment_name(1);
+  std::uint64_t at = sizeof(SegmentHeader);
+  for (BlockHeader header;; at += header.total_bytes) {
+    REQUIRE(at + sizeof header <= disk.bytes(path).size());
+    std::memcpy(&header, disk.bytes(path).data() + at, sizeof header);
+    REQUIRE(header.magic == block_magic);
+    if (is_meant(header)) break;
+  }
+  disk.overwrite(path, at, std::vector<std::byte>(64, std::byte{0x33}));
+}
+
+TEST_CASE("a suffix that lost an election is taken back, and the history goes on from there") {
+  Member member(10);
+  REQUIRE(member.go_back(7));
+  member.append(4);
+  member.check_history(member.disk);
+  CHECK(member.history.size() == 11);
+  REQUIRE(member.go_back(5));
+  REQUIRE(member.settle());
+  member.check_history(member.disk);
+  member.append(20);
+  for (std::uint64_t life = 2; life < 5; ++life) {
+    member.start(life);
+    member.append(3);
+    member.check_history(member.disk);
+  }
+}
+
+TEST_CASE("reading from any batch passes over those that were taken back") {
+  Member member(30);
+  REQUIRE(member.go_back(12));
+  member.append(25);
+  REQUIRE(member.go_back(20));
+  member.append(9);
+  for (std::uint64_t from = 1; from <= member.history.size(); ++from) {
+    auto reader = JournalReader::open(member.disk, directory, from);
+    REQUIRE_MESSAGE(reader, reader.error().message);
+    for (std::uint64_t index = from; index <= member.history.size(); ++index) {
+      const auto batch = reader->next();
+      REQUIRE_MESSAGE(batch, batch.error().message);
+      REQUIRE(*batch);
+      REQUIRE(std::memcmp((*batch)->header, &member.history[index - 1], sizeof(BatchHeader)) == 0);
+    }
+    CHECK_FALSE(reader->next().value());
+  }
+}
+
+TEST_CASE("a reader begins where the batch before ends, also where a segment begins behind one that was taken back") {
+  Member member(10);
+  member.start(2);
+  SUBCASE("which is its first block") {}
+  SUBCASE("which comes later") {
+    member.append(3);
+  }
+  REQUIRE(member.go_back(6));
+  member.append(9);
+  for (std::uint64_t from = 2; from <= member.history.size() + 1; ++from) {
+    const auto reader = JournalReader::open(member.disk, directory, from);
+    REQUIRE_MESSAGE(reader, reader.error().message);
+    CHECK(reader->position() == position_after(member.history[from - 2]));
+  }
+}
+
+TEST_CASE("of a journal that once took batches back, a reader follows the writer through new segments") {
+  Member member(6);
+  REQUIRE(member.go_back(4));
+  member.append(2);
+  auto reader = JournalReader::open(member.disk, directory);
+  REQUIRE(reader);
+  std::size_t read = 0;
+  for (int round = 0; round < 20; ++round) {
+    member.append(7);
+    while (const auto batch = reader->next().value()) {
+      REQUIRE(read < member.history.size());
+      CHECK(batch->header->chain == member.history[read++].chain);
+    }
+    CHECK(read == member.history.size());
+  }
+  CHECK(look_at_hard_state(member.disk, directory)->newest_segment_id > 3);
+}
+
+TEST_CASE("what was committed is never taken back, and nothing is taken forward") {
+  Member member(10);
+  member.writer->set_commit_index(8);
+  CHECK(member.writer->truncate_to(position_after(member.history[6])).error().code == ErrorCode::usage);
+  HistoryPosition ahead = position_after(member.history[9]);
+  ++ahead.index;
+  CHECK(member.writer->truncate_to(ahead).error().code == ErrorCode::usage);
+  REQUIRE(member.go_back(8));
+  member.append(3);
+  member.check_history(member.disk);
+}
+
+TEST_CASE("a TRUNCATE that takes back what a later block states as committed is damage") {
+  Member member(10);
+  member.writer->set_commit_index(9);
+  member.append(1);
+  // What a faulty program might do.
+  member.writer.reset();
+  auto recovered = recover(member.disk, {.directory = directory, .cluster = true, .seed = 5});
+  REQUIRE(recovered);
+  auto writer = JournalWriter::open(member.disk, std::move(*recovered), small_journal, {});
+  REQUIRE(writer);
+  REQUIRE((*writer)->truncate_to(position_after(member.history[3])));
+  for (std::int64_t i = 0; i < 50; ++i) (*writer)->poll(i * 1000);
+  CHECK_FALSE((*writer)->truncating());
+  writer->reset();
+  const auto refused = recover(member.disk, {.directory = directory});
+  REQUIRE_FALSE(refused);
+  CHECK(refused.error().message.find("takes back what was committed") != std::string::npos);
+}
+
+TEST_CASE("of a history that is whole, and not the one a durable root is of, a member has all anew that may be lost") {
+  for (const std::uint64_t root_index : {11U, 5U}) {
+    CAPTURE(root_index);
+    Member member(10);
+    member.writer->set_commit_index(8);
+    member.append(2);
+    member.writer.reset();
+    {
+      const HardState state = look_at_hard_state(member.disk, directory).value();
+      auto roots = HashLog::open(member.disk, directory, state.cluster_id, state.replica_id, 12);
+      REQUIRE(roots);
+      HashEntry root;
+      root.index = root_index;
+      root.flags = hash_entry_durable;
+      root.chain = {17, 4};
+      REQUIRE(roots->append(root));
+      REQUIRE(roots->sync());
+    }
+    CHECK_FALSE(recover(member.disk, {.directory = directory}));
+    const auto recovered = recover(member.disk, {.directory = directory, .cluster = true});
+    // What was committed is never lost: that is no member's history.
+    REQUIRE(recovered.has_value() == (root_index > 8));
+    if (!recovered) continue;
+    REQUIRE(recovered->holes.size() == 1);
+    CHECK(recovered->holes[0].before == position_after(member.history[7]));
+    CHECK_FALSE(recovered->holes[0].chain);
+    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::limbo);
+  }
+}
+
+TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
+  // Each batch is a sector: the number of batches decides where the TRUNCATE comes to lie.
+  bool was_first = false;
+  bool was_last = false;
+  for (int batches = 1; batches <= 32; ++batches) {
+    Member member(batches);
+    REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) / 2));
+    REQUIRE(member.settle());
+    const std::uint64_t newest = member.writer->hard_state().newest_segment_id;
+    for (std::uint64_t id = 1; id <= newest; ++id) {
+      const auto bytes = member.disk.bytes(directory + "/" + segment_name(id));
+      for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size(); at += disk_block_bytes) {
+        BlockHeader header;
+        std::memcpy(&header, bytes.data() + at, sizeof header);
+        if (header.magic != block_magic || header.type != BlockType::truncate) continue;
+        was_first = was_first || header.block_no == 1;
+        was_last = was_last || at + 2 * disk_block_bytes == bytes.size();
+      }
+    }
+    member.append(2);
+    member.check_history(member.disk);
+    member.start(9);
+    member.append(2);
+    member.check_history(member.disk);
+  }
+  CHECK(was_first);
+  CHECK(was_last);
+}
+
+TEST_CASE("until batches are taken back no block calls them committed, whatever is committed in their place") {
+  // The new leader's batches may be committed before the order to take back the old ones is written: behind a SEAL, if
+  // it does not fit, or a MARK, if the hard state takes long.
+  int sealed_first = 0;
+  int marked_first = 0;
+  for (int batches = 1; batches <= 32; ++batches) {
+    for (const bool is_slow : {false, true}) {
+      Member member(batches);
+      const JournalCounters before = member.writer->counters();
+      REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) / 2));
+      member.writer->set_commit_index(static_cast<std::uint64_t>(batches) + 5);
+      if (is_slow) member.now_ns += small_journal.mark_after_ns;
+      REQUIRE(member.settle());
+      sealed_first += member.writer->counters().segments > before.segments ? 1 : 0;
+      marked_first += member.writer->counters().marks > before.marks ? 1 : 0;
+      member.append(1);
+      member.check_history(member.disk);
+      member.start(9);
+      member.append(1);
+      member.check_history(member.disk);
+    }
+  }
+  CHECK(sealed_first > 0);
+  CHECK(marked_first > 0);
+}
+
+TEST_CASE("a pruned journal may take back what was before its beginning") {
+  int reached_back = 0;
+  for (int batches = 4; batches <= 32; ++batches) {
+    CAPTURE(batches);
+    Member member(batches);
+    REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) - 3));
+    member.append(40);
+    const std::uint64_t last = member.history.size();
+    SnapshotMark mark;
+    mark.index = last;
+    mark.chain = member.history.back().chain;
+    mark.previous_index = last - 1;
+    member.writer->store_snapshots(mark);
+    member.poll(20);
+    member.writer->prune(static_cast<std::uint64_t>(batches) + 1);
+    member.poll(20);
+    const std::string oldest = directory + "/" + segment_name(member.writer->hard_state().oldest_segment_id);
+    BlockHeader first;
+    std::memcpy(&first, member.disk.bytes(oldest).data() + sizeof(SegmentHeader), sizeof first);
+    reached_back += member.writer->hard_state().oldest_segment_id > 1 && first.type == BlockType::truncate ? 1 : 0;
+    member.start(9);
+    member.append(2);
+    CHECK(inspect_journal(member.disk, directory, InspectDepth::records)->sound());
+    member.start(10);
+  }
+  CHECK(reached_back > 0);
+}
+
+TEST_CASE("T31: a power cut at any step of taking back leaves the old suffix or the new one, never a mix") {
+  int old_suffix = 0;
+  int new_suffix = 0;
+  int neither = 0;
+  for (std::uint64_t step = 1;; ++step) {
+    Member member(13);
+    const std::vector<BatchHeader> before = member.history;
+    member.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
+    REQUIRE(member.go_back(6));
+    bool done = true;
+    for (int i = 0; i < 5 && done; ++i) done = member.append_one();
+    done = done && member.settle();
+    for (std::uint64_t seed = 1; seed <= 6; ++seed) {
+      MemoryDisk after = member.disk.after_power_cut(seed);
+      const auto recovered = recover(after, {.directory = directory});
+      REQUIRE_MESSAGE(recovered, recovered.error().message);
+      const std::uint64_t last = recovered->position.index;
+      const auto agrees = [&](const std::vector<BatchHeader>& history) {
+        return last <= history.size() && (last == 0 || recovered->position.chain == history[last - 1].chain);
+      };
+      const bool is_old = last == before.size() && agrees(before);
+      const bool is_new = last >= 6 && agrees(member.history);
+      CHECK((is_old || is_new));
+      if (is_old) ++old_suffix;
+      if (is_new && last > 6) ++new_suffix;
+      if (is_new && last == 6) ++neither;
+      const std::vector<BatchHeader>& expected = is_old ? before : member.history;
+      CHECK(read_and_compare(after, directory, expected).value() == last);
+    }
+    if (done) break;
+  }
+  CHECK(old_suffix > 0);
+  CHECK(new_suffix > 0);
+  CHECK(neither > 0);
+}
+
+TEST_CASE("a batch's block states consensus' term, and what was known committed") {
+  Member member(0);
+  for (const std::uint64_t term : {3U, 3U, 5U}) {
+    REQUIRE(member.wait([&] { return member.writer->can_append(); }));
+    member.alive.push_back(member.maker.make({100}));
+    member.history.push_back(member.alive.back().header);
+    member.writer->append(member.alive.back().view(), term);
+    REQUIRE(member.settle());
+    member.writer->set_commit_index(member.history.size() - 1);
+  }
+  member.poll(1100);  // until a mark says that all is durable
+  auto reader = JournalReader::open(member.disk, directory);
+  REQUIRE(reader);
+  std::vector<std::uint64_t> terms;
+  while (const auto batch = reader->next().value()) terms.push_back(reader->term());
+  CHECK(terms == std::vector<std::uint64_t>{3, 3, 5});
+  CHECK(reader->commit_index() == 2);  // the mark behind the last batch says so
+}
+
+TEST_CASE("a hole behind batches that were taken back is filled, and they stay taken back") {
+  for (const std::uint64_t lost : {9U, 10U}) {
+    CAPTURE(lost);
+    Member member(11);
+    REQUIRE(member.go_back(8));
+    member.append(5);
+    member.start(2);
+    member.append(3);
+    member.writer.reset();
+    const auto payloads = payloads_of(member.disk);
+    damage(member.disk, [&](const BlockHeader& header) {
+      return header.type == BlockType::batch && header.index == lost && header.chain == member.history[lost - 1].chain;
+    });
+    const auto holes = find_holes(member.disk, directory);
+    REQUIRE(holes);
+    REQUIRE(holes->size() == 1);
+    CHECK(holes->front().before.index == lost - 1);
+    CHECK(holes->front().last_index == lost);
+    const StoredBatch missing{{&member.history[lost - 1], payloads[lost - 1]}, 7};
+    const auto filled = fill_hole(member.disk, directory, holes->front(), {&missing, 1});
+    REQUIRE_MESSAGE(filled, filled.error().message);
+    member.check_history(member.disk);
+    auto again = JournalReader::open(member.disk, directory, lost);
+    REQUIRE(again);
+    REQUIRE(again->next().value());
+    CHECK(again->term() == 7);
+  }
+}
+
+TEST_CASE("a hole among batches that were taken back, or in place of that order, names the last committed one before") {
+  for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
+    CAPTURE(lost);
+    Member member(5);
+    member.writer->set_commit_index(4);
+    member.append(2);
+    REQUIRE(member.go_back(5));
+    member.append(5);
+    member.writer->set_commit_index(10);
+    member.append(1);
+    member.writer.reset();
+    const auto payloads = payloads_of(member.disk);
+    damage(member.disk, [&](const BlockHeader& header) {
+      return header.type == lost && (lost == BlockType::truncate || header.index == 7);
+    });
+    const auto holes = find_holes(member.disk, directory);
+    REQUIRE(holes);
+    REQUIRE_FALSE(holes->empty());
+    Hole hole = holes->front();
+    CHECK(hole.before.index == (lost == BlockType::batch ? 6 : 7));
+    REQUIRE(hole.committed == position_after(member.history[3]));
+    // So that is where the history can go on from.
+    hole.before = hole.committed;
+    hole.segment_id = hole.committed_segment_id;
+    auto state = HardStateFile::open(member.disk, directory);
+    REQUIRE(state);
+    HardState limbo = state->value();
+    limbo.recovery_state = RecoveryState::limbo;
+    REQUIRE(state->store(limbo));
+    REQUIRE(end_before_hole(member.disk, directory, *state, hole));
+    hole.chain.reset();
+    std::vector<StoredBatch> batches;
+    for (std::size_t i = 4; i < payloads.size(); ++i) batches.push_back({{&member.history[i], payloads[i]}, 7});
+    const auto filled = fill_hole(member.disk, directory, hole, batches);
+    REQUIRE_MESSAGE(filled, filled.error().message);
+    CHECK(*filled == batches.size());
+    member.check_history(member.disk);
+  }
+}
+
+TEST_CASE("a batch that was committed in a later term than what is kept behind it does not fill a hole") {
+  Member member(0);
+  for (const std::uint64_t term : {2U, 2U, 4U}) {
+    REQUIRE(member.wait([&] { return member.writer->can_append(); }));
+    member.alive.push_back(member.maker.make({100}));
+    member.history.push_back(member.alive.back().header);
+    member.writer->append(member.alive.back().view(), term);
+    REQUIRE(member.settle());
+  }
+  member.writer.reset();
+  const auto payloads = payloads_of(member.disk);
+  damage(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
+  const auto holes = find_holes(member.disk, directory);
+  REQUIRE(holes);
+  REQUIRE(holes->size() == 1);
+  const auto fill = [&](std::uint64_t term) {
+    const StoredBatch missing{{&member.history[1], payloads[1]}, term};
+    return fill_hole(member.disk, directory, holes->front(), {&missing, 1});
+  };
+  const auto refused = fill(5);
+  REQUIRE_FALSE(refused);
+  CHECK(refused.error().code == ErrorCode::diverged);
+  CHECK(fill(4));
+}
+
+TEST_CASE("what fills a hole is called committed where its giver knows that") {
+  for (const bool is_committed : {true, false}) {
+    CAPTURE(is_committed);
+    Member member(5);
+    member.writer.reset();
+    const auto payloads = payloads_of(member.disk);
+    damage(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
+    const auto holes = find_holes(member.disk, directory);
+    REQUIRE(holes);
+    REQUIRE(holes->size() == 1);
+    const StoredBatch missing{{&member.history[2], payloads[2]}, 7, is_committed};
+    REQUIRE(fill_hole(member.disk, directory, holes->front(), {&missing, 1}));
+    auto reader = JournalReader::open(member.disk, directory);
+    REQUIRE(reader);
+    while (reader->next().value()) {
+    }
+    CHECK(reader->commit_index() == (is_committed ? 3 : 0));
+  }
+}
+
+TEST_CASE("a reader gives no batch that was taken back behind damage, or doubts it") {
+  for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
+    CAPTURE(lost);
+    Member member(11);
+    REQUIRE(member.go_back(9));
+    member.append(8);
+    member.writer.reset();
+    damage(member.disk, [&](const BlockHeader& header) {
+      return header.type == lost && (lost == BlockType::truncate || header.index == 11);
+    });
+    auto reader = JournalReader::open(member.disk, directory);
+    REQUIRE(reader);
+    std::size_t others = 0;
+    for (std::uint64_t last = 0; last < member.history.size();) {
+      const auto batch = reader->next();
+      if (!batch) {
+        REQUIRE(reader->pass_damage().value());
+        continue;
+      }
+      REQUIRE(*batch);
+      last = (*batch)->header->index;
+      if ((*batch)->header->chain == member.history[last - 1].chain) continue;
+      ++others;
+      CHECK(reader->doubt());
+    }
+    CHECK(others == (lost == BlockType::truncate ? 2 : 0));
+  }
+}
+
+TEST_CASE("a vote is durable once the hard state shows it, and the last one wins") {
+  Member member(1);
+  member.writer->store_vote(7, 2);
+  member.poll();
+  member.writer->store_vote(8, 3);
+  REQUIRE(member.wait([&] { return member.writer->hard_state().term == 8; }));
+  const auto stored = look_at_hard_state(member.disk, directory);
+  REQUIRE(stored);
+  CHECK(stored->term == 8);
+  CHECK(stored->voted_for == 3);
+  member.start(2);
+  CHECK(member.writer->hard_state().voted_for == 3);
+}
+
+}  // namespace
+}  // namespace lockstep

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+namespace lockstep::cluster {
+
+namespace {
+
+bool is_same(const Checkpoint& one, const Checkpoint& other) {
+  return one.root == other.root && one.effects == other.effects && one.chain == other.chain;
+}
+
+}  // namespace
+
+void CheckpointAgreement::note_storing(consensus::NodeId node, bool only_stores) {
+  if (only_stores)
+    storing_.insert(node);
+  else
+    storing_.erase(node);
+}
+
+AgreementVerdict CheckpointAgreement::note(consensus::NodeId node, const Checkpoint& checkpoint) {
+  // What is older than all that is remembered was judged, or is too old to be.
+  if (batches_.size() >= kept && checkpoint.batch < batches_.begin()->first) return {};
+  Batch& batch = batches_[checkpoint.batch];
+  if (!batch.by_node.emplace(node, checkpoint).second) return {};
+  const AgreementVerdict verdict = judge(checkpoint.batch, batch, node);
+  while (batches_.size() > kept) batches_.erase(batches_.begin());
+  return verdict;
+}
+
+bool CheckpointAgreement::is_voter(consensus::NodeId node) const {
+  return std::ranges::find(voters_, node) != voters_.end();
+}
+
+std::size_t CheckpointAgreement::count_equal(const Batch& batch, const Checkpoint& checkpoint) const {
+  return static_cast<std::size_t>(std::ranges::count_if(
+      batch.by_node, [&](const auto& known) { return is_voter(known.first) && is_same(known.second, checkpoint); }));
+}
+
+AgreementVerdict CheckpointAgreement::judge(std::uint64_t number, Batch& batch, consensus::NodeId newest) {
+  std::size_t most = 0;
+  const Checkpoint* majority = nullptr;
+  for (const auto& [node, checkpoint] : batch.by_node) {
+    const std::size_t count = count_equal(batch, checkpoint);
+    most = std::max(most, count);
+    if (is_majority(count)) majority = &checkpoint;
+  }
+  if (majority == nullptr) {
+    // One whose state was wrong, or whose program halted, executes nothing, and sides with nobody.
+    const auto silent = static_cast<std::size_t>(std::ranges::count_if(voters_, [&](consensus::NodeId voter) {
+      return !batch.by_node.contains(voter) && !differing_.contains(voter) && !storing_.contains(voter);
+    }));
+    if (is_majority(most + silent) || batch.judged) return {};
+    batch.judged = true;
+    return {Agreement::nobody_knows, number, 0};
+  }
+  const auto own = batch.by_node.find(self_);
+  if (own == batch.by_node.end()) return {};
+  if (!is_same(own->second, *majority)) {
+    if (batch.judged) return {};
+    batch.judged = true;
+    return {Agreement::self_differs, number, 0, *majority};
+  }
+  follow_differing(number, batch, *majority);
+  const bool was_judged = std::exchange(batch.judged, true);
+  agreed_batch_ = std::max(agreed_batch_, number);
+  if (!is_same(batch.by_node.at(newest), *majority)) return {Agreement::other_differs, number, newest};
+  if (was_judged) return {};
+  for (const auto& [node, checkpoint] : batch.by_node)
+    if (!is_same(checkpoint, *majority)) return {Agreement::other_differs, number, node};
+  return {Agreement::agreed, number, 0};
+}
+
+void CheckpointAgreement::follow_differing(std::uint64_t number, const Batch& batch, const Checkpoint& majority) {
+  for (const auto& [node, checkpoint] : batch.by_node) {
+    const auto known = differing_.find(node);
+    if (known != differing_.end() && known->second > number) continue;
+    if (known != differing_.end()) differing_.erase(known);
+    if (!is_same(checkpoint, majority)) differing_.emplace(node, number);
+  }
+}
+
+std::string CheckpointAgreement::describe(std::uint64_t number) const {
+  std::string text;
+  const auto found = batches_.find(number);
+  if (found == batches_.end()) return text;
+  for (const auto& [node, checkpoint] : found->second.by_node)
+    text += fmt::format("node {}{}: batch {}, seq {}, root {}, effects {}, chain {}\n", node,
+                        node == self_ ? " (this one)" : "", checkpoint.batch, checkpoint.seq, checkpoint.root.hex(),
+                        checkpoint.effects.hex(), checkpoint.chain.hex());
+  return text;
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+
+#include <doctest/doctest.h>
+
+#include <algorithm>
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+
+namespace {
+
+Checkpoint at(std::uint64_t batch, std::uint64_t root) {
+  Checkpoint checkpoint;
+  checkpoint.batch = batch;
+  checkpoint.root = {root, 1};
+  checkpoint.chain = {batch, 2};
+  return checkpoint;
+}
+
+}  // namespace
+
+TEST_CASE("two of three agree, and the third is not waited for") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  CHECK(agreement.note(1, at(10, 7)).kind == Agreement::pending);
+  CHECK(agreement.note(2, at(10, 7)).kind == Agreement::agreed);
+  CHECK(agreement.agreed_batch() == 10);
+  CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // nothing new
+  CHECK(agreement.note(2, at(20, 8)).kind == Agreement::pending);
+  CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // this one is not there yet
+  CHECK(agreement.note(1, at(20, 8)).kind == Agreement::agreed);
+}
+
+TEST_CASE("one against two is told by itself, and named by the others") {
+  CheckpointAgreement right(1, {1, 2, 3});
+  CheckpointAgreement wrong(3, {1, 2, 3});
+  (void)right.note(1, at(10, 7));
+  CHECK(right.note(3, at(10, 99)).kind == Agreement::pending);
+  const AgreementVerdict named = right.note(2, at(10, 7));
+  CHECK(named.kind == Agreement::other_differs);
+  CHECK(named.node == 3);
+  CHECK(named.batch == 10);
+  (void)wrong.note(3, at(10, 99));
+  CHECK(wrong.note(1, at(10, 7)).kind == Agreement::pending);
+  const AgreementVerdict own = wrong.note(2, at(10, 7));
+  CHECK(own.kind == Agreement::self_differs);
+  CHECK(own.majority == at(10, 7));
+  CHECK(wrong.agreed_batch() == 0);
+  CHECK(wrong.describe(10).find("node 3 (this one): batch 10") != std::string::npos);
+  CHECK(std::ranges::count(wrong.describe(10), '\n') == 3);
+}
+
+TEST_CASE("who differs is known until its last checkpoint that could be judged is the majority's again") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  const auto all_come_to = [&](std::uint64_t batch, std::uint64_t third) {
+    for (const consensus::NodeId node : {3U, 1U, 2U}) (void)agreement.note(node, at(batch, node == 3 ? third : 7));
+  };
+  all_come_to(10, 99);
+  CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 10}});
+  all_come_to(30, 98);
+  all_come_to(20, 7);  // of before, and told late
+  CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 30}});
+  all_come_to(40, 7);
+  CHECK(agreement.differing().empty());
+}
+
+TEST_CASE("where no majority can come about any more, nobody knows") {
+  CheckpointAgreement agreement(2, {1, 2, 3});
+  CHECK(agreement.note(1, at(10, 1)).kind == Agreement::pending);
+  CHECK(agreement.note(2, at(10, 2)).kind == Agreement::pending);  // the third may side with either
+  CHECK(agreement.note(3, at(10, 3)).kind == Agreement::nobody_knows);
+
+  CheckpointAgreement left(1, {1, 2, 3});
+  for (const consensus::NodeId node : {1U, 2U, 3U}) (void)left.note(node, at(10, node == 3 ? 99 : 7));
+  CHECK(left.note(1, at(20, 1)).kind == Agreement::pending);
+  CHECK(left.note(2, at(20, 2)).kind == Agreement::nobody_knows);  // the third is fenced, and will say nothing
+
+  CheckpointAgreement halted(1, {1, 2, 3});
+  halted.note_storing(3, true);
+  CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
+  CHECK(halted.note(2, at(10, 2)).kind == Agreement::nobody_knows);  // nor will one that only stores
+  halted.note_storing(3, false);
+  CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
+  CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
+
+  CheckpointAgreement even(1, {1, 2});
+  CHECK(even.note(1, at(10, 1)).kind == Agreement::pending);
+  CHECK(even.note(2, at(10, 2)).kind == Agreement::nobody_knows);
+}
+
+TEST_CASE("root, effects and chain count, each") {
+  for (int field = 0; field < 3; ++field) {
+    CheckpointAgreement agreement(1, {1, 2, 3});
+    Checkpoint other = at(10, 7);
+    (field == 0 ? other.root : field == 1 ? other.effects : other.chain).high ^= 1;
+    (void)agreement.note(1, at(10, 7));
+    (void)agreement.note(2, other);
+    CHECK(agreement.note(3, other).kind == Agreement::self_differs);
+  }
+}
+
+TEST_CASE("who is no voter has no say, and what is long past is forgotten") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  CHECK(agreement.note(1, at(1, 7)).kind == Agreement::pending);
+  CHECK(agreement.note(9, at(1, 7)).kind == Agreement::pending);
+  CHECK(agreement.note(2, at(1, 7)).kind == Agreement::agreed);
+  for (std::uint64_t batch = 2; batch < 2 + CheckpointAgreement::kept; ++batch) (void)agreement.note(1, at(batch, 7));
+  CHECK(agreement.describe(1).empty());
+  CHECK(agreement.note(3, at(1, 99)).kind == Agreement::pending);
+}
+
+TEST_CASE("voters come and go: those of now make the majority, of what is remembered too") {
+  CheckpointAgreement agreement(1, {1, 2, 3});
+  (void)agreement.note(1, at(10, 7));
+  (void)agreement.note(3, at(10, 8));
+  agreement.set_voters({1, 2, 4, 5});
+  CHECK(agreement.note(2, at(10, 7)).kind == Agreement::pending);  // 3 of 4 it takes, and node 3 is none of them
+  CHECK(agreement.note(4, at(10, 7)).kind == Agreement::other_differs);
+  CHECK(agreement.agreed_batch() == 10);
+}
+
+TEST_CASE("a learner has no say, and learns that it differs") {
+  CheckpointAgreement learner(4, {1, 2, 3});
+  (void)learner.note(4, at(10, 99));
+  CHECK(learner.note(1, at(10, 7)).kind == Agreement::pending);
+  CHECK(learner.note(2, at(10, 7)).kind == Agreement::self_differs);
+  CheckpointAgreement voter(1, {1, 2, 3});
+  (void)voter.note(1, at(10, 7));
+  CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // two alike, but one voter
+  CHECK(voter.note(2, at(10, 7)).kind == Agreement::agreed);
+}

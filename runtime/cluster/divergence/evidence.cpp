@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/divergence/evidence.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <span>
+
+#include "base/decimal.hpp"
+#include "base/log.hpp"
+
+namespace lockstep::cluster {
+namespace {
+
+constexpr std::string_view fenced_at = "fenced at batch ";
+constexpr std::string_view undecided_at = "undecided at batch ";
+constexpr std::size_t first_lines_bytes = 4096;
+
+/// What stands behind `label` in a line, up to the next comma or semicolon.
+std::string_view field(std::string_view line, std::string_view label) {
+  const std::size_t found = line.find(label);
+  if (found == std::string_view::npos) return {};
+  const std::string_view rest = line.substr(found + label.size());
+  return rest.substr(0, rest.find_first_of(",;"));
+}
+
+std::optional<Fence> parse_fence(std::string_view line) {
+  const auto batch = parse_decimal<std::uint64_t>(field(line, fenced_at));
+  if (!line.starts_with(fenced_at) || !batch) return std::nullopt;
+  const auto seq = parse_decimal<std::uint64_t>(field(line, "seq "));
+  const auto time_ns = parse_decimal<std::int64_t>(field(line, "time "));
+  const auto root = Digest::from_hex(field(line, "root "));
+  const auto effects = Digest::from_hex(field(line, "effects "));
+  const auto chain = Digest::from_hex(field(line, "chain "));
+  if (!seq || !time_ns || !root || !effects || !chain) return Fence{*batch, std::nullopt};
+  return Fence{*batch, Checkpoint{*batch, *seq, *time_ns, *root, *effects, *chain}};
+}
+
+/// Nothing where there is no such file.
+Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
+  const auto names = disk.list(directory);
+  if (!names || std::ranges::find(*names, evidence_name) == names->end()) return std::string();
+  auto file = disk.open(directory + "/" + evidence_name, OpenMode::read);
+  if (!file) return std::unexpected(file.error());
+  std::string text(first_lines_bytes, '\0');
+  const auto got = disk.read(*file, 0, std::as_writable_bytes(std::span(text)));
+  disk.close(*file);
+  if (!got) return std::unexpected(got.error());
+  text.resize(*got);
+  return text;
+}
+
+}  // namespace
+
+std::string first_line(const Fence& fence) {
+  if (!fence.majority) return fmt::format("{}{}\n", fenced_at, fence.batch);
+  const Checkpoint& right = *fence.majority;
+  return fmt::format("{}{}; the majority came to seq {}, time {}, root {}, effects {}, chain {}\n", fenced_at,
+                     fence.batch, right.seq, right.time_ns, right.root.hex(), right.effects.hex(), right.chain.hex());
+}
+
+std::string first_line_undecided(std::uint64_t batch) {
+  return fmt::format("{}{}\n", undecided_at, batch);
+}
+
+/// Behind a line's end: what a crash left of an earlier attempt is a line by itself.
+Result<void> leave_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
+  auto file = disk.open(directory + "/" + name, OpenMode::append);
+  if (!file) return std::unexpected(file.error());
+  Result<void> result;
+  const auto size = disk.size(*file);
+  const std::string added = fmt::format("{}{}", size.value_or(0) == 0 ? "" : "\n", text);
+  if (size)
+    result = disk.write(*file, *size, std::as_bytes(std::span(added)));
+  else
+    result = std::unexpected(size.error());
+  if (result) result = disk.sync(*file);
+  disk.close(*file);
+  return result ? disk.sync_directory(directory) : result;
+}
+
+Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
+  const auto beginning = read_beginning(disk, directory);
+  if (!beginning) return std::unexpected(beginning.error());
+  Evidence evidence;
+  std::string_view rest = *beginning;
+  for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
+    const std::string_view line = rest.substr(0, end);
+    rest.remove_prefix(end + 1);
+    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // the last one is whole
+    if (!line.starts_with(undecided_at)) continue;
+    evidence.is_undecided = true;
+    evidence.undecided_at = parse_decimal<std::uint64_t>(field(line, undecided_at)).value_or(evidence.undecided_at);
+  }
+  return evidence;
+}
+
+Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,
+                   std::uint64_t told_by) {
+  const std::string text =
+      fmt::format("node {} was removed from the cluster by batch {}, as node {} says", self, index, told_by);
+  if (auto left = leave_evidence(disk, directory, text + "\n", removal_name); !left)
+    log(LogLevel::error, "cluster", "{}", left.error().message);
+  return {ErrorCode::incompatible,
+          fmt::format("{}: {}. It stops, and does not start again as the member it was; to have it back, clear its "
+                      "directory, start it with [cluster] join = true, and add it anew",
+                      directory, text)};
+}
+
+Result<std::optional<Fence>> look_for_fence(Disk& disk, const std::string& directory) {
+  const auto names = disk.list(directory);
+  if (names && std::ranges::find(*names, removal_name) != names->end())
+    return fail(ErrorCode::incompatible,
+                fmt::format("{0}/{1}: this member was removed from its cluster, and does not go on as the member it "
+                            "was. To have it back, clear its directory, start it with [cluster] join = true, and add "
+                            "it anew: lockstep cluster add",
+                            directory, removal_name));
+  auto evidence = read_evidence(disk, directory);
+  if (!evidence) return std::unexpected(evidence.error());
+  if (evidence->fence || !evidence->is_undecided) return std::move(evidence->fence);
+  return fail(ErrorCode::diverged,
+              fmt::format("{0}/{1}: no majority of members came to one state, and nobody goes on until somebody has "
+                          "decided who is right. Compare the members' directories ('lockstep hash compare'), find and "
+                          "mend what made them differ, and run 'lockstep cluster mend --data {0}' on each member: all "
+                          "execute their journals again, which are equal",
+                          directory, evidence_name));
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/membership/membership_history.hpp"
+
+namespace lockstep::cluster {
+
+MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
+  if (stored.snapshot) {
+    changes_.push_back({stored.snapshot->mark.membership_index, stored.snapshot->mark.membership});
+    commit(stored.snapshot->mark.index);
+  }
+  append(stored.first_index, stored.entries);
+}
+
+bool MembershipHistory::append(consensus::Index first_index, std::span<const consensus::Entry> entries) {
+  bool changed = false;
+  // A committed entry is never replaced: what a snapshot or a restart brings again is equal.
+  for (; changes_.size() > committed_ && changes_.back().index >= first_index; changed = true) changes_.pop_back();
+  for (std::size_t at = 0; at < entries.size(); ++at) {
+    const consensus::Index index = first_index + at;
+    if (entries[at].kind != consensus::EntryKind::membership) continue;
+    if (!changes_.empty() && changes_.back().index >= index) {  // known, and committed, since it was not popped
+      for (const consensus::Member& member : entries[at].membership) ever_.insert(member.id);
+      continue;
+    }
+    changes_.push_back({index, entries[at].membership});
+    changed = true;
+  }
+  return changed;
+}
+
+bool MembershipHistory::commit(consensus::Index index) {
+  bool changed = false;
+  for (; committed_ < changes_.size() && changes_[committed_].index <= index; ++committed_) {
+    for (const consensus::Member& member : changes_[committed_].membership) ever_.insert(member.id);
+    changed = true;
+  }
+  for (; committed_ > 1; --committed_) changes_.pop_front();
+  return changed;
+}
+
+bool MembershipHistory::was_removed(consensus::NodeId node) const {
+  return committed() != nullptr && ever_.contains(node) &&
+         consensus::find_member(committed()->membership, node) == nullptr;
+}
+
+std::vector<consensus::NodeId> MembershipHistory::removed() const {
+  std::vector<consensus::NodeId> nodes;
+  for (const consensus::NodeId node : ever_)
+    if (was_removed(node)) nodes.push_back(node);
+  return nodes;
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/repair/batch_frames.hpp"
+
+#include <doctest/doctest.h>
+
+#include <algorithm>
+#include <cstring>
+#include <deque>
+
+#include "journal/testing/batches.hpp"
+#include "journal/testing/golden.hpp"
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+
+namespace {
+
+struct alignas(16) Aligned {
+  std::byte bytes[peer_body_alignment];
+};
+
+/// A body where a peer reads it.
+struct Body {
+  explicit Body(const std::string& from) : room(from.size() / sizeof(Aligned) + 1), length(from.size()) {
+    std::memcpy(room.data(), from.data(), from.size());
+  }
+  [[nodiscard]] std::span<std::byte> bytes() { return std::as_writable_bytes(std::span(room)).first(length); }
+  std::vector<Aligned> room;
+  std::size_t length;
+};
+
+std::deque<OwnedBatch> make_batches(const std::vector<std::uint32_t>& payloads) {
+  BatchMaker maker(1);
+  std::deque<OwnedBatch> batches;
+  for (const std::uint32_t bytes : payloads) batches.push_back(maker.make({bytes}));
+  return batches;
+}
+
+std::string piece_of(const std::deque<OwnedBatch>& batches) {
+  BatchPieceWriter piece({.first = 1, .committed = 9, .term = 7, .last_index = 12, .flags = batch_piece_whole},
+                         1 << 20);
+  for (const OwnedBatch& batch : batches) REQUIRE(piece.add({batch.view(), 6}));
+  return piece.finish();
+}
+
+}  // namespace
+
+TEST_CASE("batches for a damaged journal come with their terms, and with how their sender stands") {
+  const auto batches = make_batches({100, 0, 5000});
+  Body body(piece_of(batches));
+  const auto read = read_batch_piece(body.bytes());
+  REQUIRE_MESSAGE(read, read.error().message);
+  CHECK(read->piece.committed == 9);
+  CHECK(read->piece.term == 7);
+  CHECK(read->piece.last_index == 12);
+  REQUIRE(read->batches.size() == 3);
+  for (std::size_t i = 0; i < 3; ++i) {
+    CHECK(read->batches[i].term == 6);
+    CHECK(std::memcmp(read->batches[i].batch.header, &batches[i].header, sizeof(BatchHeader)) == 0);
+    CHECK(std::ranges::equal(read->batches[i].batch.payload, batches[i].view().payload));
+  }
+}
+
+TEST_CASE("a batch that a frame has no room for is left out") {
+  const auto batches = make_batches({100, 5000});
+  BatchPieceWriter piece({.first = 1}, sizeof(BatchPiece) + entry_bytes(1000));
+  CHECK(piece.add({batches[0].view(), 1}));
+  CHECK_FALSE(piece.add({batches[1].view(), 1}));
+  Body body(piece.finish());
+  CHECK(read_batch_piece(body.bytes())->batches.size() == 1);
+}
+
+TEST_CASE("what no sound peer says of batches is refused") {
+  const std::string sound = piece_of(make_batches({40, 40}));
+  const auto is_refused = [&](auto change) {
+    Body body(sound);
+    change(*reinterpret_cast<BatchPiece*>(body.bytes().data()));
+    const auto read = read_batch_piece(body.bytes());
+    return !read && read.error().code == ErrorCode::corrupt;
+  };
+  CHECK_FALSE(is_refused([](BatchPiece&) {}));
+  CHECK(is_refused([](BatchPiece& piece) { piece.first = 0; }));
+  CHECK(is_refused([](BatchPiece& piece) { piece.first = 2; }));
+  CHECK(is_refused([](BatchPiece& piece) { piece.batches = 1; }));
+  CHECK(is_refused([](BatchPiece& piece) { piece.batches = UINT32_MAX; }));
+  CHECK(is_refused([](BatchPiece& piece) { piece.flags = 4; }));
+  CHECK(is_refused([](BatchPiece& piece) { piece.zero = 1; }));
+  Body body(sound);
+  for (std::size_t length = 0; length < body.length; ++length)
+    CHECK_FALSE(read_batch_piece(body.bytes().first(length)));
+
+  CHECK(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .flags = batch_fetch_snapshot})));
+  CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 0, .last = 5})));
+  CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .flags = 4})));
+  CHECK_FALSE(read_batch_fetch(object_bytes(BatchFetch{.first = 3, .last = 5, .zero = 1})));
+  CHECK_FALSE(read_batch_fetch(object_bytes(std::uint64_t{3})));
+}
+
+TEST_CASE("the frames by which journals are mended are these bytes") {
+  std::string frames;
+  write_frame(PeerFrameKind::batch_fetch,
+              object_bytes(BatchFetch{.first = 3, .last = 5, .flags = batch_fetch_snapshot}), frames);
+  const std::string piece = piece_of(make_batches({5, 0}));
+  write_frame(PeerFrameKind::batch_piece, std::as_bytes(std::span(piece)), frames);
+  const auto bytes = std::as_bytes(std::span(frames));
+  CHECK(dump(bytes) == golden("runtime/cluster/golden/batch_frames.txt", bytes));
+}

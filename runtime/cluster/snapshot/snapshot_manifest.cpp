@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
+
+#include <cstring>
+#include <utility>
+
+#include "runtime/cluster/log_entry.hpp"
+
+namespace lockstep::cluster {
+
+SnapshotManifest manifest_of(const SnapshotReader& snapshot) {
+  const SnapshotHeader& header = snapshot.header();
+  return {header.index, header.total_bytes, snapshot.digest(), header.chain, header.root};
+}
+
+std::vector<std::byte> encode(const SnapshotManifest& manifest) {
+  const auto bytes = object_bytes(manifest);
+  return {bytes.begin(), bytes.end()};
+}
+
+std::optional<SnapshotManifest> decode_manifest(std::span<const std::byte> bytes) {
+  SnapshotManifest manifest;
+  if (bytes.size() != sizeof manifest) return std::nullopt;
+  std::memcpy(&manifest, bytes.data(), sizeof manifest);
+  return manifest;
+}
+
+LogBase base_of(const consensus::SnapshotMark& mark) {
+  return {mark.index, mark.term, mark.membership_index, encode(mark.membership)};
+}
+
+Result<consensus::SnapshotMark> mark_of(const LogBase& base) {
+  auto members = decode_membership(base.members);
+  if (!members) return std::unexpected(members.error());
+  return consensus::SnapshotMark{base.index, base.term, base.members_index, std::move(*members)};
+}
+
+}  // namespace lockstep::cluster

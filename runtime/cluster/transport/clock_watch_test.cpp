@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/clock_watch.hpp"
+
+#include <doctest/doctest.h>
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+using consensus::MemberRole;
+
+namespace {
+
+constexpr std::int64_t second_ns = 1'000'000'000;
+
+/// Node 1, whose own clock shows `ahead_s` more than true time; each second the others say what theirs show.
+struct Watched {
+  /// After so many seconds; `others_s`: by how much the clocks of nodes 2, 3, ... are ahead of true time.
+  std::int64_t after(int seconds, std::int64_t ahead_s, std::initializer_list<std::int64_t> others_s) {
+    std::int64_t found_ns = 0;
+    for (; seconds > 0; --seconds) {
+      now_s += 1;
+      const Now now{.real_ns = (1000 + now_s + ahead_s) * second_ns, .steady_ns = now_s * second_ns};
+      consensus::NodeId node = 2;
+      for (const std::int64_t other_s : others_s) watch.note(node++, (1000 + now_s + other_s) * second_ns, now);
+      found_ns = watch.judge(members, now);
+    }
+    return found_ns / second_ns;
+  }
+
+  consensus::Membership members{
+      {1, "a:1", MemberRole::voter}, {2, "b:1", MemberRole::voter}, {3, "c:1", MemberRole::voter}};
+  ClockWatch watch{1};
+  std::int64_t now_s = 0;
+};
+
+}  // namespace
+
+TEST_CASE("a clock that two of three voters contradict is off, once that has lasted") {
+  Watched node;
+  CHECK(node.after(10, 4, {0, 0}) == 0);
+  CHECK(node.after(2, 60, {0, 1}) == 0);
+  CHECK(node.after(1, 60, {0, 1}) == 59);
+  CHECK(node.after(1, 0, {0, 1}) == 0);
+  CHECK(node.after(3, -7, {0, 1}) == -7);
+}
+
+TEST_CASE("where it cannot be told whose clock is wrong, none is") {
+  Watched node;
+  CHECK(node.after(10, 60, {0}) == 0);       // node 3 says nothing
+  CHECK(node.after(10, 0, {3600, 0}) == 0);  // it is node 2's
+}
+
+TEST_CASE("of three that all differ the one in the middle is good") {
+  CHECK(Watched().after(10, 0, {60, 120}) == -60);
+  CHECK(Watched().after(10, 60, {0, 120}) == 0);
+  CHECK(Watched().after(10, 120, {0, 60}) == 60);
+}
+
+TEST_CASE("learners are not asked, and who fell silent is not heeded") {
+  Watched node;
+  node.members[2].role = MemberRole::learner;
+  node.members.push_back({4, "d:1", MemberRole::voter});
+  CHECK(node.after(10, 60, {0, 0}) == 0);
+  CHECK(node.after(10, 60, {0, 0, 0}) == 60);
+  CHECK(node.after(3, 60, {0}) == 0);
+}

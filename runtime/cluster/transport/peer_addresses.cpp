@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_addresses.hpp"
+
+#include <algorithm>
+
+#include "base/log.hpp"
+#include "runtime/io/endpoint.hpp"
+
+namespace lockstep::cluster {
+
+PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId self) {
+  PeerAddresses addresses;
+  const auto add = [&](const consensus::Membership& membership) {
+    for (const consensus::Member& member : membership) {
+      const bool is_known = std::ranges::find(addresses.peers, member.id, &PeerAddress::node) != addresses.peers.end();
+      if (member.id == self || is_known) continue;
+      // Changes are checked before they are made: another program, or a damaged one, has made this.
+      const auto at = parse_endpoint(member.address);
+      if (!at) log(LogLevel::error, "cluster", "node {} cannot be reached: {}", member.id, at.error().message);
+      addresses.peers.push_back({member.id, at ? *at : io::Endpoint{}, member.role == consensus::MemberRole::voter});
+    }
+  };
+  if (history.newest() != nullptr) add(history.newest()->membership);
+  if (history.committed() != nullptr) add(history.committed()->membership);
+  for (const consensus::NodeId node : history.removed())
+    if (std::ranges::find(addresses.peers, node, &PeerAddress::node) == addresses.peers.end())
+      addresses.removed.push_back({node, history.committed()->index});
+  return addresses;
+}
+
+}  // namespace lockstep::cluster

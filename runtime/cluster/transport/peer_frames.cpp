@@ -1,0 +1,273 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_frames.hpp"
+
+#include <fmt/format.h>
+
+#include <cstring>
+#include <optional>
+#include <utility>
+
+#include "journal/format/block.hpp"
+#include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/snapshot/snapshot_frames.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+using consensus::AppendReply;
+using consensus::AppendRequest;
+using consensus::ElectNow;
+using consensus::InstallRequest;
+using consensus::VoteReply;
+using consensus::VoteRequest;
+
+std::uint64_t check_of(const PeerFrameHeader& header, std::span<const std::byte> body) {
+  std::uint64_t seed = 0;
+  std::memcpy(&seed, &header, sizeof seed);
+  return xxh3_64(body, seed);
+}
+
+void append(std::string& output, std::span<const std::byte> bytes) {
+  output.append(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+}
+
+template <class Body>
+void write_body(PeerFrameKind kind, const Body& body, std::string& output) {
+  write_frame(kind, object_bytes(body), output);
+}
+
+void write(const VoteRequest& vote, std::string& output) {
+  write_body(PeerFrameKind::vote_request,
+             VoteRequestBody{vote.term, vote.last_index, vote.last_term, vote.pre_vote, vote.disrupt_leader, {}},
+             output);
+}
+
+void write(const VoteReply& vote, std::string& output) {
+  write_body(PeerFrameKind::vote_reply, VoteReplyBody{vote.term, vote.granted, vote.pre_vote, {}}, output);
+}
+
+void write(const AppendReply& reply, std::string& output) {
+  write_body(PeerFrameKind::append_reply, AppendReplyBody{reply.term, reply.rejected_index, reply.last_index}, output);
+}
+
+void write(const ElectNow& now, std::string& output) {
+  write_body(PeerFrameKind::elect_now, ElectNowBody{now.term, now.last_index, now.last_term}, output);
+}
+
+void write_install(const InstallRequest& request, std::string& output) {
+  const std::string body = encode(request);
+  write_frame(PeerFrameKind::install_request, std::as_bytes(std::span(body)), output);
+}
+
+/// One frame of an AppendRequest, written where it goes.
+class AppendFrame {
+ public:
+  AppendFrame(const AppendRequest& request, std::size_t entries_before, std::string& output)
+      : output_(output), start_(output.size()) {
+    body_.term = request.term;
+    body_.previous_index = request.previous_index + entries_before;
+    body_.previous_term = entries_before == 0 ? request.previous_term : request.entries[entries_before - 1].term;
+    body_.commit_index = request.commit_index;
+    output_.append(sizeof(PeerFrameHeader) + sizeof body_, '\0');
+  }
+
+  [[nodiscard]] bool fits(std::size_t payload_bytes, std::size_t max_body) const {
+    return body_bytes() + entry_bytes(payload_bytes) <= max_body;
+  }
+  void add(consensus::Term term, const BatchView& batch) {
+    write_entry({batch, term}, output_);
+    ++body_.entries;
+  }
+  void finish() {
+    const auto at = [&](std::size_t offset) { return output_.data() + start_ + offset; };
+    std::memcpy(at(sizeof(PeerFrameHeader)), &body_, sizeof body_);
+    PeerFrameHeader header{static_cast<std::uint32_t>(body_bytes()), PeerFrameKind::append_request, {}, 0};
+    header.check = check_of(header, std::as_bytes(std::span(output_)).subspan(start_ + sizeof header, header.length));
+    std::memcpy(at(0), &header, sizeof header);
+  }
+
+ private:
+  [[nodiscard]] std::size_t body_bytes() const { return output_.size() - start_ - sizeof(PeerFrameHeader); }
+
+  std::string& output_;
+  std::size_t start_;
+  AppendRequestBody body_;
+};
+
+void write(const AppendRequest& request, BatchSource& batches, std::size_t max_body, std::string& output) {
+  std::size_t done = 0;
+  do {
+    AppendFrame frame(request, done, output);
+    while (done < request.entries.size()) {
+      const auto batch = batches.batch(request.previous_index + 1 + done, request.entries[done]);
+      if (!batch || entry_bytes(batch->payload.size()) + sizeof(AppendRequestBody) > max_body) return frame.finish();
+      if (!frame.fits(batch->payload.size(), max_body)) break;
+      frame.add(request.entries[done++].term, *batch);
+    }
+    frame.finish();
+  } while (done < request.entries.size());
+}
+
+std::unexpected<Error> bad(const char* what) {
+  return fail(ErrorCode::corrupt, fmt::format("a peer's frame: {}", what));
+}
+
+template <class Body>
+std::optional<Body> read_body(std::span<const std::byte> bytes) {
+  if (bytes.size() != sizeof(Body)) return std::nullopt;
+  Body body;
+  std::memcpy(&body, bytes.data(), sizeof body);
+  return body;
+}
+
+Result<PeerMessage> read_append(consensus::NodeId peer, std::span<const std::byte> bytes) {
+  AppendRequestBody body;
+  if (bytes.size() < sizeof body) return bad("an append_request is too short");
+  std::memcpy(&body, bytes.data(), sizeof body);
+  if (body.zero != 0 || body.zero1 != 0) return bad("reserved bytes are not zero");
+  AppendRequest request{body.term, body.previous_index, body.previous_term, body.commit_index, {}};
+  PeerMessage result;
+  const auto entries = read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1);
+  if (!entries) return std::unexpected(entries.error());
+  for (const StoredBatch& stored : *entries) {
+    auto entry = entry_of(stored.term, stored.batch);
+    if (!entry) return std::unexpected(entry.error());
+    request.entries.push_back(std::move(*entry));
+    result.batches.push_back(stored.batch);
+  }
+  result.message = {peer, std::move(request)};
+  return result;
+}
+
+}  // namespace
+
+void write_entry(const StoredBatch& entry, std::string& output) {
+  const auto& [batch, term, is_committed] = entry;
+  append(output, object_bytes(EntryHead{term, 0, *batch.header}));
+  append(output, batch.payload);
+  output.append(-batch.payload.size() & (peer_body_alignment - 1), '\0');
+}
+
+Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
+                                              consensus::Index first_index) {
+  std::vector<StoredBatch> read;
+  for (std::uint32_t i = 0; i < entries; ++i) {
+    if (bytes.size() < sizeof(EntryHead)) return bad("it ends within an entry");
+    const auto& head = *reinterpret_cast<const EntryHead*>(bytes.data());
+    const BatchHeader& header = head.batch;
+    if (bytes.size() < entry_bytes(header.payload_bytes)) return bad("it ends within a batch");
+    const BatchView batch{&header, bytes.subspan(sizeof head, header.payload_bytes)};
+    if (head.zero != 0 || !all_zero(std::as_bytes(std::span(header.zero)))) return bad("reserved bytes are not zero");
+    if (header.index != first_index + i) return bad("a batch stands at another index than its entry");
+    if (header.payload_digest != xxh3_128(batch.payload)) return bad("a batch's payload is not what was sealed");
+    if (header.chain != batch_chain(header)) return bad("a batch's chain is not its own");
+    read.push_back({batch, head.term});
+    bytes = bytes.subspan(entry_bytes(header.payload_bytes));
+  }
+  if (!bytes.empty()) return bad("it is too long");
+  return read;
+}
+
+void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::string& output) {
+  PeerFrameHeader header{static_cast<std::uint32_t>(body.size()), kind, {}, 0};
+  header.check = check_of(header, body);
+  append(output, object_bytes(header));
+  append(output, body);
+}
+
+void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output) {
+  std::visit(
+      [&]<class Body>(const Body& body) {
+        if constexpr (std::is_same_v<Body, AppendRequest>)
+          write(body, batches, max_body, output);
+        else if constexpr (std::is_same_v<Body, InstallRequest>)
+          write_install(body, output);
+        else
+          write(body, output);
+      },
+      message.body);
+}
+
+Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std::span<const std::byte> body) {
+  switch (kind) {
+    case PeerFrameKind::vote_request:
+      if (const auto vote = read_body<VoteRequestBody>(body); vote && vote->pre_vote <= 1 && vote->disrupt_leader <= 1)
+        return PeerMessage{{peer, VoteRequest{vote->term, vote->last_index, vote->last_term, vote->pre_vote != 0,
+                                              vote->disrupt_leader != 0}},
+                           {}};
+      return bad("a vote_request makes no sense");
+    case PeerFrameKind::vote_reply:
+      if (const auto vote = read_body<VoteReplyBody>(body); vote && vote->granted <= 1 && vote->pre_vote <= 1)
+        return PeerMessage{{peer, VoteReply{vote->term, vote->granted != 0, vote->pre_vote != 0}}, {}};
+      return bad("a vote_reply makes no sense");
+    case PeerFrameKind::append_request:
+      return read_append(peer, body);
+    case PeerFrameKind::append_reply:
+      if (const auto reply = read_body<AppendReplyBody>(body))
+        return PeerMessage{{peer, AppendReply{reply->term, reply->rejected_index, reply->last_index}}, {}};
+      return bad("an append_reply has another length");
+    case PeerFrameKind::elect_now:
+      if (const auto now = read_body<ElectNowBody>(body))
+        return PeerMessage{{peer, ElectNow{now->term, now->last_index, now->last_term}}, {}};
+      return bad("an elect_now has another length");
+    case PeerFrameKind::install_request: {
+      auto request = read_install_request(body);
+      if (!request) return std::unexpected(request.error());
+      return PeerMessage{{peer, std::move(*request)}, {}};
+    }
+    case PeerFrameKind::hello:
+    case PeerFrameKind::proof:
+    case PeerFrameKind::alive:
+    case PeerFrameKind::checkpoint:
+    case PeerFrameKind::clock:
+    case PeerFrameKind::removed:
+    case PeerFrameKind::snapshot_fetch:
+    case PeerFrameKind::snapshot_piece:
+    case PeerFrameKind::batch_fetch:
+    case PeerFrameKind::batch_piece:
+    case PeerFrameKind::term_question:
+    case PeerFrameKind::term_answer:
+      break;
+  }
+  return bad("it is no message");
+}
+
+Result<ClockBody> read_clock(std::span<const std::byte> body) {
+  const auto read = read_body<ClockBody>(body);
+  if (!read) return bad("a clock has another length");
+  return *read;
+}
+
+Result<RemovedBody> read_removed(std::span<const std::byte> body) {
+  const auto read = read_body<RemovedBody>(body);
+  if (!read) return bad("a removal has another length");
+  return *read;
+}
+
+Result<TermBody> read_term(std::span<const std::byte> body) {
+  const auto read = read_body<TermBody>(body);
+  if (!read) return bad("a term_question or term_answer has another length");
+  return *read;
+}
+
+CheckpointBody body_of(const Checkpoint& checkpoint) {
+  return {checkpoint.batch, checkpoint.seq, checkpoint.time_ns, checkpoint.root, checkpoint.effects, checkpoint.chain};
+}
+
+Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
+  const auto read = read_body<CheckpointBody>(body);
+  if (!read) return bad("a checkpoint has another length");
+  return Checkpoint{read->batch, read->seq, read->time_ns, read->root, read->effects, read->chain};
+}
+
+bool is_sound(const PeerFrameHeader& header, std::size_t max_body) {
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello &&
+         header.kind <= PeerFrameKind::term_answer && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
+}
+
+bool is_sound(const PeerFrameHeader& header, std::span<const std::byte> body) {
+  return header.length == body.size() && header.check == check_of(header, body);
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,258 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// PeerFrames: what the nodes of a cluster say to each other over TCP, as bytes: version 1. A frame is a 16-byte header
+/// and `length` bytes of body; everything is little-endian, naturally aligned, without implicit padding, and reserved
+/// bytes are zero.
+///
+///      0        4      5      8       16
+///     +--------+------+------+-------+---------
+///     | length | kind | zero | check | body ...            check: XXH3-64 of the body, seeded with bytes [0, 8)
+///     +--------+------+------+-------+---------
+///
+///     kind             body
+///     hello            PeerHello            first in both directions; what follows is in peer_link.hpp
+///     proof            PeerProof
+///     vote_request     VoteRequestBody
+///     vote_reply       VoteReplyBody
+///     append_request   AppendRequestBody, then for each entry its head and its batch's payload, padded with zeros to
+///     16:
+///
+///                       0      48      64       192                      (multiple of 16)
+///                      +------+-------+--------+---------+------+-------+--------
+///                      | body | term 8| header | payload | 0 .. | term 8| header ...
+///                      |      | zero 8|  128   |         |      | zero 8|
+///                      +------+-------+--------+---------+------+-------+--------
+///
+///     append_reply     AppendReplyBody
+///     elect_now        ElectNowBody
+///     checkpoint       CheckpointBody: what the sender came to at the end of a batch
+///     clock            ClockBody: what time it is by the sender's clock (clock_watch.hpp)
+///     removed          RemovedBody: the receiver is no member any more; nothing else is said to it
+///     install_request, snapshot_fetch, snapshot_piece
+///                      snapshot_frames.hpp
+///     batch_fetch, batch_piece
+///                      batch_frames.hpp
+///     term_question    TermBody: is the receiver still in this term? (read_gate.hpp)
+///     term_answer      TermBody: it is; who is not says nothing
+///     alive            none: there has been nothing else to say for a while
+///
+/// An entry on the wire is its term and its batch: what else the engine knows of it follows from the batch
+/// (log_entry.hpp). A request whose batches do not fit a frame goes as several, each of which is one by itself.
+///
+/// Reading trusts nothing: lengths, kinds, indexes, digests and chains are checked before use. Any thread; pure
+/// functions.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <type_traits>
+#include <vector>
+
+#include "base/error.hpp"
+#include "consensus/message.hpp"
+#include "journal/format/format.hpp"
+#include "journal/format/stored_batch.hpp"
+#include "runtime/core/checkpoint.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
+
+namespace lockstep::cluster {
+
+inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
+inline constexpr std::uint32_t peer_version = 1;
+/// A body starts on a multiple of this wherever it is read.
+inline constexpr std::size_t peer_body_alignment = 16;
+
+enum class PeerFrameKind : std::uint8_t {
+  hello = 1,
+  proof = 2,
+  vote_request = 3,
+  vote_reply = 4,
+  append_request = 5,
+  append_reply = 6,
+  elect_now = 7,
+  alive = 8,
+  checkpoint = 9,
+  clock = 10,
+  removed = 12,
+  install_request = 16,
+  snapshot_fetch = 17,
+  snapshot_piece = 18,
+  batch_fetch = 20,
+  batch_piece = 21,
+  term_question = 24,
+  term_answer = 25,
+};
+
+struct PeerFrameHeader {
+  std::uint32_t length = 0;  ///< of the body
+  PeerFrameKind kind{};
+  std::uint8_t zero[3] = {};
+  std::uint64_t check = 0;
+};
+static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
+static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
+
+/// Who a node is. Two nodes whose cluster, application, schema or genesis differ would not end in the same bits, and do
+/// not talk.
+struct PeerHello {
+  std::uint64_t magic = peer_magic;
+  std::uint32_t version = peer_version;
+  std::uint8_t is_empty = 0;     ///< 1: it has nothing of the log, and knows of no vote it ever gave
+  std::uint8_t upgrades = 0;     ///< 1: it may talk to members of another build, since one replaces the other
+  std::uint8_t only_stores = 0;  ///< 1: it executes nothing, or not all, and comes to no state at checkpoints to come
+  std::uint8_t zero = 0;
+  ClusterId cluster_id;
+  std::uint64_t node = 0;
+  std::uint64_t application = 0;  ///< Application::digest(): messages, actors and the layout of their state
+  std::uint64_t schema_id = 0;
+  Digest genesis;               ///< genesis_digest()
+  BuildId build;                ///< of the program that it runs
+  std::uint8_t nonce[32] = {};  ///< random; the peer's proof covers it
+};
+static_assert(sizeof(PeerHello) == 120 && std::has_unique_object_representations_v<PeerHello>);
+static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
+static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, only_stores) == 14);
+static_assert(offsetof(PeerHello, cluster_id) == 16);
+static_assert(offsetof(PeerHello, node) == 32 && offsetof(PeerHello, application) == 40);
+static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesis) == 56);
+static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);
+
+struct ClockBody {
+  std::int64_t real_ns = 0;  ///< CLOCK_REALTIME when it was sent
+};
+static_assert(sizeof(ClockBody) == 8);
+
+struct RemovedBody {
+  std::uint64_t index = 0;  ///< of the batch that did it
+};
+static_assert(sizeof(RemovedBody) == 8);
+
+struct PeerProof {
+  std::uint8_t mac[32] = {};  ///< peer_auth.hpp
+};
+static_assert(sizeof(PeerProof) == 32);
+
+struct VoteRequestBody {
+  std::uint64_t term = 0;
+  std::uint64_t last_index = 0;
+  std::uint64_t last_term = 0;
+  std::uint8_t pre_vote = 0;
+  std::uint8_t disrupt_leader = 0;
+  std::uint8_t zero[6] = {};
+};
+static_assert(sizeof(VoteRequestBody) == 32 && offsetof(VoteRequestBody, pre_vote) == 24);
+
+struct VoteReplyBody {
+  std::uint64_t term = 0;
+  std::uint8_t granted = 0;
+  std::uint8_t pre_vote = 0;
+  std::uint8_t zero[6] = {};
+};
+static_assert(sizeof(VoteReplyBody) == 16 && offsetof(VoteReplyBody, pre_vote) == 9);
+
+struct AppendRequestBody {
+  std::uint64_t term = 0;
+  std::uint64_t previous_index = 0;
+  std::uint64_t previous_term = 0;
+  std::uint64_t commit_index = 0;
+  std::uint32_t entries = 0;
+  std::uint32_t zero = 0;
+  std::uint64_t zero1 = 0;
+};
+static_assert(sizeof(AppendRequestBody) == 48 && offsetof(AppendRequestBody, entries) == 32);
+
+struct EntryHead {
+  std::uint64_t term = 0;
+  std::uint64_t zero = 0;
+  BatchHeader batch;
+};
+static_assert(sizeof(EntryHead) == 144 && offsetof(EntryHead, batch) == 16);
+
+struct AppendReplyBody {
+  std::uint64_t term = 0;
+  std::uint64_t rejected_index = 0;
+  std::uint64_t last_index = 0;
+};
+static_assert(sizeof(AppendReplyBody) == 24);
+
+struct ElectNowBody {
+  std::uint64_t term = 0;
+  std::uint64_t last_index = 0;
+  std::uint64_t last_term = 0;
+};
+static_assert(sizeof(ElectNowBody) == 24);
+
+struct CheckpointBody {
+  std::uint64_t batch = 0;
+  std::uint64_t seq = 0;
+  std::int64_t time_ns = 0;
+  Digest root;
+  Digest effects;
+  Digest chain;
+};
+static_assert(sizeof(CheckpointBody) == 72 && std::has_unique_object_representations_v<CheckpointBody>);
+static_assert(offsetof(CheckpointBody, root) == 24 && offsetof(CheckpointBody, chain) == 56);
+
+struct TermBody {
+  std::uint64_t term = 0;
+  std::uint64_t round = 0;  ///< counted by who asks
+};
+static_assert(sizeof(TermBody) == 16 && offsetof(TermBody, round) == 8);
+
+/// What an entry takes in an append_request.
+[[nodiscard]] constexpr std::size_t entry_bytes(std::size_t payload_bytes) {
+  return sizeof(EntryHead) + ((payload_bytes + peer_body_alignment - 1) & ~(peer_body_alignment - 1));
+}
+/// The longest body between nodes whose batches are no longer than this: several small batches, or the largest one.
+[[nodiscard]] constexpr std::size_t max_body_bytes(std::size_t max_batch_bytes) {
+  return sizeof(AppendRequestBody) + entry_bytes(max_batch_bytes < (1U << 20U) ? 1U << 20U : max_batch_bytes);
+}
+
+/// Where a sender has the batches of its log from. A view is good until the next call.
+class BatchSource {
+ public:
+  virtual ~BatchSource() = default;
+  /// The batch of `entry` at `index`; an Error when it is not at hand, and the request ends before it.
+  [[nodiscard]] virtual Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) = 0;
+};
+
+/// Appends a batch and its term as an entry stands in a frame.
+void write_entry(const StoredBatch& entry, std::string& output);
+/// So many entries, and nothing behind them: their batches begin with `first_index`, and are sound by digest and chain.
+/// `bytes` starts on a multiple of peer_body_alignment.
+[[nodiscard]] Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
+                                                            consensus::Index first_index);
+
+/// Appends a frame to `output`.
+void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::string& output);
+
+/// Appends the message as one frame, or as several where its batches do not fit in `max_body`. A request ends before
+/// the first batch that is not at hand, or fits no frame.
+void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output);
+
+/// A message as it came; the batches of an AppendRequest's entries lie in the body.
+struct PeerMessage {
+  consensus::Message message;
+  std::vector<BatchView> batches;
+};
+
+/// `body` starts on a multiple of peer_body_alignment. An Error (corrupt) when `kind` is no message's, or the body is
+/// not one that a sound peer sends.
+[[nodiscard]] Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind,
+                                               std::span<const std::byte> body);
+
+[[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
+[[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
+/// Of a question and of an answer.
+[[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
+
+[[nodiscard]] CheckpointBody body_of(const Checkpoint& checkpoint);
+[[nodiscard]] Result<Checkpoint> read_checkpoint(std::span<const std::byte> body);
+
+/// Whether a frame can be what its header says; then whether the body is what was sent.
+[[nodiscard]] bool is_sound(const PeerFrameHeader& header, std::size_t max_body);
+[[nodiscard]] bool is_sound(const PeerFrameHeader& header, std::span<const std::byte> body);
+
+}  // namespace lockstep::cluster

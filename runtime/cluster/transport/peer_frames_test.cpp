@@ -1,0 +1,244 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_frames.hpp"
+
+#include <doctest/doctest.h>
+
+#include <cstring>
+#include <deque>
+#include <fstream>
+#include <iterator>
+
+#include "journal/testing/batches.hpp"
+#include "journal/testing/golden.hpp"
+#include "runtime/cluster/log_entry.hpp"
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+using namespace lockstep::consensus;
+
+namespace {
+
+/// A history of a few batches, as a sender has it.
+struct History final : BatchSource {
+  explicit History(const std::vector<std::uint32_t>& payloads) : maker(1) {
+    for (const std::uint32_t bytes : payloads) batches.push_back(maker.make({bytes}));
+  }
+  Result<BatchView> batch(Index index, const Entry&) override {
+    if (index > batches.size()) return fail(ErrorCode::incomplete, "not at hand");
+    return batches[index - 1].view();
+  }
+  /// A request with the entries (first, last].
+  AppendRequest request(Index previous, Index last) {
+    AppendRequest made{7, previous, previous == 0 ? Term{0} : Term{6}, 2, {}};
+    for (Index index = previous + 1; index <= last; ++index)
+      made.entries.push_back(entry_of(6, batches[index - 1].view()).value());
+    return made;
+  }
+
+  BatchMaker maker;
+  std::deque<OwnedBatch> batches;
+};
+
+struct alignas(16) Aligned {
+  std::byte bytes[peer_body_alignment];
+};
+
+/// What a peer reads out of `output`.
+std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::vector<Aligned>>& bodies) {
+  std::vector<Result<PeerMessage>> messages;
+  while (!output.empty()) {
+    PeerFrameHeader header;
+    REQUIRE(output.size() >= sizeof header);
+    std::memcpy(&header, output.data(), sizeof header);
+    REQUIRE(is_sound(header, 1 << 21));
+    REQUIRE(output.size() >= sizeof header + header.length);
+    auto& room = bodies.emplace_back(header.length / sizeof(Aligned) + 1);
+    std::memcpy(room.data(), output.data() + sizeof header, header.length);
+    const std::span<const std::byte> body = std::as_bytes(std::span(room)).first(header.length);
+    REQUIRE(is_sound(header, body));
+    messages.push_back(read_message(3, header.kind, body));
+    output.erase(0, sizeof header + header.length);
+  }
+  return messages;
+}
+
+}  // namespace
+
+TEST_CASE("messages come out as they went in") {
+  History history({100, 0, 5000});
+  const Message messages[] = {{2, VoteRequest{5, 10, 4, true, false}},
+                              {2, VoteReply{5, true, false}},
+                              {2, AppendReply{5, 0, 12}},
+                              {2, AppendReply{5, 9, 7}},
+                              {2, ElectNow{5, 12, 4}},
+                              {2, history.request(0, 0)},
+                              {2, history.request(1, 3)}};
+  for (const Message& message : messages) {
+    std::string output;
+    write_message(message, history, max_body_bytes(4096), output);
+    std::deque<std::vector<Aligned>> bodies;
+    const auto read = read_all(output, bodies);
+    REQUIRE(read.size() == 1);
+    REQUIRE_MESSAGE(read[0], read[0].error().message);
+    CHECK(read[0]->message == Message{3, message.body});
+  }
+}
+
+TEST_CASE("a request's batches come along, and are what was sealed") {
+  History history({100, 33, 5000});
+  std::string output;
+  write_message({2, history.request(0, 3)}, history, max_body_bytes(4096), output);
+  std::deque<std::vector<Aligned>> bodies;
+  const auto read = read_all(output, bodies);
+  REQUIRE(read.size() == 1);
+  REQUIRE(read[0]->batches.size() == 3);
+  for (std::size_t i = 0; i < 3; ++i) {
+    const BatchView sent = history.batches[i].view();
+    const BatchView& got = read[0]->batches[i];
+    CHECK(std::memcmp(got.header, sent.header, sizeof(BatchHeader)) == 0);
+    CHECK(std::ranges::equal(got.payload, sent.payload));
+    CHECK(batch_defect(got) == std::nullopt);
+  }
+}
+
+TEST_CASE("a request whose batches do not fit a frame goes as several, each a request by itself") {
+  History history({900, 900, 900, 900, 900});
+  std::string output;
+  write_message({2, history.request(0, 5)}, history, sizeof(AppendRequestBody) + 2 * entry_bytes(1200), output);
+  std::deque<std::vector<Aligned>> bodies;
+  const auto read = read_all(output, bodies);
+  REQUIRE(read.size() == 3);
+  Index previous = 0;
+  for (const auto& message : read) {
+    REQUIRE(message);
+    const auto& request = std::get<AppendRequest>(message->message.body);
+    CHECK(request.previous_index == previous);
+    CHECK(request.previous_term == (previous == 0 ? 0 : 6));
+    previous += request.entries.size();
+  }
+  CHECK(previous == 5);
+}
+
+TEST_CASE("a request ends before a batch that is not at hand, or fits no frame") {
+  History history({100, 100, 5000});
+  AppendRequest request = history.request(0, 3);
+  history.batches.pop_back();
+  std::string output;
+  write_message({2, request}, history, max_body_bytes(4096), output);
+  std::deque<std::vector<Aligned>> bodies;
+  auto read = read_all(output, bodies);
+  REQUIRE(read.size() == 1);
+  CHECK(std::get<AppendRequest>(read[0]->message.body).entries.size() == 2);
+
+  History large({100, 5000});
+  write_message({2, large.request(0, 2)}, large, sizeof(AppendRequestBody) + entry_bytes(1000), output);
+  read = read_all(output, bodies);
+  REQUIRE(read.size() == 1);
+  CHECK(std::get<AppendRequest>(read[0]->message.body).entries.size() == 1);
+}
+
+TEST_CASE("the frames of version 1 are these bytes") {
+  History history({5, 0});
+  std::string frames;
+  PeerHello hello;
+  hello.cluster_id = {0x1111, 0x2222};
+  hello.node = 3;
+  hello.application = 0x4444;
+  hello.schema_id = 0x5555;
+  hello.genesis = {0x6666, 0x7777};
+  hello.upgrades = 1;
+  hello.only_stores = 1;
+  hello.build = {{0x88, 0x99}};
+  for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
+  write_frame(PeerFrameKind::hello, object_bytes(hello), frames);
+  write_frame(PeerFrameKind::proof, object_bytes(PeerProof{{1, 2, 3}}), frames);
+  for (const Message& message :
+       {Message{2, VoteRequest{5, 10, 4, true, false}}, Message{2, VoteReply{5, true, false}},
+        Message{2, history.request(0, 2)}, Message{2, AppendReply{5, 9, 7}}, Message{2, ElectNow{5, 12, 4}}})
+    write_message(message, history, max_body_bytes(4096), frames);
+  write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
+  write_frame(PeerFrameKind::term_answer, object_bytes(TermBody{5, 8}), frames);
+  const auto bytes = std::as_bytes(std::span(frames));
+  CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
+}
+
+TEST_CASE("whatever byte of a body differs, it is refused") {
+  History history({40});
+  std::string output;
+  write_message({2, history.request(0, 1)}, history, max_body_bytes(4096), output);
+  PeerFrameHeader header;
+  std::memcpy(&header, output.data(), sizeof header);
+  for (std::size_t at = 0; at < header.length; ++at) {
+    std::string changed = output.substr(sizeof header);
+    changed[at] = static_cast<char>(changed[at] ^ 1);
+    CHECK_FALSE(is_sound(header, std::as_bytes(std::span(changed))));
+  }
+}
+
+TEST_CASE("a body that only looks sound is refused before anything of it is used") {
+  History history({40, 40});
+  std::string output;
+  write_message({2, history.request(0, 2)}, history, max_body_bytes(4096), output);
+  PeerFrameHeader header;
+  std::memcpy(&header, output.data(), sizeof header);
+  std::vector<Aligned> room(header.length / sizeof(Aligned));
+  const std::span<std::byte> body = std::as_writable_bytes(std::span(room));
+  const auto fresh = [&] { std::memcpy(body.data(), output.data() + sizeof header, header.length); };
+  const auto is_refused = [&](std::span<const std::byte> changed) {
+    const auto read = read_message(3, PeerFrameKind::append_request, changed);
+    return !read && read.error().code == ErrorCode::corrupt;
+  };
+  fresh();
+  REQUIRE(read_message(3, PeerFrameKind::append_request, body));
+  for (std::size_t length = 0; length < body.size(); ++length) CHECK(is_refused(body.first(length)));
+  auto& entry = *reinterpret_cast<EntryHead*>(body.data() + sizeof(AppendRequestBody));
+  const auto with = [&](auto change) {
+    fresh();
+    change();
+    return is_refused(body);
+  };
+  CHECK(with([&] { reinterpret_cast<AppendRequestBody*>(body.data())->entries = 3; }));
+  CHECK(with([&] { reinterpret_cast<AppendRequestBody*>(body.data())->zero = 1; }));
+  CHECK(with([&] { entry.batch.payload_bytes = UINT32_MAX; }));
+  CHECK(with([&] { ++entry.batch.index; }));
+  CHECK(with([&] { ++entry.batch.payload_digest.low; }));
+  CHECK(with([&] { ++entry.batch.last_time_ns; }));
+  CHECK(with([&] { entry.zero = 1; }));
+  CHECK(with([&] { entry.batch.zero[3] = 1; }));
+  CHECK_FALSE(read_message(3, PeerFrameKind::hello, body));
+  const VoteReplyBody vote{.term = 1, .granted = 2};
+  CHECK_FALSE(read_message(3, PeerFrameKind::vote_reply, object_bytes(vote)));
+}
+
+TEST_CASE("a batch says what entry it is") {
+  const Membership members{{1, "10.0.0.1:7100", MemberRole::voter}, {2, "10.0.0.2:7100", MemberRole::learner}};
+  const auto batch_of = [](std::vector<std::pair<RecordKind, std::vector<std::byte>>> records) {
+    std::vector<Aligned> payload;
+    std::size_t used = 0;
+    std::uint64_t seq = 0;
+    for (const auto& [kind, content] : records) {
+      RecordHeader header{.length = static_cast<std::uint32_t>(content.size()), .kind = kind, .seq = ++seq};
+      header.check = record_check(header, content);
+      payload.resize((used + record_bytes(content.size())) / sizeof(Aligned));
+      std::byte* const at = std::as_writable_bytes(std::span(payload)).data() + used;
+      std::memcpy(at, &header, sizeof header);
+      if (!content.empty()) std::memcpy(at + sizeof header, content.data(), content.size());
+      used += record_bytes(content.size());
+    }
+    return payload;
+  };
+  const auto entry = [](const std::vector<Aligned>& payload, std::uint32_t records) {
+    const BatchHeader header = seal_batch({}, {.payload = std::as_bytes(std::span(payload)), .record_count = records});
+    return entry_of(4, {&header, std::as_bytes(std::span(payload))});
+  };
+  CHECK(entry(batch_of({}), 0)->kind == EntryKind::batch);
+  CHECK(entry(batch_of({{RecordKind::message, {}}}), 1)->kind == EntryKind::batch);
+  CHECK(entry(batch_of({{RecordKind::genesis, {}}}), 1)->kind == EntryKind::batch);
+  CHECK(entry(batch_of({{RecordKind::barrier, {}}}), 1).value() == barrier_entry(4));
+  CHECK(entry(batch_of({{RecordKind::barrier, {}}, {RecordKind::barrier, {}}}), 2)->kind == EntryKind::batch);
+  CHECK(entry(batch_of({{RecordKind::membership, encode(members)}}), 1).value() == membership_entry(4, members));
+  CHECK(entry(batch_of({{RecordKind::genesis, {}}, {RecordKind::membership, encode(members)}}), 2).value() ==
+        membership_entry(4, members));
+  CHECK(entry(batch_of({{RecordKind::membership, {}}}), 1).error().code == ErrorCode::corrupt);
+  CHECK(entry(batch_of({{RecordKind::membership, encode(Membership{})}}), 1).error().code == ErrorCode::corrupt);
+}

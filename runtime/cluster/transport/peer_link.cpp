@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_link.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+#include <utility>
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// Room for what later versions add to the hello.
+constexpr std::size_t max_greeting_bytes = 1024;
+
+/// Whether it is no frame's length that has come, but the beginning of a TLS handshake, or of a TLS alert: a kind, a
+/// version (3.x) and more, which would be a longer greeting than there is.
+bool is_tls(std::uint32_t length) {
+  const std::uint32_t kind_and_version = length & 0xffffU;
+  return length > max_greeting_bytes && (kind_and_version == 0x0316 || kind_and_version == 0x0315);
+}
+
+}  // namespace
+
+PeerLink::PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialled)
+    : self_(self), side_(side), dialled_(dialled), hello_(self.hello), body_(max_greeting_bytes) {
+  std::ranges::copy(nonce, hello_.nonce);
+  if (side_ == PeerSide::dialer) write_frame(PeerFrameKind::hello, object_bytes(hello_), output_);
+}
+
+std::size_t PeerLink::max_body() const {
+  return stage_ == Stage::open ? self_.max_body : max_greeting_bytes;
+}
+
+void PeerLink::fail_with(std::string why) {
+  fault_ = std::move(why);
+}
+
+std::size_t PeerLink::take(std::span<const std::byte> bytes) {
+  frame_.reset();
+  std::size_t taken = 0;
+  while (fault_.empty() && taken < bytes.size()) {
+    const bool in_header = got_ < sizeof header_;
+    std::byte* const into =
+        in_header ? reinterpret_cast<std::byte*>(&header_) + got_ : body_.data() + got_ - sizeof header_;
+    const std::size_t wanted = in_header ? sizeof header_ - got_ : sizeof header_ + header_.length - got_;
+    const std::size_t part = std::min(wanted, bytes.size() - taken);
+    std::memcpy(into, bytes.data() + taken, part);
+    taken += part;
+    got_ += part;
+    if (stage_ == Stage::hello && in_header && got_ >= sizeof header_.length && is_tls(header_.length)) {
+      fail_with("it talks TLS, and this node has no certificate: set [cluster] certificate on all members, or on none");
+      break;
+    }
+    if (in_header && got_ == sizeof header_ && !is_sound(header_, max_body())) {
+      fail_with("it sent what is no frame");
+      break;
+    }
+    if (got_ >= sizeof header_ && got_ == sizeof header_ + header_.length) {
+      got_ = 0;
+      finish_frame();
+      break;
+    }
+  }
+  return fault_.empty() ? taken : bytes.size();
+}
+
+void PeerLink::finish_frame() {
+  const std::span<const std::byte> body = body_.span().first(header_.length);
+  if (!is_sound(header_, body)) return fail_with("a frame was damaged on its way");
+  if (stage_ == Stage::hello && header_.kind == PeerFrameKind::hello) return take_hello(body);
+  if (stage_ == Stage::proof && header_.kind == PeerFrameKind::proof) return take_proof(body);
+  if (stage_ != Stage::open || header_.kind == PeerFrameKind::hello || header_.kind == PeerFrameKind::proof)
+    return fail_with("it sent what does not belong there");
+  frame_ = Frame{header_.kind, body};
+}
+
+void PeerLink::take_hello(std::span<const std::byte> body) {
+  PeerHello hello;
+  if (body.size() < sizeof hello) return fail_with("its hello is too short");
+  std::memcpy(&hello, body.data(), sizeof hello);
+  const PeerHello& own = hello_;
+  if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id) return fail_with("it is of another cluster");
+  if (hello.version != peer_version)
+    return fail_with(
+        fmt::format("it speaks version {} of the peers' protocol, this node {}", hello.version, peer_version));
+  const auto is_one_of = [&](const std::vector<consensus::NodeId>& nodes) {
+    return std::ranges::find(nodes, hello.node) != nodes.end();
+  };
+  if (hello.node == own.node || !(is_one_of(self_.members) || is_one_of(self_.removed) || self_.takes_guests) ||
+      (dialled_ != 0 && hello.node != dialled_))
+    return fail_with(fmt::format("it says that it is node {}", hello.node));
+  if (hello.is_empty != 0 && is_one_of(self_.voters))
+    return fail_with(
+        fmt::format("node {} is a voter, and comes with an empty directory: it has forgotten how it voted. Remove it "
+                    "('lockstep cluster remove'), start it with [cluster] join = true, and add it anew",
+                    hello.node));
+  if (hello.application != own.application || hello.schema_id != own.schema_id)
+    return fail_with(
+        fmt::format("node {} runs another program: application {:016x}, schema {:016x}; here {:016x}, {:016x}",
+                    hello.node, hello.application, hello.schema_id, own.application, own.schema_id));
+  if (hello.genesis != own.genesis)
+    return fail_with(fmt::format("node {} has another genesis, {}; here {}", hello.node, hello.genesis.short_hex(),
+                                 own.genesis.short_hex()));
+  if (hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
+    return fail_with(
+        fmt::format("node {} runs build {} of the program, this node {}: give all members the same file; to replace "
+                    "one build by another, a member at a time, start the new ones with [cluster] upgrade = true",
+                    hello.node, hello.build.text(), own.build.text()));
+  peer_ = hello;
+  stage_ = Stage::proof;
+  if (side_ == PeerSide::dialer)
+    send_proof();
+  else
+    write_frame(PeerFrameKind::hello, object_bytes(hello_), output_);
+}
+
+void PeerLink::send_proof() {
+  write_frame(PeerFrameKind::proof, object_bytes(prove(self_.key, side_, hello_, peer_)), output_);
+}
+
+void PeerLink::take_proof(std::span<const std::byte> body) {
+  PeerProof proof;
+  if (body.size() != sizeof proof) return fail_with("its proof has another length");
+  std::memcpy(&proof, body.data(), sizeof proof);
+  const PeerSide other = side_ == PeerSide::dialer ? PeerSide::acceptor : PeerSide::dialer;
+  if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))
+    return fail_with(fmt::format("node {} has another cluster key", peer_.node));
+  if (side_ == PeerSide::acceptor) send_proof();
+  stage_ = Stage::open;
+  body_ = AlignedBuffer(self_.max_body);
+}
+
+}  // namespace lockstep::cluster

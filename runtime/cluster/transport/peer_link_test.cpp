@@ -1,0 +1,228 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_link.hpp"
+
+#include <doctest/doctest.h>
+#include <sys/stat.h>
+
+#include <algorithm>
+#include <fstream>
+#include <random>
+#include <string>
+
+#include "journal/testing/scratch_directory.hpp"
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+
+namespace {
+
+PeerLink::Self self_of(consensus::NodeId node) {
+  PeerLink::Self self;
+  self.hello.cluster_id = {1, 2};
+  self.hello.node = node;
+  self.hello.application = 11;
+  self.hello.schema_id = 12;
+  self.hello.genesis = {3, 4};
+  self.key = ClusterKey(32, std::byte{7});
+  self.members = {1, 2, 3};
+  self.max_body = 1 << 16;
+  return self;
+}
+
+/// A dialler (node 1) and an acceptor (node 2), and the wire between them.
+struct Pair {
+  explicit Pair(const PeerLink::Self& one = self_of(1), const PeerLink::Self& two = self_of(2), std::uint64_t seed = 1)
+      : dialler_self(one), acceptor_self(two), random(seed) {
+    std::uint8_t nonces[2][32];
+    for (auto& nonce : nonces)
+      for (std::uint8_t& byte : nonce) byte = static_cast<std::uint8_t>(random());
+    dialler.emplace(dialler_self, PeerSide::dialer, nonces[0], consensus::NodeId{2});
+    acceptor.emplace(acceptor_self, PeerSide::acceptor, nonces[1], consensus::NodeId{0});
+  }
+  /// Carries what each has to say to the other, torn into pieces, until both are silent.
+  void talk() {
+    while (!dialler->output().empty() || !acceptor->output().empty()) {
+      carry(*dialler, *acceptor);
+      carry(*acceptor, *dialler);
+    }
+  }
+  void carry(PeerLink& from, PeerLink& to) {
+    const std::string said = std::exchange(from.output(), {});
+    carried += said;
+    std::span<const std::byte> rest = std::as_bytes(std::span(said));
+    while (!rest.empty()) {
+      const std::size_t piece = std::min<std::size_t>(rest.size(), 1 + random() % 50);
+      for (auto part = rest.first(piece); !part.empty();) {
+        part = part.subspan(to.take(part));
+        if (to.frame())
+          frames.emplace_back(to.frame()->kind, std::string(reinterpret_cast<const char*>(to.frame()->body.data()),
+                                                            to.frame()->body.size()));
+      }
+      rest = rest.subspan(piece);
+    }
+  }
+
+  PeerLink::Self dialler_self;
+  PeerLink::Self acceptor_self;
+  std::mt19937_64 random;
+  std::optional<PeerLink> dialler;
+  std::optional<PeerLink> acceptor;
+  std::vector<std::pair<PeerFrameKind, std::string>> frames;
+  std::string carried;
+};
+
+}  // namespace
+
+TEST_CASE("two members of a cluster know each other, and then talk") {
+  for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    Pair pair(self_of(1), self_of(2), seed);
+    pair.talk();
+    REQUIRE(pair.dialler->is_open());
+    REQUIRE(pair.acceptor->is_open());
+    CHECK(pair.dialler->peer() == 2);
+    CHECK(pair.acceptor->peer() == 1);
+    const VoteReplyBody body{.term = seed, .granted = 1};
+    write_frame(PeerFrameKind::vote_reply, object_bytes(body), pair.acceptor->output());
+    write_frame(PeerFrameKind::elect_now, {}, pair.acceptor->output());
+    pair.talk();
+    REQUIRE(pair.frames.size() == 2);
+    CHECK(pair.frames[0].first == PeerFrameKind::vote_reply);
+    CHECK(pair.frames[0].second == std::string(reinterpret_cast<const char*>(&body), sizeof body));
+    CHECK(pair.frames[1].second.empty());
+  }
+}
+
+TEST_CASE("whoever differs in what decides the bits, or is no member, is not talked to") {
+  const auto refusal = [](auto change) {
+    PeerLink::Self other = self_of(1);
+    change(other);
+    Pair pair(other);
+    pair.talk();
+    CHECK_FALSE(pair.acceptor->is_open());
+    CHECK_FALSE(pair.dialler->is_open());
+    return pair.acceptor->fault();
+  };
+  CHECK(refusal([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
+  CHECK(refusal([](auto& self) { ++self.hello.magic; }).find("another cluster") != std::string::npos);
+  CHECK(refusal([](auto& self) { ++self.hello.version; }).find("version 2") != std::string::npos);
+  CHECK(refusal([](auto& self) { self.hello.node = 9; }).find("node 9") != std::string::npos);
+  CHECK(refusal([](auto& self) { self.hello.node = 2; }).find("node 2") != std::string::npos);
+  CHECK(refusal([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);
+  CHECK(refusal([](auto& self) { ++self.hello.schema_id; }).find("another program") != std::string::npos);
+  const std::string builds = refusal([](auto& self) { self.hello.build = {{0xab, 0xcd}}; });
+  CHECK(builds.find("runs build abcd00000000 of the program, this node 000000000000") != std::string::npos);
+  CHECK(builds.find("upgrade = true") != std::string::npos);
+  CHECK(refusal([](auto& self) { ++self.hello.genesis.low; }).find("another genesis") != std::string::npos);
+  CHECK(refusal([](auto& self) { self.key[31] = std::byte{8}; }).find("another cluster key") != std::string::npos);
+}
+
+TEST_CASE("two builds talk when either side says that one replaces the other") {
+  for (const bool old_one_says_so : {false, true}) {
+    PeerLink::Self old_one = self_of(1);
+    PeerLink::Self new_one = self_of(2);
+    new_one.hello.build = {{0xab, 0xcd}};
+    (old_one_says_so ? old_one : new_one).hello.upgrades = 1;
+    Pair pair(old_one, new_one);
+    pair.talk();
+    CHECK(pair.dialler->is_open());
+    CHECK(pair.acceptor->is_open());
+    CHECK(pair.dialler->build() == new_one.hello.build);
+    CHECK(pair.acceptor->build() == BuildId{});
+  }
+}
+
+TEST_CASE("a peer that talks TLS is told from garbage by its first bytes") {
+  for (const std::string_view said : {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
+    Pair pair;
+    for (PeerLink* const link : {&*pair.dialler, &*pair.acceptor}) {
+      (void)link->take(std::as_bytes(std::span(said)));
+      CHECK(link->fault().find("it talks TLS") != std::string::npos);
+    }
+  }
+}
+
+TEST_CASE("a program knows its build, and the same one each time") {
+  CHECK(own_build() != BuildId{});
+  CHECK(&own_build() == &own_build());
+  CHECK(own_build().text().size() == 12);
+}
+
+TEST_CASE("a stranger gets a hello and no more") {
+  PeerLink::Self stranger = self_of(1);
+  stranger.key = ClusterKey(32, std::byte{9});
+  Pair pair(stranger);
+  pair.carry(*pair.dialler, *pair.acceptor);
+  CHECK(pair.acceptor->output().size() == sizeof(PeerFrameHeader) + sizeof(PeerHello));
+  pair.carry(*pair.acceptor, *pair.dialler);
+  pair.carry(*pair.dialler, *pair.acceptor);
+  CHECK(pair.acceptor->fault().find("another cluster key") != std::string::npos);
+  CHECK(pair.acceptor->output().empty());
+
+  PeerLink::Self lost = self_of(1);
+  ++lost.hello.cluster_id.low;
+  Pair foreign(lost);
+  foreign.carry(*foreign.dialler, *foreign.acceptor);
+  CHECK(foreign.acceptor->output().empty());
+}
+
+TEST_CASE("a dialler talks to none but whom it has dialled") {
+  Pair pair(self_of(1), self_of(3));
+  pair.talk();
+  CHECK(pair.dialler->fault().find("it says that it is node 3") != std::string::npos);
+}
+
+TEST_CASE("a proof is good for one connection and one side") {
+  const PeerHello one = self_of(1).hello;
+  PeerHello two = self_of(2).hello;
+  const ClusterKey key(32, std::byte{7});
+  const PeerProof proof = prove(key, PeerSide::dialer, one, two);
+  CHECK(is_equal(proof, prove(key, PeerSide::dialer, one, two)));
+  CHECK_FALSE(is_equal(proof, prove(key, PeerSide::acceptor, one, two)));
+  CHECK_FALSE(is_equal(proof, prove(key, PeerSide::dialer, two, one)));
+  two.nonce[5] = 1;
+  CHECK_FALSE(is_equal(proof, prove(key, PeerSide::dialer, one, two)));
+}
+
+TEST_CASE("messages before the greeting is over, too long ones, and damaged ones end a link") {
+  Pair early;
+  write_frame(PeerFrameKind::elect_now, {}, early.dialler->output());
+  early.carry(*early.dialler, *early.acceptor);
+  CHECK(early.acceptor->fault() == "it sent what does not belong there");
+
+  Pair late;
+  late.talk();
+  write_frame(PeerFrameKind::proof, {}, late.dialler->output());
+  late.talk();
+  CHECK(late.acceptor->fault() == "it sent what does not belong there");
+
+  Pair large;
+  write_frame(PeerFrameKind::hello, std::vector<std::byte>(2000), large.dialler->output());
+  large.dialler->output().erase(0, sizeof(PeerFrameHeader) + sizeof(PeerHello));
+  large.carry(*large.dialler, *large.acceptor);
+  CHECK(large.acceptor->fault() == "it sent what is no frame");
+
+  Pair damaged;
+  damaged.talk();
+  write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), damaged.dialler->output());
+  damaged.dialler->output().back() ^= 1;
+  damaged.talk();
+  CHECK(damaged.acceptor->fault() == "a frame was damaged on its way");
+}
+
+TEST_CASE("the cluster's key is read from a file that its owner alone may read") {
+  const ScratchDirectory scratch;
+  const std::string path = scratch.path() + "/key";
+  const auto write = [&](const std::string& text, mode_t mode) {
+    std::ofstream(path) << text;
+    ::chmod(path.c_str(), mode);
+  };
+  CHECK(read_cluster_key(path).error().message.find(path) != std::string::npos);
+  write("0123456789abcdef\n", 0600);
+  const auto key = read_cluster_key(path);
+  REQUIRE(key);
+  CHECK(key->size() == 16);
+  write("0123456789abcdef", 0640);
+  CHECK(read_cluster_key(path).error().message.find("chmod 600") != std::string::npos);
+  write("0123456789abcde\n", 0600);
+  CHECK(read_cluster_key(path).error().message.find("openssl rand") != std::string::npos);
+}

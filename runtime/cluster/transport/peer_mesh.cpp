@@ -1,0 +1,385 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/log.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// Gives `take` what a frame says, if it can be read.
+template <class Body, class Take>
+Result<bool> hand_on(const Result<Body>& body, Take take) {
+  if (!body) return std::unexpected(body.error());
+  take(*body);
+  return true;
+}
+
+}  // namespace
+
+PeerMesh::PeerMesh(io::Network& network, Options options) : network_(network), options_(std::move(options)) {
+  self_.hello = options_.hello;
+  self_.key = std::move(options_.key);
+  self_.max_body = max_body_bytes(options_.max_batch_bytes);
+  set_peers(std::move(options_.peers), {});
+}
+
+void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed) {
+  removed_ = std::move(removed);
+  self_.members.clear();
+  self_.voters.clear();
+  self_.removed.clear();
+  for (const RemovedPeer& gone : removed_) self_.removed.push_back(gone.node);
+  for (const PeerAddress& address : peers) {
+    self_.members.push_back(address.node);
+    if (address.is_voter) self_.voters.push_back(address.node);
+  }
+  for (Peer& peer : peers_) {
+    const auto still = std::ranges::find(peers, peer.address.node, &PeerAddress::node);
+    if (still != peers.end() && (peer.is_guest || still->at.text() == peer.address.at.text())) continue;
+    if (peer.connection == nullptr || (still == peers.end() && peer.is_guest)) continue;
+    if (still == peers.end() && peer.connection->link->is_open()) {
+      say_farewell(*peer.connection);
+      strangers_.push_back(std::move(peer.connection));
+    } else {
+      drop(*peer.connection, "");
+    }
+  }
+  std::vector<Peer> made;
+  for (PeerAddress& address : peers) {
+    Peer* const known = find_node(address.node);
+    Peer& peer = made.emplace_back();
+    if (known != nullptr) peer = std::move(*known);
+    if (known == nullptr) peer.lost_ns = now_ns_;
+    peer.address = std::move(address);
+    peer.is_guest = false;
+  }
+  for (Peer& peer : peers_)
+    if (peer.is_guest && peer.connection != nullptr) made.push_back(std::move(peer));
+  peers_ = std::move(made);
+}
+
+void PeerMesh::say_state(const State& state) {
+  self_.hello.is_empty = state.is_empty ? 1 : 0;
+  self_.hello.only_stores = state.only_stores ? 1 : 0;
+  self_.takes_guests = !state.hears_leader && !state.leads;
+  dials_all_ = !state.hears_leader;
+}
+
+void PeerMesh::say_farewell(Connection& connection) {
+  connection.is_farewell = true;
+  const auto gone = std::ranges::find(removed_, connection.link->peer(), &RemovedPeer::node);
+  if (gone == removed_.end()) return;  // a learner whose adding came to nothing: there is nothing to be told
+  write_frame(PeerFrameKind::removed, object_bytes(RemovedBody{gone->index}), connection.link->output());
+}
+
+PeerMesh::Peer* PeerMesh::find_node(consensus::NodeId node) {
+  const auto found = std::ranges::find(peers_, node, [](const Peer& peer) { return peer.address.node; });
+  return found == peers_.end() ? nullptr : &*found;
+}
+
+const PeerMesh::Peer* PeerMesh::find_node(consensus::NodeId node) const {
+  return const_cast<PeerMesh*>(this)->find_node(node);
+}
+
+PeerMesh::Connection* PeerMesh::find(io::ConnectionId id) {
+  for (const Peer& peer : peers_)
+    if (peer.connection != nullptr && peer.connection->id == id) return peer.connection.get();
+  const auto stranger = std::ranges::find(strangers_, id, [](const auto& connection) { return connection->id; });
+  return stranger == strangers_.end() ? nullptr : stranger->get();
+}
+
+PeerMesh::Peer* PeerMesh::owner(const Connection& connection) {
+  const auto found =
+      std::ranges::find_if(peers_, [&](const Peer& peer) { return peer.connection.get() == &connection; });
+  return found == peers_.end() ? nullptr : &*found;
+}
+
+bool PeerMesh::is_connected(consensus::NodeId node) const {
+  const Peer* const peer = find_node(node);
+  return peer != nullptr && peer->connection != nullptr && peer->connection->link->is_open();
+}
+
+std::vector<consensus::NodeId> PeerMesh::connected() const {
+  std::vector<consensus::NodeId> nodes;
+  for (const Peer& peer : peers_)
+    if (peer.connection != nullptr && peer.connection->link->is_open()) nodes.push_back(peer.address.node);
+  return nodes;
+}
+
+std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId id, PeerSide side,
+                                                                consensus::NodeId dialled) {
+  std::uint8_t nonce[32];
+  options_.draw_nonce(nonce);
+  auto connection = std::make_unique<Connection>();
+  connection->id = id;
+  connection->link = std::make_unique<PeerLink>(self_, side, nonce, dialled);
+  connection->connected = side == PeerSide::acceptor;
+  connection->greet_by_ns = now_ns_ + options_.greeting_ns;
+  connection->heard_ns = connection->said_ns = now_ns_;
+  return connection;
+}
+
+int PeerMesh::poll(const Now& now, PeerHandler& handler) {
+  now_ns_ = now.steady_ns;
+  const std::span<const io::NetworkEvent> events = network_.poll();
+  for (const io::NetworkEvent& event : events) take_event(event, handler);
+  drop_silent();
+  give_signs_of_life();
+  std::erase_if(peers_, [](const Peer& peer) { return peer.is_guest && peer.connection == nullptr; });
+  for (Peer& peer : peers_)
+    if (peer.connection == nullptr && dials(peer) && dial_due_ns(peer) <= now_ns_) dial(peer);
+  return static_cast<int>(events.size());
+}
+
+bool PeerMesh::dials(const Peer& peer) const {
+  return !peer.is_guest && (peer.address.node > self_.hello.node || dials_all_);
+}
+
+std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
+  if (peer.address.node > self_.hello.node) return peer.dial_at_ns;
+  return std::max(peer.dial_at_ns, peer.lost_ns + options_.stranded_ns);
+}
+
+void PeerMesh::dial(Peer& peer) {
+  const auto connection = network_.connect(peer.address.at);
+  if (connection) {
+    peer.connection = make_connection(*connection, PeerSide::dialer, peer.address.node);
+    return;
+  }
+  if (is_news(peer.told, connection.error().message))
+    log(LogLevel::warning, "cluster", "node {}: {}", peer.address.node, connection.error().message);
+  peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
+}
+
+void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
+  if (event.kind == io::NetworkEventKind::accepted) {
+    while (strangers_.size() >= most_strangers)
+      drop(*strangers_.front(), "others came that have not greeted yet either");
+    strangers_.push_back(make_connection(event.connection, PeerSide::acceptor, 0));
+    return;
+  }
+  if (event.kind == io::NetworkEventKind::closed) return closed(event);
+  Connection* const connection = find(event.connection);
+  if (connection == nullptr) return;  // it is leaving
+  if (event.kind == io::NetworkEventKind::connected) connection->connected = true;
+  if (event.kind == io::NetworkEventKind::sent) connection->sending = false;
+  if (connection->is_farewell) {
+    if (!connection->sending && connection->link->output().empty()) drop(*connection, "");
+    return;
+  }
+  if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
+}
+
+void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
+  PeerLink& link = *connection.link;
+  connection.heard_ns = now_ns_;
+  while (!bytes.empty()) {
+    const bool was_open = link.is_open();
+    bytes = bytes.subspan(link.take(bytes));
+    if (!link.fault().empty()) return drop(connection, link.fault());
+    if (!link.is_open()) continue;
+    Peer* peer = owner(connection);
+    if (peer == nullptr) peer = introduce(connection);
+    if (peer == nullptr) return;
+    if (!was_open) {
+      welcome(*peer);
+      handler.on_greeted(peer->address.node, link.only_stores());
+    }
+    if (!link.frame()) continue;
+    const auto delivered = deliver(peer->address.node, *link.frame(), handler);
+    if (!delivered) return drop(connection, delivered.error().message);
+    if (!*delivered) return drop(connection, "it sent what no sound peer sends");
+  }
+}
+
+/// Whether a sound peer sends that.
+Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler) {
+  switch (frame.kind) {
+    case PeerFrameKind::alive:
+      return true;
+    case PeerFrameKind::checkpoint:
+      return hand_on(read_checkpoint(frame.body), [&](const Checkpoint& told) { handler.on_checkpoint(node, told); });
+    case PeerFrameKind::clock:
+      return hand_on(read_clock(frame.body), [&](const ClockBody& clock) { handler.on_clock(node, clock); });
+    case PeerFrameKind::removed:
+      return hand_on(read_removed(frame.body), [&](const RemovedBody& told) { handler.on_removed(node, told.index); });
+    case PeerFrameKind::snapshot_fetch:
+      return hand_on(read_snapshot_fetch(frame.body),
+                     [&](const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
+    case PeerFrameKind::snapshot_piece:
+      return hand_on(read_snapshot_piece(frame.body), [&](const SnapshotPiece& piece) {
+        handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
+      });
+    case PeerFrameKind::batch_fetch:
+      return hand_on(read_batch_fetch(frame.body),
+                     [&](const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
+    case PeerFrameKind::batch_piece:
+      return hand_on(read_batch_piece(frame.body),
+                     [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
+    case PeerFrameKind::term_question:
+      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
+    case PeerFrameKind::term_answer:
+      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_answer(node, term); });
+    default:
+      break;
+  }
+  auto message = read_message(node, frame.kind, frame.body);
+  if (!message) return std::unexpected(message.error());
+  return handler.on_message(std::move(*message));
+}
+
+/// A stranger has proved who it is. It would not have dialled if the connection known so far were of use to it.
+PeerMesh::Peer* PeerMesh::introduce(Connection& stranger) {
+  Peer* peer = find_node(stranger.link->peer());
+  if (peer == nullptr && std::ranges::find(removed_, stranger.link->peer(), &RemovedPeer::node) != removed_.end()) {
+    say_farewell(stranger);
+    return nullptr;
+  }
+  if (peer == nullptr) {
+    peer = &peers_.emplace_back();
+    peer->address.node = stranger.link->peer();
+    peer->is_guest = true;
+  }
+  if (peer->connection != nullptr) drop(*peer->connection, "");
+  peer->connection = detach(stranger);
+  return peer;
+}
+
+std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
+  if (Peer* const peer = owner(connection); peer != nullptr) {
+    peer->dial_at_ns = now_ns_ + options_.dial_again_ns;
+    peer->lost_ns = now_ns_;
+    return std::move(peer->connection);
+  }
+  const auto at = std::ranges::find(strangers_, &connection, [](const auto& stranger) { return stranger.get(); });
+  std::unique_ptr<Connection> taken = std::move(*at);
+  strangers_.erase(at);
+  return taken;
+}
+
+/// Both are sure of each other.
+void PeerMesh::welcome(Peer& peer) {
+  peer.told.fault.clear();
+  const BuildId& build = peer.connection->link->build();
+  if (build == self_.hello.build || std::exchange(peer.told_build, build) == build) return;
+  log(LogLevel::warning, "cluster", "node {} runs build {} of the program, this node {}, while builds are replaced",
+      peer.address.node, build.text(), self_.hello.build.text());
+}
+
+bool PeerMesh::is_news(Told& told, std::string_view fault) const {
+  if (told.fault == fault || now_ns_ < told.quiet_until_ns) return false;
+  told = {std::string(fault), now_ns_ + 1'000'000'000};
+  return true;
+}
+
+void PeerMesh::tell(const Connection& connection, std::string_view fault) {
+  Peer* const peer = owner(connection);
+  if (!is_news(peer == nullptr || peer->is_guest ? told_of_strangers_ : peer->told, fault)) return;
+  log(LogLevel::warning, "cluster", "the connection with {} is dropped: {}",
+      peer == nullptr ? "a stranger" : "node " + std::to_string(peer->address.node), fault);
+}
+
+void PeerMesh::drop(Connection& connection, const std::string& why) {
+  if (!why.empty()) tell(connection, why);
+  network_.close(connection.id);
+  leaving_.push_back(detach(connection));
+}
+
+void PeerMesh::closed(const io::NetworkEvent& event) {
+  if (Connection* const connection = find(event.connection); connection != nullptr) {
+    const bool was_dialled = connection->connected && owner(*connection) != nullptr;
+    if (!event.data.empty())
+      tell(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
+    else if (was_dialled && !connection->link->is_open())
+      tell(*connection, "it refuses this node, and its log says why");
+    (void)detach(*connection);
+  }
+  std::erase_if(leaving_, [&](const auto& connection) { return connection->id == event.connection; });
+}
+
+void PeerMesh::drop_silent() {
+  std::vector<Connection*> silent;
+  const auto look = [&](Connection* connection) {
+    if (connection == nullptr) return;
+    const bool late = connection->link->is_open() ? connection->heard_ns + options_.silence_ns <= now_ns_
+                                                  : connection->greet_by_ns <= now_ns_;
+    if (late) silent.push_back(connection);
+  };
+  for (const Peer& peer : peers_) look(peer.connection.get());
+  for (const auto& stranger : strangers_) look(stranger.get());
+  for (Connection* const connection : silent)
+    drop(*connection, connection->is_farewell       ? ""
+                      : connection->link->is_open() ? "nothing is heard of it"
+                                                    : "it did not greet in time");
+}
+
+void PeerMesh::give_signs_of_life() {
+  for (const Peer& peer : peers_) {
+    Connection* const connection = peer.connection.get();
+    if (connection == nullptr || !connection->link->is_open() || connection->sending) continue;
+    if (connection->said_ns + options_.alive_ns > now_ns_ || !connection->link->output().empty()) continue;
+    write_frame(PeerFrameKind::alive, {}, connection->link->output());
+  }
+}
+
+std::string* PeerMesh::room_for(consensus::NodeId node) {
+  Peer* const peer = find_node(node);
+  if (peer == nullptr || peer->connection == nullptr || !peer->connection->link->is_open()) return nullptr;
+  std::string& output = peer->connection->link->output();
+  return output.size() + peer->connection->in_flight.size() > options_.max_output_bytes ? nullptr : &output;
+}
+
+void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
+  if (std::string* const output = room_for(message.peer); output != nullptr)
+    write_message(message, batches, self_.max_body, *output);
+}
+
+void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {
+  if (std::string* const output = room_for(node); output != nullptr) write_frame(kind, body, *output);
+}
+
+void PeerMesh::broadcast(const Checkpoint& checkpoint) {
+  for (const Peer& peer : peers_) {
+    if (peer.connection == nullptr || !peer.connection->link->is_open()) continue;
+    std::string& output = peer.connection->link->output();
+    if (output.size() + peer.connection->in_flight.size() > options_.max_output_bytes) continue;
+    write_frame(PeerFrameKind::checkpoint, object_bytes(body_of(checkpoint)), output);
+  }
+}
+
+void PeerMesh::flush() {
+  for (const Peer& peer : peers_)
+    if (peer.connection != nullptr) flush(*peer.connection);
+  for (const auto& stranger : strangers_) flush(*stranger);
+}
+
+void PeerMesh::flush(Connection& connection) {
+  if (!connection.connected || connection.sending || connection.link->output().empty()) return;
+  connection.in_flight.clear();
+  std::swap(connection.in_flight, connection.link->output());
+  connection.sending = true;
+  connection.said_ns = now_ns_;
+  network_.send(connection.id, std::as_bytes(std::span(connection.in_flight)));
+}
+
+std::int64_t PeerMesh::deadline_ns() const {
+  std::int64_t earliest = INT64_MAX;
+  const auto look = [&](const Connection& connection) {
+    const bool is_open = connection.link->is_open();
+    earliest = std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.greet_by_ns);
+    // While something is being sent there is nothing to add.
+    if (is_open && !connection.sending) earliest = std::min(earliest, connection.said_ns + options_.alive_ns);
+  };
+  for (const Peer& peer : peers_) {
+    if (peer.connection != nullptr) look(*peer.connection);
+    if (peer.connection == nullptr && dials(peer)) earliest = std::min(earliest, dial_due_ns(peer));
+  }
+  for (const auto& stranger : strangers_) look(*stranger);
+  return earliest;
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,334 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+#include <doctest/doctest.h>
+
+#include <array>
+#include <deque>
+#include <map>
+#include <memory>
+
+#include "base/clock.hpp"
+#include "journal/testing/scratch_directory.hpp"
+#include "runtime/cluster/testing/peer_fabric.hpp"
+#include "runtime/io/network_split.hpp"
+#include "runtime/io/reactor.hpp"
+#include "runtime/io/testing/test_authority.hpp"
+#include "runtime/io/tls/tls_network.hpp"
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+
+namespace {
+
+struct NoBatches final : BatchSource {
+  Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
+    return fail(ErrorCode::incomplete, "there are none");
+  }
+};
+
+struct Inbox final : PeerHandler {
+  bool on_message(PeerMessage message) override {
+    messages.push_back(std::move(message.message));
+    return sound;
+  }
+  void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override {
+    checkpoints.emplace_back(peer, checkpoint);
+  }
+  void on_removed(consensus::NodeId peer, consensus::Index index) override { removals.emplace_back(peer, index); }
+  void on_greeted(consensus::NodeId peer, bool only_stores) override { storing[peer] = only_stores; }
+  std::map<consensus::NodeId, bool> storing;
+  std::deque<consensus::Message> messages;
+  std::deque<std::pair<consensus::NodeId, consensus::Index>> removals;
+  std::deque<std::pair<consensus::NodeId, Checkpoint>> checkpoints;
+  bool sound = true;
+};
+
+PeerMesh::Options options_of(consensus::NodeId self, const std::array<io::Endpoint, 3>& at) {
+  PeerMesh::Options options;
+  options.hello.cluster_id = {7, 7};
+  options.hello.node = self;
+  options.key = ClusterKey(16, std::byte{1});
+  for (consensus::NodeId node = 1; node <= 3; ++node)
+    if (node != self) options.peers.push_back({node, at[node - 1]});
+  options.max_batch_bytes = 4096;
+  options.draw_nonce = [self, drawn = std::uint8_t{0}](std::span<std::uint8_t> into) mutable {
+    for (std::uint8_t& byte : into) byte = static_cast<std::uint8_t>(self + ++drawn);
+  };
+  return options;
+}
+
+/// Three meshes over a fabric, in simulated time; with TLS where they have `credentials`.
+struct Simulated {
+  explicit Simulated(std::uint64_t seed, const io::TlsCredentials* its_credentials = nullptr)
+      : credentials(its_credentials), fabric(clock, seed) {
+    for (std::uint32_t i = 0; i < 3; ++i) start(i);
+  }
+  void start(std::uint32_t i) {
+    const std::array<io::Endpoint, 3> at{
+        {{.host = "a", .port = 1}, {.host = "b", .port = 2}, {.host = "c", .port = 3}}};
+    io::Network& plain = fabric.plug_in(i, at[i].text());
+    if (credentials != nullptr) tls[i] = std::make_unique<io::TlsNetwork>(plain, *credentials);
+    meshes[i] = std::make_unique<PeerMesh>(tls[i] != nullptr ? *tls[i] : plain, options_of(i + 1, at));
+  }
+  void stop(std::uint32_t i) {
+    meshes[i].reset();
+    tls[i].reset();
+    fabric.unplug(i);
+  }
+  void turn() {
+    for (std::uint32_t i = 0; i < 3; ++i) {
+      if (meshes[i] == nullptr) continue;
+      meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
+      meshes[i]->flush();
+    }
+    clock.advance(100'000);
+  }
+  template <class Condition>
+  bool wait(Condition holds, int turns = 60'000) {
+    for (; turns > 0; --turns, turn())
+      if (holds()) return true;
+    return false;
+  }
+  [[nodiscard]] bool all_connected() const {
+    for (std::uint32_t i = 0; i < 3; ++i)
+      for (consensus::NodeId node = 1; node <= 3; ++node)
+        if (node != i + 1 && !meshes[i]->is_connected(node)) return false;
+    return true;
+  }
+
+  const io::TlsCredentials* credentials;
+  ManualClock clock;
+  testing::PeerFabric fabric;
+  std::array<std::unique_ptr<io::TlsNetwork>, 3> tls;
+  std::array<Inbox, 3> inboxes;
+  std::array<std::unique_ptr<PeerMesh>, 3> meshes;
+  NoBatches none;
+};
+
+}  // namespace
+
+TEST_CASE("every two members get one connection, and messages go to whom they are for") {
+  Simulated net(1);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  net.meshes[0]->send({3, consensus::AppendReply{5, 0, 9}}, net.none);
+  net.meshes[2]->send({2, consensus::VoteReply{6, true, false}}, net.none);
+  REQUIRE(net.wait([&] { return !net.inboxes[2].messages.empty() && !net.inboxes[1].messages.empty(); }));
+  CHECK(net.inboxes[2].messages.front() == consensus::Message{1, consensus::AppendReply{5, 0, 9}});
+  CHECK(net.inboxes[1].messages.front() == consensus::Message{3, consensus::VoteReply{6, true, false}});
+  CHECK(net.inboxes[0].messages.empty());
+  const Checkpoint checkpoint{4, 5, 6, {7, 8}, {9, 10}, {11, 12}};
+  net.meshes[1]->broadcast(checkpoint);
+  REQUIRE(net.wait([&] { return !net.inboxes[0].checkpoints.empty() && !net.inboxes[2].checkpoints.empty(); }));
+  CHECK(net.inboxes[0].checkpoints.front() == std::pair{consensus::NodeId{2}, checkpoint});
+}
+
+TEST_CASE("a member that comes back is connected again, and so is one whose connection nobody ended") {
+  Simulated net(2);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  net.stop(1);
+  REQUIRE(net.wait([&] { return !net.meshes[0]->is_connected(2) && !net.meshes[2]->is_connected(2); }));
+  net.start(1);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  for (int reset = 0; reset < 20; ++reset) {
+    net.fabric.reset_one();
+    for (int turn = 0; turn < 30; ++turn) net.turn();
+    REQUIRE(net.wait([&] { return net.all_connected(); }));
+  }
+}
+
+TEST_CASE("members find each other over TLS too, and who begins a handshake and falls silent is given up") {
+  const ScratchDirectory scratch;
+  const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "authority").credentials("member");
+  Simulated net(2, &credentials);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  for (int reset = 0; reset < 20; ++reset) {
+    net.fabric.reset_one();
+    for (int turn = 0; turn < 30; ++turn) net.turn();
+    REQUIRE(net.wait([&] { return net.all_connected(); }));
+  }
+  net.meshes[0]->send({3, consensus::AppendReply{5, 0, 9}}, net.none);
+  REQUIRE(net.wait([&] { return !net.inboxes[2].messages.empty(); }));
+
+  io::Network& silent = net.fabric.plug_in(7, "d:4");
+  const auto id = silent.connect({.host = "a", .port = 1});
+  REQUIRE(id);
+  const std::string beginning = "\x16\x03\x01\x02";
+  bool began = false;
+  bool ended = false;
+  const bool in_time = net.wait(
+      [&] {
+        for (const io::NetworkEvent& event : silent.poll()) {
+          began |= event.kind == io::NetworkEventKind::connected;
+          ended |= event.kind == io::NetworkEventKind::closed;
+          if (event.kind == io::NetworkEventKind::connected) silent.send(*id, std::as_bytes(std::span(beginning)));
+        }
+        return ended;
+      },
+      21'000);
+  CHECK(began);
+  CHECK(in_time);
+  CHECK(net.all_connected());
+}
+
+TEST_CASE("idle connections stay, silent ones go") {
+  Simulated net(3);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  const std::uint64_t before = net.fabric.bytes();
+  for (int turn = 0; turn < 50'000; ++turn) {
+    net.turn();
+    REQUIRE(net.all_connected());
+  }
+  CHECK(net.fabric.bytes() - before < 10'000);  // signs of life are few
+  net.fabric.cut(0, 1);
+  REQUIRE(net.wait([&] { return !net.meshes[1]->is_connected(1); }, 11'000));
+  net.fabric.heal();
+  CHECK(net.wait([&] { return net.all_connected(); }));
+}
+
+TEST_CASE("of those who connect and say nothing only so many are kept, and members get in") {
+  Simulated net(5);
+  net.stop(2);
+  io::Network& outside = net.fabric.plug_in(3, "d:4");
+  std::size_t closed = 0;
+  const auto turns = [&](int count) {
+    for (; count > 0; --count, net.turn())
+      for (const io::NetworkEvent& event : outside.poll()) closed += event.kind == io::NetworkEventKind::closed ? 1 : 0;
+  };
+  for (int i = 0; i < 200; ++i) {
+    REQUIRE(outside.connect({.host = "a", .port = 1}));
+    turns(1);
+  }
+  turns(5'000);  // not long enough for a greeting to be late
+  CHECK(closed == 200 - PeerMesh::most_strangers);
+  net.start(2);
+  CHECK(net.wait([&] { return net.all_connected(); }));
+}
+
+TEST_CASE("a peer that sends what no sound one sends is dropped, and may try again") {
+  Simulated net(4);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  net.inboxes[1].sound = false;
+  net.meshes[0]->send({2, consensus::AppendReply{5, 0, 9}}, net.none);
+  REQUIRE(net.wait([&] { return !net.meshes[1]->is_connected(1); }));
+  net.inboxes[1].sound = true;
+  CHECK(net.wait([&] { return net.all_connected(); }));
+}
+
+TEST_CASE("members talk over real sockets that serve clients too") {
+  std::array<std::unique_ptr<io::Reactor>, 3> reactors;
+  std::array<std::unique_ptr<io::NetworkSplit>, 3> splits;
+  std::array<io::Endpoint, 3> at;
+  for (std::size_t i = 0; i < 3; ++i) {
+    auto made = io::make_reactor(io::Backend::automatic);
+    REQUIRE_MESSAGE(made, made.error().message);
+    reactors[i] = std::move(*made);
+    splits[i] = std::make_unique<io::NetworkSplit>(reactors[i]->network());
+    REQUIRE(splits[i]->first().listen({}));
+    auto bound = splits[i]->second().listen({});
+    REQUIRE(bound);
+    at[i] = *bound;
+  }
+  std::array<std::unique_ptr<PeerMesh>, 3> meshes;
+  for (std::size_t i = 0; i < 3; ++i)
+    meshes[i] = std::make_unique<PeerMesh>(splits[i]->second(), options_of(i + 1, at));
+  std::array<Inbox, 3> inboxes;
+  SystemClock clock;
+  NoBatches none;
+  const std::int64_t until_ns = clock.steady_ns() + 30'000'000'000;
+  const auto wait = [&](auto holds) {
+    while (!holds() && clock.steady_ns() < until_ns) {
+      for (std::size_t i = 0; i < 3; ++i) {
+        reactors[i]->turn();
+        CHECK(splits[i]->first().poll().empty());
+        meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
+        meshes[i]->flush();
+      }
+    }
+    return holds();
+  };
+  REQUIRE(wait([&] { return meshes[0]->is_connected(2) && meshes[0]->is_connected(3) && meshes[2]->is_connected(2); }));
+  meshes[2]->send({1, consensus::ElectNow{5, 7, 4}}, none);
+  REQUIRE(wait([&] { return !inboxes[0].messages.empty(); }));
+  CHECK(inboxes[0].messages.front() == consensus::Message{3, consensus::ElectNow{5, 7, 4}});
+}
+
+namespace {
+
+std::vector<PeerAddress> peers_of(consensus::NodeId self, std::initializer_list<consensus::NodeId> members) {
+  std::vector<PeerAddress> peers;
+  for (const consensus::NodeId node : members)
+    if (node != self)
+      peers.push_back(
+          {node,
+           {.host = std::string(1, static_cast<char>('a' + node - 1)), .port = static_cast<std::uint16_t>(node)}});
+  return peers;
+}
+
+}  // namespace
+
+TEST_CASE("one that was removed is told so, whether it is connected or comes back, and is dialled no more") {
+  Simulated net(3);
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  for (consensus::NodeId node : {1U, 2U}) net.meshes[node - 1]->set_peers(peers_of(node, {1, 2}), {{3, 77}});
+  REQUIRE(net.wait([&] { return net.inboxes[2].removals.size() >= 2; }));
+  CHECK(net.inboxes[2].removals.front().second == 77);
+  REQUIRE(net.wait([&] { return !net.meshes[2]->is_connected(1) && !net.meshes[2]->is_connected(2); }));
+  CHECK(net.meshes[0]->is_connected(2));
+  net.inboxes[2].removals.clear();
+  net.wait([] { return false; }, 30'000);
+  CHECK(net.inboxes[2].removals.empty());  // nobody dials it
+  net.stop(2);
+  net.start(2);
+  net.meshes[2]->say_state({.is_empty = false, .hears_leader = false});
+  REQUIRE(net.wait([&] { return !net.inboxes[2].removals.empty(); }));
+  CHECK_FALSE(net.meshes[0]->is_connected(3));
+}
+
+TEST_CASE("a node is a peer from when it is a member, and not before") {
+  Simulated net(4);
+  for (consensus::NodeId node : {1U, 2U}) net.meshes[node - 1]->set_peers(peers_of(node, {1, 2}), {});
+  CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1) || net.meshes[2]->is_connected(2); }, 20'000));
+  CHECK(net.inboxes[2].removals.empty());
+  for (consensus::NodeId node : {1U, 2U}) net.meshes[node - 1]->set_peers(peers_of(node, {1, 2, 3}), {});
+  CHECK(net.wait([&] { return net.all_connected(); }));
+}
+
+TEST_CASE("one that leads gets through to a node that does not know it, if that hears no leader") {
+  Simulated net(5);
+  net.meshes[0]->set_peers(peers_of(1, {1, 2}), {});
+  net.meshes[2]->say_state({.is_empty = false, .hears_leader = false, .leads = true});
+  CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1); }, 20'000));
+  net.meshes[0]->say_state({.is_empty = false, .hears_leader = false});
+  REQUIRE(net.wait([&] { return net.meshes[2]->is_connected(1) && net.meshes[0]->is_connected(3); }));
+  net.meshes[2]->send({1, consensus::AppendReply{5, 0, 9}}, net.none);
+  REQUIRE(net.wait([&] { return !net.inboxes[0].messages.empty(); }));
+  CHECK(net.inboxes[0].messages.front() == consensus::Message{3, consensus::AppendReply{5, 0, 9}});
+  net.meshes[0]->set_peers(peers_of(1, {1, 2, 3}), {});
+  CHECK(net.meshes[0]->is_connected(3));
+}
+
+TEST_CASE("a voter that comes with an empty log is no peer, a learner is") {
+  Simulated net(6);
+  net.stop(2);
+  net.start(2);
+  net.meshes[2]->say_state({.is_empty = true, .hears_leader = false});
+  CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1) || net.meshes[2]->is_connected(2); }, 20'000));
+  for (consensus::NodeId node : {1U, 2U}) {
+    auto peers = peers_of(node, {1, 2, 3});
+    peers.back().is_voter = false;
+    net.meshes[node - 1]->set_peers(std::move(peers), {});
+  }
+  CHECK(net.wait([&] { return net.all_connected(); }));
+}
+
+TEST_CASE("each greeting says whether a member only stores") {
+  Simulated net(7);
+  net.meshes[1]->say_state({.only_stores = true});
+  REQUIRE(net.wait([&] { return net.all_connected(); }));
+  CHECK(net.inboxes[0].storing == std::map<consensus::NodeId, bool>{{2, true}, {3, false}});
+  CHECK(net.inboxes[2].storing == std::map<consensus::NodeId, bool>{{1, false}, {2, true}});
+  net.stop(1);
+  net.start(1);
+  REQUIRE(net.wait([&] { return !net.inboxes[0].storing.at(2) && !net.inboxes[2].storing.at(2); }));
+}

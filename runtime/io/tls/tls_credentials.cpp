@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/io/tls/tls_credentials.hpp"
+
+#include <fmt/format.h>
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/ssl.h>
+#include <openssl/x509v3.h>
+
+#include <algorithm>
+#include <ctime>
+
+#include "base/assert.hpp"
+#include "base/system_error.hpp"
+#include "runtime/io/private_file.hpp"
+
+namespace lockstep::io {
+
+namespace {
+
+template <class Object, void (*release)(Object*)>
+struct Release {
+  void operator()(Object* object) const { release(object); }
+};
+using PrivateKey = std::unique_ptr<EVP_PKEY, Release<EVP_PKEY, EVP_PKEY_free>>;
+using StoreContext = std::unique_ptr<X509_STORE_CTX, Release<X509_STORE_CTX, X509_STORE_CTX_free>>;
+
+/// What OpenSSL has to say about what has just failed. Its queue is empty afterwards.
+std::string openssl_error() {
+  const unsigned long error = ERR_peek_error();  // the first is the cause
+  ERR_clear_error();
+  if (ERR_SYSTEM_ERROR(error)) return errno_text(ERR_GET_REASON(error));
+  const char* const reason = ERR_reason_error_string(error);
+  return reason != nullptr ? reason : fmt::format("OpenSSL error {:#x}", error);
+}
+
+std::unexpected<Error> refuse(std::string_view what, const std::string& path, std::string_view why) {
+  return fail(ErrorCode::usage, fmt::format("{} {}: {}", what, path, why));
+}
+
+Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
+  constexpr std::string_view what = "the certificate's private key";
+  const auto text = read_private_file(what, files.key);
+  if (!text) return std::unexpected(text.error());
+  const std::unique_ptr<BIO, Release<BIO, BIO_free_all>> pem(
+      BIO_new_mem_buf(text->data(), static_cast<int>(text->size())));
+  // Without this, OpenSSL would ask the terminal for a password.
+  const auto has_no_password = [](char*, int, int, void*) { return -1; };
+  const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
+  if (key == nullptr) return refuse(what, files.key, openssl_error() + "; it must be in PEM and have no password");
+  if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1)
+    return refuse(what, files.key,
+                  fmt::format("{}; it belongs to another certificate than {}", openssl_error(), files.certificate));
+  return {};
+}
+
+std::int64_t expiry_of(const X509* certificate) {
+  std::tm at{};
+  return ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &at) == 1 ? ::timegm(&at) : 0;
+}
+
+/// Judges this node's certificate as the other side will, in either role. Returns when the first expires of those that
+/// lead from it to the authority.
+Result<std::int64_t> judge(SSL_CTX& context, const TlsFiles& files) {
+  X509* const own = SSL_CTX_get0_certificate(&context);
+  STACK_OF(X509)* between = nullptr;
+  SSL_CTX_get0_chain_certs(&context, static_cast<void*>(&between));
+  std::int64_t expiry_s = INT64_MAX;
+  for (const int purpose : {X509_PURPOSE_SSL_CLIENT, X509_PURPOSE_SSL_SERVER}) {
+    const StoreContext check(X509_STORE_CTX_new());
+    LOCKSTEP_ASSERT(check != nullptr &&
+                        X509_STORE_CTX_init(check.get(), SSL_CTX_get_cert_store(&context), own, between) == 1 &&
+                        X509_STORE_CTX_set_purpose(check.get(), purpose) == 1,
+                    "OpenSSL cannot check a certificate");
+    if (X509_verify_cert(check.get()) != 1) {
+      const char* const why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(check.get()));
+      ERR_clear_error();
+      return refuse("the certificate", files.certificate,
+                    fmt::format("{}; make one that is valid now, signed by {}, and good for TLS clients and servers",
+                                why, files.authority));
+    }
+    const STACK_OF(X509)* const chain = X509_STORE_CTX_get0_chain(check.get());
+    for (int i = 0; i < sk_X509_num(chain); ++i) expiry_s = std::min(expiry_s, expiry_of(sk_X509_value(chain, i)));
+  }
+  return expiry_s;
+}
+
+}  // namespace
+
+Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
+  ERR_clear_error();
+  TlsCredentials made;
+  made.context_.reset(SSL_CTX_new(TLS_method()), SSL_CTX_free);
+  SSL_CTX* const context = made.context_.get();
+  LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,
+                  "OpenSSL has no TLS 1.3");
+  SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
+  SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+  SSL_CTX_set_num_tickets(context, 0);
+  // What is left of a write may lie elsewhere than its beginning did.
+  SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+  // The authority may itself be signed by one that vouches for others than the members.
+  X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);
+
+  if (SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)
+    return refuse("the certificate of the authority", files.authority, openssl_error());
+  if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
+    return refuse("the certificate", files.certificate, openssl_error());
+  if (const auto loaded = load_key(*context, files); !loaded) return std::unexpected(loaded.error());
+  const auto expiry_s = judge(*context, files);
+  if (!expiry_s) return std::unexpected(expiry_s.error());
+  made.expiry_s_ = *expiry_s;
+  return made;
+}
+
+}  // namespace lockstep::io

@@ -1,0 +1,311 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/io/tls/tls_network.hpp"
+
+#include <doctest/doctest.h>
+
+#include <array>
+#include <memory>
+#include <optional>
+#include <random>
+#include <string>
+#include <vector>
+
+#include "base/clock.hpp"
+#include "journal/testing/scratch_directory.hpp"
+#include "runtime/cluster/testing/peer_fabric.hpp"
+#include "runtime/io/network_split.hpp"
+#include "runtime/io/testing/test_support.hpp"
+#include "runtime/io/testing/test_authority.hpp"
+
+using namespace lockstep;
+using namespace lockstep::io;
+using lockstep::testing::PeerFabric;
+using lockstep::testing::TestAuthority;
+
+namespace {
+
+std::string text_of(std::span<const std::byte> bytes) {
+  return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
+}
+
+std::string random_text(std::size_t bytes, std::uint64_t seed) {
+  return text_of(test::pattern(bytes, seed));
+}
+
+/// One end of one connection, and what became of it.
+struct End {
+  explicit End(Network& its_network) : network(its_network) {}
+
+  void poll() {
+    for (const NetworkEvent& event : network.poll()) {
+      CHECK_FALSE(closed);  // which comes last
+      if (event.kind == NetworkEventKind::accepted || event.kind == NetworkEventKind::connected) id = event.connection;
+      if (event.kind == NetworkEventKind::accepted || event.kind == NetworkEventKind::connected) open = true;
+      if (event.kind == NetworkEventKind::received) received += text_of(event.data);
+      if (event.kind == NetworkEventKind::sent) ++sent;
+      if (event.kind != NetworkEventKind::closed) continue;
+      closed = true;
+      error = event.error;
+      why = text_of(event.data);
+    }
+  }
+  void send(const std::string& bytes) {
+    in_flight = bytes;
+    network.send(id, std::as_bytes(std::span(in_flight)));
+  }
+
+  Network& network;
+  ConnectionId id{};
+  bool open = false;
+  bool closed = false;
+  int error = 0;
+  int sent = 0;
+  std::string received;
+  std::string why;
+  std::string in_flight;
+};
+
+/// Two networks in one process, either with TLS or without, and a connection from the first to the second.
+struct Pair {
+  explicit Pair(std::uint64_t seed = 1) : fabric(clock, seed) {}
+
+  void connect(const TlsCredentials* dialler_has, const TlsCredentials* acceptor_has) {
+    acceptor.emplace(plug_in(1, acceptor_has));
+    dialler.emplace(plug_in(0, dialler_has));
+    const auto id = dialler->network.connect({.host = "b", .port = 2});
+    REQUIRE(id);
+    dialler->id = *id;
+  }
+  Network& plug_in(std::uint32_t node, const TlsCredentials* credentials) {
+    Network& plain = fabric.plug_in(node, node == 0 ? "a:1" : "b:2");
+    if (credentials == nullptr) return plain;
+    return *(tls[node] = std::make_unique<TlsNetwork>(plain, *credentials));
+  }
+  template <class Condition>
+  bool wait(Condition holds, int turns = 20'000) {
+    for (; turns > 0; --turns) {
+      if (holds()) return true;
+      dialler->poll();
+      acceptor->poll();
+      clock.advance(100'000);
+    }
+    return false;
+  }
+  bool wait_open() {
+    return wait([&] { return dialler->open && acceptor->open; });
+  }
+  bool wait_closed() {
+    return wait([&] { return dialler->closed && acceptor->closed; });
+  }
+
+  ManualClock clock;
+  PeerFabric fabric;
+  std::array<std::unique_ptr<TlsNetwork>, 2> tls;
+  std::optional<End> dialler;
+  std::optional<End> acceptor;
+};
+
+/// Two nodes of one authority, and one of another.
+struct Nodes {
+  ScratchDirectory scratch;
+  TestAuthority authority{scratch.path(), "authority"};
+  TestAuthority other{scratch.path(), "other"};
+  TlsCredentials one = authority.credentials("one");
+  TlsCredentials two = authority.credentials("two");
+  TlsCredentials stranger = other.credentials("stranger");
+};
+
+bool says(const std::string& text, const std::string& part) {
+  CAPTURE(text);
+  CAPTURE(part);
+  return text.find(part) != std::string::npos;
+}
+
+}  // namespace
+
+TEST_CASE("what two sides say arrives whole, and each send is reported once, when all of it is gone") {
+  const Nodes nodes;
+  for (std::uint64_t seed = 1; seed <= 5; ++seed) {
+    Pair pair(seed);
+    pair.connect(&nodes.one, &nodes.two);
+    REQUIRE(pair.wait_open());
+    const std::string question = random_text(3'000'000, seed);
+    const std::string answer = random_text(seed, seed);
+    pair.dialler->send(question);  // before the handshake is over
+    pair.acceptor->send(answer);
+    CHECK(pair.dialler->sent == 0);
+    REQUIRE(pair.wait([&] { return pair.dialler->sent == 1 && pair.acceptor->sent == 1; }));
+    REQUIRE(pair.wait([&] { return pair.acceptor->received.size() == question.size(); }));
+    REQUIRE(pair.wait([&] { return pair.dialler->received.size() == answer.size(); }));
+    CHECK(pair.acceptor->received == question);
+    CHECK(pair.dialler->received == answer);
+    pair.dialler->network.close(pair.dialler->id);
+    REQUIRE(pair.wait_closed());
+    CHECK(pair.dialler->sent == 1);
+    CHECK(pair.acceptor->error == 0);
+    CHECK(pair.acceptor->why.empty());
+  }
+}
+
+TEST_CASE("a connection outlives its keys") {
+  const Nodes nodes;
+  Pair pair;
+  pair.fabric.set_delay_us(1);
+  pair.connect(&nodes.one, &nodes.two);
+  REQUIRE(pair.wait_open());
+  constexpr int words = (1 << 16) + 100;
+  for (int word = 0; word < words; ++word) {
+    pair.dialler->send("x");
+    REQUIRE(pair.wait([&] { return pair.dialler->sent == word + 1; }));
+  }
+  REQUIRE(pair.wait([&] { return pair.acceptor->received.size() == words; }));
+  pair.acceptor->send("y");
+  CHECK(pair.wait([&] { return pair.dialler->received == "y"; }));
+}
+
+TEST_CASE("whom another authority signed is not talked to, and both sides say why") {
+  const Nodes nodes;
+  for (const bool stranger_dials : {false, true}) {
+    CAPTURE(stranger_dials);
+    Pair pair;
+    pair.connect(stranger_dials ? &nodes.stranger : &nodes.one, stranger_dials ? &nodes.two : &nodes.stranger);
+    REQUIRE(pair.wait_open());
+    pair.dialler->send("a secret");
+    pair.acceptor->send("another");
+    REQUIRE(pair.wait_closed());
+    CHECK(pair.dialler->received.empty());
+    CHECK(pair.acceptor->received.empty());
+    CHECK(pair.dialler->error == EPROTO);
+    CHECK(says(pair.dialler->why, "its certificate is refused: "));
+    CHECK(says(pair.acceptor->why, "it refuses this node's TLS: "));
+  }
+}
+
+TEST_CASE("one side with TLS and one without end the connection, and know why") {
+  const Nodes nodes;
+  Pair to_plain;
+  to_plain.connect(&nodes.one, nullptr);
+  REQUIRE(to_plain.wait([&] { return !to_plain.acceptor->received.empty(); }));
+  CHECK(to_plain.acceptor->received.starts_with("\x16\x03"));
+  to_plain.acceptor->network.close(to_plain.acceptor->id);
+  REQUIRE(to_plain.wait_closed());
+  CHECK(says(to_plain.dialler->why, "at the first word of TLS"));
+
+  Pair from_plain;
+  from_plain.connect(nullptr, &nodes.two);
+  REQUIRE(from_plain.wait_open());
+  from_plain.dialler->send("a greeting");
+  REQUIRE(from_plain.wait_closed());
+  CHECK(says(from_plain.acceptor->why, "it talks without TLS"));
+  CHECK(from_plain.dialler->received == std::string("\x15\x03\x03\x00\x02\x02\x46", 7));
+}
+
+TEST_CASE("garbage ends a connection, whatever it looks like, and brings its owner nothing") {
+  const Nodes nodes;
+  std::mt19937_64 random(7);
+  for (int round = 0; round < 200; ++round) {
+    CAPTURE(round);
+    Pair pair(random());
+    pair.connect(nullptr, &nodes.two);
+    REQUIRE(pair.wait_open());
+    std::string garbage = random_text(1 + random() % 2000, random());
+    if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // a record, of 16 bytes
+    pair.dialler->send(garbage);
+    pair.wait([&] { return pair.acceptor->closed; }, 100);
+    pair.dialler->network.close(pair.dialler->id);  // it may have begun a record that does not end
+    REQUIRE(pair.wait_closed());
+    CHECK(pair.acceptor->received.empty());
+    CHECK(pair.acceptor->sent == 0);
+  }
+}
+
+TEST_CASE("a connection that is cut in the middle of a record brings what was whole, and ends") {
+  const Nodes nodes;
+  for (std::uint64_t seed = 1; seed <= 30; ++seed) {
+    CAPTURE(seed);
+    Pair pair(seed);
+    pair.connect(&nodes.one, &nodes.two);
+    REQUIRE(pair.wait_open());
+    const std::string said = random_text(2'000'000, seed);
+    pair.dialler->send(said);
+    pair.wait([&] { return pair.acceptor->received.size() > seed * 50'000; });
+    pair.fabric.tear_one();
+    pair.wait([&] { return pair.dialler->closed || pair.acceptor->closed; });
+    for (End* end : {&*pair.dialler, &*pair.acceptor})
+      if (!end->closed) end->network.close(end->id);
+    REQUIRE(pair.wait_closed());
+    CHECK(said.starts_with(pair.acceptor->received));
+  }
+}
+
+TEST_CASE("a connection that its owner has closed says nothing more, though there was something on its way") {
+  const Nodes nodes;
+  ManualClock clock;
+  PeerFabric fabric(clock, 1);
+  NetworkSplit split(fabric.plug_in(1, "b:2"));
+  TlsNetwork there(split.second(), nodes.two);
+  TlsNetwork here(fabric.plug_in(0, "a:1"), nodes.one);
+  REQUIRE(there.listen({}));
+  End dialler(here);
+  End acceptor(there);
+  REQUIRE(here.connect({.host = "b", .port = 2}));
+  const auto turn = [&] {
+    CHECK(split.first().poll().empty());
+    acceptor.poll();
+    dialler.poll();
+    clock.advance(1'000'000);
+  };
+  for (int turns = 0; turns < 20; ++turns) turn();
+  REQUIRE(acceptor.open);
+  dialler.send("too late");
+  acceptor.send("too late");
+  clock.advance(10'000'000);
+  CHECK(split.first().poll().empty());  // which gathers for both
+  there.close(acceptor.id);
+  for (int turns = 0; turns < 20; ++turns) turn();
+  CHECK(acceptor.received.empty());
+  CHECK(acceptor.sent == 0);
+  CHECK(acceptor.closed);
+}
+
+TEST_CASE("over real sockets, pausing and resuming at random keeps both streams whole") {
+  const Nodes nodes;
+  test::on_each_backend([&](Backend backend) {
+    const auto reactors = std::array{test::reactor_of(backend, {.receive_buffers = 16, .receive_buffer_bytes = 4096}),
+                                     test::reactor_of(backend)};
+    TlsNetwork there(reactors[0]->network(), nodes.two);
+    TlsNetwork here(reactors[1]->network(), nodes.one);
+    const auto at = there.listen({});
+    REQUIRE(at);
+    End acceptor(there);
+    End dialler(here);
+    REQUIRE(here.connect(*at));
+    const std::string said = random_text(4 << 20, 1);
+    const std::string answered = random_text(1 << 20, 2);
+    std::mt19937 random(3);
+    SystemClock clock;
+    const std::int64_t until_ns = clock.steady_ns() + 60'000'000'000;
+    bool paused = false;
+    const auto is_done = [&] {
+      return acceptor.received.size() == said.size() && dialler.received.size() == answered.size() &&
+             dialler.sent == 1 && acceptor.sent == 1;
+    };
+    while (!is_done() && clock.steady_ns() < until_ns) {
+      for (const auto& reactor : reactors) reactor->turn();
+      const std::size_t before = acceptor.received.size();
+      if (acceptor.open && !acceptor.in_flight.empty() && random() % 3 == 0) {
+        paused ? there.resume(acceptor.id) : there.pause(acceptor.id);
+        paused = !paused;
+      }
+      acceptor.poll();
+      dialler.poll();
+      if (paused) CHECK(acceptor.received.size() == before);
+      if (dialler.open && dialler.in_flight.empty()) dialler.send(said);
+      if (acceptor.open && acceptor.in_flight.empty()) acceptor.send(answered);
+      for (const auto& reactor : reactors) reactor->wait(100'000);
+    }
+    REQUIRE(is_done());
+    CHECK(acceptor.received == said);
+    CHECK(dialler.received == answered);
+  });
+}

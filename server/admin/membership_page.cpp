@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/membership_page.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <initializer_list>
+#include <string_view>
+#include <thread>
+#include <utility>
+
+#include "base/decimal.hpp"
+#include "base/json_text.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+using Kind = MembershipRequest::Kind;
+using Outcome = MembershipAnswer::Outcome;
+using Parameters = std::map<std::string, std::string>;
+
+constexpr std::pair<std::string_view, Kind> verbs[] = {
+    {"add", Kind::add}, {"promote", Kind::promote}, {"remove", Kind::remove}, {"transfer", Kind::transfer}};
+
+std::string print(std::uint64_t wish, const MembershipAnswer& answer) {
+  return json_text(nlohmann::json{{"schema", "lockstep.cluster.change/1"},
+                                  {"change", wish},
+                                  {"outcome", outcome_name(answer.outcome)},
+                                  {"message", answer.message},
+                                  {"leader", answer.leader},
+                                  {"batch", answer.index}});
+}
+
+Result<consensus::NodeId> node_in(const Parameters& parameters, const std::string& name, bool may_be_missing) {
+  const auto found = parameters.find(name);
+  if (found == parameters.end() && may_be_missing) return 0;
+  const auto node = found == parameters.end() ? std::nullopt : parse_decimal<std::uint32_t>(found->second);
+  if (!node || *node == 0 || *node > 63)
+    return fail(ErrorCode::usage, fmt::format("{} must be a member's number, from 1 to 63", name));
+  return *node;
+}
+
+}  // namespace
+
+std::string_view outcome_name(Outcome outcome) {
+  constexpr std::string_view names[] = {"waiting", "done", "refused", "not_leader", "unknown"};
+  return names[static_cast<std::size_t>(outcome)];
+}
+
+Result<MembershipRequest> read_membership_request(const std::string& verb, const Parameters& parameters) {
+  const auto* const known = std::ranges::find(verbs, verb, &std::pair<std::string_view, Kind>::first);
+  if (known == std::end(verbs))
+    return fail(ErrorCode::usage, fmt::format("'{}' is none of add, promote, remove, transfer", verb));
+  MembershipRequest request;
+  request.kind = known->second;
+  const bool is_transfer = request.kind == Kind::transfer;
+  for (const auto& [name, value] : parameters) {
+    const bool fits = name == (is_transfer ? "to" : "node") || (name == "address" && request.kind == Kind::add) ||
+                      (name == "below_three" && request.kind == Kind::remove);
+    if (!fits) return fail(ErrorCode::usage, fmt::format("{} takes no parameter '{}'", verb, name));
+  }
+  const auto node = node_in(parameters, is_transfer ? "to" : "node", is_transfer);
+  if (!node) return std::unexpected(node.error());
+  request.node = *node;
+  if (const auto address = parameters.find("address"); address != parameters.end()) request.address = address->second;
+  if (const auto forced = parameters.find("below_three"); forced != parameters.end()) {
+    if (forced->second != "yes") return fail(ErrorCode::usage, "below_three must be 'yes'");
+    request.below_three = true;
+  }
+  return request;
+}
+
+std::string membership_page(MembershipDesk& desk, const std::string& verb, const Parameters& parameters) {
+  const auto refuse = [](std::string why) { return print(0, {Outcome::refused, std::move(why), 0, 0}); };
+  if (verb.empty()) {
+    const std::uint64_t last = desk.last();
+    return print(last, desk.answer(last).value_or(MembershipAnswer{}));
+  }
+  auto request = read_membership_request(verb, parameters);
+  if (!request) return refuse(request.error().message);
+  const auto wish = desk.post(std::move(*request));
+  if (!wish) return refuse(wish.error().message);
+  constexpr int step_ms = 5;
+  for (int waited_ms = 0; waited_ms < membership_page_wait_ms; waited_ms += step_ms) {
+    const auto answer = desk.answer(*wish);
+    if (!answer || answer->outcome != Outcome::waiting) break;
+    std::this_thread::sleep_for(std::chrono::milliseconds(step_ms));
+  }
+  return print(*wish, desk.answer(*wish).value_or(
+                          MembershipAnswer{Outcome::unknown, "another change has been asked for since", 0, 0}));
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/membership_page.hpp"
+
+#include <doctest/doctest.h>
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+using Kind = MembershipRequest::Kind;
+
+TEST_CASE("what is wanted of the members is read from the page's parameters") {
+  const auto add = read_membership_request("add", {{"node", "4"}, {"address", "10.0.0.4:7100"}});
+  REQUIRE(add);
+  CHECK(add->kind == Kind::add);
+  CHECK(add->node == 4);
+  CHECK(add->address == "10.0.0.4:7100");
+  const auto forced = read_membership_request("remove", {{"node", "2"}, {"below_three", "yes"}});
+  REQUIRE(forced);
+  CHECK(forced->below_three);
+  CHECK(read_membership_request("transfer", {})->node == 0);
+  CHECK(read_membership_request("transfer", {{"to", "3"}})->node == 3);
+}
+
+TEST_CASE("what cannot be meant is refused, and never taken for something else") {
+  CHECK_FALSE(read_membership_request("drop", {{"node", "4"}}));
+  CHECK_FALSE(read_membership_request("remove", {}));
+  for (const char* node : {"", "0", "64", "-1", "04", "4x"}) {
+    CAPTURE(node);
+    CHECK_FALSE(read_membership_request("remove", {{"node", node}}));
+  }
+  CHECK_FALSE(read_membership_request("promote", {{"node", "4"}, {"address", "10.0.0.4:7100"}}));
+  CHECK_FALSE(read_membership_request("promote", {{"node", "4"}, {"below_three", "yes"}}));
+  CHECK_FALSE(read_membership_request("remove", {{"node", "4"}, {"below_three", "no"}}));
+  CHECK_FALSE(read_membership_request("transfer", {{"node", "4"}}));
+}
+
+TEST_CASE("a wish that nobody works on is answered as waiting, and the page tells of it later") {
+  MembershipDesk desk(1);
+  CHECK(membership_page(desk, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
+  CHECK(membership_page(desk, "promote", {{"node", "0"}}).find(R"("outcome":"refused")") != std::string::npos);
+  CHECK(membership_page(desk, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
+  CHECK(membership_page(desk, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
+  CHECK(membership_page(desk, "remove", {{"node", "4"}}).find("another change is under way") != std::string::npos);
+}

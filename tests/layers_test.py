@@ -1,0 +1,74 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Checks the direction of #include dependencies between folders.
+
+A folder may include its own headers and those of earlier layers. Folders in the same layer are independent.
+Test code (*_test.cpp and testing/) may include anything, and only test code may include it.
+"""
+import pathlib
+import re
+import unittest
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "clients/cpp"]
+
+# For each parent folder: the layers of its subfolders, lowest first.
+LAYERS = {
+    "": ["base schemas", "actors journal consensus", "clients runtime", "replay", "server", "tools", "examples",
+         "tests bench"],
+    "journal": ["disk", "format", "read", "snapshot", "write", "repair"],
+    "runtime": ["ring", "memory", "io", "log", "core", "sequencer", "perimeter", "executor", "storage", "cluster"],
+}
+
+
+def is_test_code(path):
+    return path.endswith("_test.cpp") or "/testing/" in path or path.startswith(("tests/", "bench/", "tools/sim/"))
+
+
+def layer(parent, folder):
+    for number, folders in enumerate(LAYERS[parent]):
+        if folder in folders.split():
+            return number
+    raise LookupError(f"{parent}/{folder} is in no layer; add it to LAYERS in {__file__}")
+
+
+def may_include(source, header):
+    if is_test_code(source) or is_test_code(header):
+        return is_test_code(source)
+    parent = ""
+    for ours, theirs in zip(source.split("/"), header.split("/")):
+        if ours != theirs:
+            return parent not in LAYERS or layer(parent, theirs) < layer(parent, ours)
+        parent = f"{parent}/{ours}".lstrip("/")
+    return True
+
+
+def includes():
+    """Yields (source, header) for each include of a file in this repository."""
+    for folder in " ".join(LAYERS[""]).split():
+        for source in sorted((ROOT / folder).rglob("*.[ch]pp")):
+            for name in re.findall(r'^#include ["<](.+)[">]', source.read_text(), re.MULTILINE):
+                for directory in [source.parent, *INCLUDE_PATH]:
+                    if (directory / name).is_file():
+                        yield str(source.relative_to(ROOT)), str((directory / name).resolve().relative_to(ROOT))
+                        break
+
+
+class LayersTest(unittest.TestCase):
+    def test_rules(self):
+        self.assertTrue(may_include("server/a.cpp", "journal/read/b.hpp"))
+        self.assertFalse(may_include("runtime/core/a.cpp", "replay/b.hpp"))
+        self.assertFalse(may_include("consensus/a.cpp", "journal/read/b.hpp"))
+        self.assertFalse(may_include("journal/read/a.cpp", "journal/write/b.hpp"))
+        self.assertFalse(may_include("server/a.cpp", "journal/testing/b.hpp"))
+
+    def test_tree(self):
+        found = list(includes())
+        self.assertIn(("base/log.cpp", "base/log.hpp"), found)
+        wrong = [f"{source} must not include {header}" for source, header in found if not may_include(source, header)]
+        if wrong:
+            self.fail("\n" + "\n".join(wrong))
+
+
+if __name__ == "__main__":
+    unittest.main()

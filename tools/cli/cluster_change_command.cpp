@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <thread>
+
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "server/admin/admin_server.hpp"
+
+namespace lockstep {
+namespace {
+
+using Clock = std::chrono::steady_clock;
+using nlohmann::json;
+
+constexpr auto ask_again_after = std::chrono::milliseconds(100);
+constexpr int answer_timeout_ms = 2'000;
+
+/// What one member answered.
+struct Answer {
+  std::string admin;
+  json page;
+
+  [[nodiscard]] std::string outcome() const { return page.value("outcome", std::string()); }
+  [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
+};
+
+Result<Answer> read_answer(const std::string& admin, const Result<std::string>& body) {
+  if (!body) return std::unexpected(body.error());
+  json page = json::parse(*body, nullptr, false);
+  const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
+  if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
+      !is_text("message") || !page.contains("change"))
+    return fail(ErrorCode::incomplete, fmt::format("{}: the answer is not a lockstep.cluster.change/1 page", admin));
+  return Answer{admin, std::move(page)};
+}
+
+/// One member's word, once it has one.
+Result<Answer> ask(const std::string& admin, const std::string& path, Clock::time_point until) {
+  const auto at = parse_admin_address(admin);
+  if (!at) return std::unexpected(at.error());
+  auto answer = read_answer(admin, admin_post(*at, path, answer_timeout_ms));
+  while (answer && answer->outcome() == "waiting" && Clock::now() < until) {
+    const json change = answer->page["change"];
+    std::this_thread::sleep_for(ask_again_after);
+    answer = read_answer(admin, admin_get(*at, "/cluster", answer_timeout_ms));
+    if (answer && answer->page["change"] != change)
+      return fail(ErrorCode::incomplete,
+                  fmt::format("{}: another change has been asked for since; see 'cluster status'", admin));
+  }
+  return answer;
+}
+
+/// Asks one after the other for the one that leads, and again while nobody does.
+Result<Answer> ask_leader(const ClusterChangeOptions& options) {
+  const auto until = Clock::now() + std::chrono::milliseconds(options.timeout_ms);
+  Result<Answer> last = fail(ErrorCode::incomplete, "nobody was asked");
+  do {
+    for (const std::string& admin : options.admins) {
+      auto answer = ask(admin, options.path, until);
+      const bool is_led = last && last->outcome() == "not_leader";
+      if (answer && answer->outcome() != "not_leader") return answer;
+      if (answer || !is_led) last = std::move(answer);  // who leads is of more use than who does not answer
+    }
+    std::this_thread::sleep_for(ask_again_after);
+  } while (Clock::now() < until);
+  return last;
+}
+
+}  // namespace
+
+ExitCode cluster_change_command(const ClusterChangeOptions& options) {
+  const auto answer = ask_leader(options);
+  if (!answer) return report(answer.error());
+  const bool is_done = answer->outcome() == "done";
+  if (options.json) {
+    json out = answer->page;
+    out["admin"] = answer->admin;
+    print_json_line(out);
+  } else if (is_done) {
+    fmt::print("done: {}\n", answer->message());
+  }
+  if (is_done) return ExitCode::equal;
+  const std::string what =
+      answer->outcome() == "waiting" ? "it is still worked on; see 'cluster status'" : answer->message();
+  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", answer->admin, answer->outcome(), what)});
+}
+
+}  // namespace lockstep

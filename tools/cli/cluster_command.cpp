@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <array>
+#include <nlohmann/json.hpp>
+
+#include "tools/cli/cluster_status.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "base/decimal.hpp"
+
+namespace lockstep {
+namespace {
+
+using Line = std::array<std::string, 12>;
+
+std::string or_dash(const std::string& text) {
+  return text.empty() ? "-" : text;
+}
+
+Line line_of(const ClusterRow& row) {
+  const std::string node = row.node == 0 ? "?" : fmt::format("{}", row.node);
+  if (row.error) return {node, or_dash(row.address), or_dash(row.role), "-", "-", "-", "-", "-", "-", "-", "-", "-"};
+  return {node,
+          or_dash(row.address),
+          row.role,
+          fmt::format("{}", row.term),
+          row.leader == 0 ? "-" : fmt::format("{}", row.leader),
+          with_separators(row.committed_batch),
+          with_separators(row.applied_batch),
+          with_separators(row.durable_batch),
+          row.lag ? with_separators(*row.lag) : "-",
+          row.checkpoint ? with_separators(row.checkpoint->batch) : "-",
+          row.checkpoint ? row.checkpoint->root.short_hex() : "-",
+          or_dash(row.build)};
+}
+
+void print_text(const ClusterPicture& picture) {
+  std::vector<Line> lines{{"node", "peers at", "role", "term", "leader", "committed", "applied", "durable", "lag",
+                           "checkpoint", "root", "build"}};
+  for (const ClusterRow& row : picture.rows) lines.push_back(line_of(row));
+  Line widest;
+  for (const Line& line : lines)
+    for (std::size_t i = 0; i < line.size(); ++i)
+      if (line[i].size() > widest[i].size()) widest[i] = line[i];
+  for (std::size_t at = 0; at < lines.size(); ++at) {
+    std::string text;
+    for (std::size_t i = 0; i < lines[at].size(); ++i)
+      text += fmt::format("{}{:<{}}", i == 0 ? "" : "  ", lines[at][i], widest[i].size());
+    text.erase(text.find_last_not_of(' ') + 1);
+    fmt::print("{}\n", text);
+    if (at == 0) continue;
+    const ClusterRow& row = picture.rows[at - 1];
+    if (row.error) fmt::print("      {}\n", row.error->message);
+    for (const std::string& note : row.notes) fmt::print("      {}\n", note);
+  }
+  fmt::print("{} of {} voters answer; ", picture.answering, picture.voters);
+  fmt::print("{}; ", picture.leader == 0 ? "nobody that answers leads" : fmt::format("node {} leads", picture.leader));
+  if (picture.roots.kind == HashVerdict::Kind::equal) {
+    fmt::print("states equal up to batch {}\n", with_separators(picture.roots.batch));
+  } else {
+    fmt::print("states not compared: {}\n", or_dash(picture.roots.reason));
+  }
+  if (!picture.reason.empty()) fmt::print("NOT WELL: {}\n", picture.reason);
+}
+
+nlohmann::json json_of(const ClusterRow& row) {
+  nlohmann::json out{{"node", row.node}, {"admin", row.admin}, {"address", row.address}, {"role", row.role}};
+  if (row.error) {
+    out["error"] = row.error->message;
+    return out;
+  }
+  out.update({{"build", row.build},
+              {"term", row.term},
+              {"leader", row.leader},
+              {"last_batch", row.last_batch},
+              {"committed_batch", row.committed_batch},
+              {"applied_batch", row.applied_batch},
+              {"durable_batch", row.durable_batch},
+              {"notes", row.notes}});
+  if (row.lag) out["lag"] = *row.lag;
+  if (row.checkpoint) {
+    out["checkpoint"] = row.checkpoint->batch;
+    out["root"] = row.checkpoint->root.hex();
+  }
+  return out;
+}
+
+void print_json(const ClusterPicture& picture) {
+  nlohmann::json out{{"schema", "lockstep.cluster.status/1"},
+                     {"well", picture.verdict == ExitCode::equal},
+                     {"reason", picture.reason},
+                     {"leader", picture.leader},
+                     {"voters", picture.voters},
+                     {"answering", picture.answering},
+                     {"members", nlohmann::json::array()}};
+  if (picture.roots.kind == HashVerdict::Kind::equal) out["equal_up_to"] = picture.roots.batch;
+  for (const ClusterRow& row : picture.rows) out["members"].push_back(json_of(row));
+  print_json_line(out);
+}
+
+}  // namespace
+
+ExitCode cluster_status_command(const ClusterStatusOptions& options) {
+  const ClusterPicture picture = look_at_cluster(options.admins, options.timeout_ms);
+  if (options.json) {
+    print_json(picture);
+  } else {
+    print_text(picture);
+  }
+  return picture.verdict;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/command_line.hpp"
+
+int main(int argc, char** argv) {
+  return lockstep::run_command_line(nullptr, {}, argc, argv);
+}

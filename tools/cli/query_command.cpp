@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <nlohmann/json.hpp>
+#include <sstream>
+
+#include "base/decimal.hpp"
+#include "lockstep/client.hpp"
+#include "tools/cli/commands.hpp"
+#include "replay/message_decoder.hpp"
+#include "tools/cli/output.hpp"
+#include "runtime/io/endpoint.hpp"
+
+namespace lockstep {
+namespace {
+
+Result<ClientOptions> client_options(const QueryOptions& options) {
+  ClientOptions made;
+  made.request_timeout = std::chrono::milliseconds(options.timeout_ms);
+  made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
+  std::stringstream list(options.connect);
+  for (std::string address; std::getline(list, address, ',');) {
+    const auto at = parse_endpoint(address);
+    if (!at) return std::unexpected(at.error());
+    made.others.push_back({at->host, at->port});
+  }
+  if (made.others.empty()) return fail(ErrorCode::usage, "--connect names no address; write HOST:PORT[,HOST:PORT...]");
+  made.host = made.others.front().host;
+  made.port = made.others.front().port;
+  made.others.erase(made.others.begin());
+  return made;
+}
+
+template <class Range, class Name>
+std::string names_of(const Range& range, Name name) {
+  std::string names;
+  for (const auto& each : range) names += (names.empty() ? "" : ", ") + std::string(name(each));
+  return names.empty() ? "none" : names;
+}
+
+struct Target {
+  Address actor;
+  std::uint32_t message_type = 0;
+};
+
+/// What the words stand for; else what there is instead.
+Result<Target> target_of(const Application& application, const QueryOptions& options) {
+  const std::size_t slash = options.actor.rfind('/');
+  const std::string name = options.actor.substr(0, slash);
+  const auto key = slash == std::string::npos
+                       ? std::nullopt
+                       : parse_decimal<std::uint64_t>(std::string_view(options.actor).substr(slash + 1));
+  const auto actor = std::ranges::find(application.actors(), name, &ActorType::name);
+  if (actor == application.actors().end())
+    return fail(ErrorCode::usage,
+                fmt::format("no actor type '{}'; there are {}", name,
+                            names_of(application.actors(), [](const ActorType& each) { return each.name; })));
+  if (!key)
+    return fail(ErrorCode::usage,
+                fmt::format("'{}' names no actor; write {}/KEY, as in {}/0", options.actor, name, name));
+  const auto handler = std::ranges::find(actor->handlers, options.message, &Handler::message_name);
+  if (handler != actor->handlers.end() && handler->is_query())
+    return Target{{actor->id, 0, *key}, handler->message_type};
+  std::vector<Handler> queries;
+  std::ranges::copy_if(actor->handlers, std::back_inserter(queries), &Handler::is_query);
+  return fail(ErrorCode::usage,
+              fmt::format("{} is no query of {}{}; its queries are {}", options.message, name,
+                          handler != actor->handlers.end() ? ", but a request, which may change it" : "",
+                          names_of(queries, [](const Handler& each) { return each.message_name; })));
+}
+
+Error error_of(const ClientError& error, const QueryOptions& options) {
+  if (error.trap == TrapKind::no_actor)
+    return {ErrorCode::incomplete, fmt::format("{} is not there: no message has reached it yet", options.actor)};
+  return {ErrorCode::io, fmt::format("{}: {}", options.connect, error.message)};
+}
+
+Result<void> ask(const Application& application, const QueryOptions& options) {
+  const auto at = client_options(options);
+  if (!at) return std::unexpected(at.error());
+  const auto target = target_of(application, options);
+  if (!target) return std::unexpected(target.error());
+  const auto schema = MessageDecoder::from_schema(application.schema());
+  if (!schema) return std::unexpected(schema.error());
+  if (schema->name(target->message_type).empty())
+    return fail(ErrorCode::usage, fmt::format("this program has no schema of {}, and so cannot make it from JSON; give "
+                                              "the actor a `using Schema` (docs/guides/first-application.md)",
+                                              options.message));
+  const auto payload = schema->encode(target->message_type, options.fields);
+  if (!payload) return std::unexpected(payload.error());
+
+  auto client = Client::connect(*at);
+  if (!client) return std::unexpected(error_of(client.error(), options));
+  const auto number = client->send_encoded(wire::FrameKind::query, target->actor, target->message_type, *payload,
+                                           options.stale ? wire::flag_stale : std::uint8_t{0});
+  if (!number) return std::unexpected(error_of(number.error(), options));
+  const auto answer = client->collect(*number);
+  if (!answer) return std::unexpected(error_of(answer.error(), options));
+
+  const std::string name = answer->is_empty() ? "" : schema->name(answer->message_type());
+  const auto fields =
+      answer->is_empty() ? std::string("null") : schema->json(answer->message_type(), answer->payload());
+  if (!fields) return std::unexpected(fields.error());
+  if (options.json)
+    print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(*fields)}});
+  else
+    fmt::print("{}\n", answer->is_empty() ? "no answer" : fmt::format("{} {}", name, *fields));
+  return {};
+}
+
+}  // namespace
+
+ExitCode query_command(const Application& application, const QueryOptions& options) {
+  const auto done = ask(application, options);
+  return done ? ExitCode::equal : report(done.error());
+}
+
+}  // namespace lockstep

@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <csignal>
+#include <cstdio>
+#include <filesystem>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <string>
+#include <system_error>
+#include <utility>
+
+#include "base/clock.hpp"
+#include "base/log.hpp"
+#include "base/system_error.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/progress.hpp"
+#include "tools/cli/stop_signals.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "server/node.hpp"
+
+namespace lockstep {
+namespace {
+
+/// What tells others that the node serves. It is opened before anything else is made, so that a path that cannot be
+/// written is refused while there is nothing to be taken back, and it appears in one step, so that whoever waits for it
+/// never reads half of it.
+class ReadyFile {
+ public:
+  [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
+    ReadyFile ready(path);
+    std::error_code none;
+    if (std::filesystem::is_directory(path, none)) return ready.refuse(EISDIR);
+    ready.file_ = std::fopen(ready.temporary_.c_str(), "we");
+    if (ready.file_ == nullptr) return ready.refuse(errno);
+    return ready;
+  }
+  ReadyFile(ReadyFile&& other) noexcept
+      : path_(std::move(other.path_)),
+        temporary_(std::move(other.temporary_)),
+        file_(std::exchange(other.file_, nullptr)) {}
+  ReadyFile& operator=(ReadyFile&&) = delete;
+  ~ReadyFile() {
+    if (file_ == nullptr) return;
+    std::fclose(file_);
+    std::remove(temporary_.c_str());
+  }
+
+  [[nodiscard]] Result<void> write(const std::string& text) {
+    bool written = std::fwrite(text.data(), 1, text.size(), file_) == text.size();
+    written = std::fclose(std::exchange(file_, nullptr)) == 0 && written;
+    if (written && std::rename(temporary_.c_str(), path_.c_str()) == 0) return {};
+    const int error = errno;
+    std::remove(temporary_.c_str());
+    return refuse(error);
+  }
+
+ private:
+  explicit ReadyFile(const std::string& path) : path_(path), temporary_(path + ".tmp") {}
+  [[nodiscard]] std::unexpected<Error> refuse(int error) const {
+    return fail(ErrorCode::io, fmt::format("cannot write the ready file {}: {}", path_, errno_text(error)));
+  }
+
+  std::string path_;
+  std::string temporary_;
+  std::FILE* file_ = nullptr;
+};
+
+std::string ready_page(const Node& node) {
+  const nlohmann::json page{{"schema", "lockstep.ready/1"},
+                            {"pid", getpid()},
+                            {"listen", node.native_endpoint().text()},
+                            {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
+                            {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
+  return page.dump() + "\n";
+}
+
+std::string addresses(const Node& node) {
+  std::string text = fmt::format("native on {}", node.native_endpoint().text());
+  if (node.resp_endpoint().port != 0) text += fmt::format(", resp on {}", node.resp_endpoint().text());
+  const io::Endpoint admin = node.admin_endpoint();
+  text += admin.port != 0 ? fmt::format(", admin on {}", admin.text()) : ", without an admin address";
+  return text;
+}
+
+/// A node in this process: opened, and opened again when it wants that.
+class Serving {
+ public:
+  /// `ready`, if somebody waits for it, is written when clients are served.
+  Serving(const Application& application, const ServeOptions& options, const StopSignals& signals,
+          std::optional<ReadyFile> ready)
+      : application_(application),
+        options_(options),
+        config_(options.config),
+        signals_(signals),
+        ready_(std::move(ready)) {}
+
+  /// Opens the node and lets it go. One that mends its journal first is ready when it is opened the next time.
+  [[nodiscard]] Result<void> start();
+  /// Somebody wanted an end while it was starting.
+  [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
+  /// Until a signal comes, or the node has ended by itself.
+  [[nodiscard]] Result<void> serve();
+  [[nodiscard]] Result<void> stop();
+
+ private:
+  [[nodiscard]] bool serves_clients() const { return node_->native_endpoint().port != 0; }
+  void keep_addresses();
+
+  const Application& application_;
+  const ServeOptions& options_;
+  NodeConfig config_;
+  const StopSignals& signals_;
+  std::optional<ReadyFile> ready_;  ///< until it has been written
+  SystemClock clock_;
+  std::unique_ptr<Node> node_;
+  bool stopped_at_start_ = false;
+};
+
+Result<void> Serving::start() {
+  // Clients are refused at their own limit, and never take the place of another member.
+  const io::ReactorOptions room{.max_connections = config_.max_connections + cluster::PeerMesh::most_connections};
+  const auto make_reactor = [&] { return io::make_reactor(config_.io, room); };
+  std::optional<Progress> progress;
+  const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
+    if (!progress) progress.emplace("recovering", "messages", last_seq);
+    progress->update(seq);
+    stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
+    return !stopped_at_start_;
+  };
+  auto opened = Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show);
+  if (!opened) return std::unexpected(opened.error());
+  node_ = std::move(*opened);
+  log(LogLevel::info, "node", "{}", node_->summary());
+  node_->start();
+  if (!serves_clients()) return {};
+  log(LogLevel::info, "node", "serving {}", addresses(*node_));
+  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_page(*node_)) : Result<void>{};
+}
+
+Result<void> Serving::serve() {
+  constexpr long look_every_ms = 200;
+  while (!signals_.wait(look_every_ms)) {
+    if (node_->failed()) break;
+    if (!node_->wants_reopening()) continue;
+    log(LogLevel::info, "node", "the directory is opened anew");
+    keep_addresses();
+    if (auto stopped = stop(); !stopped) return stopped;
+    node_.reset();
+    if (auto started = start(); !started) return started;
+  }
+  return {};
+}
+
+/// Who was told where the node is finds it there again.
+void Serving::keep_addresses() {
+  if (serves_clients()) config_.listen = node_->native_endpoint().text();
+  if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
+  if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
+}
+
+Result<void> Serving::stop() {
+  if (node_->failed())
+    log(LogLevel::error, "node", "stopped, nothing was acknowledged since: {}", node_->failure().message);
+  else
+    log(LogLevel::info, "node", "stopping");
+  return node_->stop();
+}
+
+}  // namespace
+
+ExitCode serve_command(const Application& application, const ServeOptions& options) {
+  const StopSignals signals;
+  std::signal(SIGPIPE, SIG_IGN);
+  std::optional<ReadyFile> ready_file;
+  if (!options.ready_file.empty()) {
+    auto opened = ReadyFile::open(options.ready_file);
+    if (!opened) return report(opened.error());
+    ready_file.emplace(std::move(*opened));
+  }
+  Serving serving(application, options, signals, std::move(ready_file));
+  auto done = serving.start();
+  if (done) done = serving.serve();
+  if (!done && serving.stopped_at_start()) {
+    log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);
+    return ExitCode::equal;
+  }
+  if (done) done = serving.stop();
+  if (!done) return report(done.error());
+  log(LogLevel::info, "node", "stopped");
+  return ExitCode::equal;
+}
+
+}  // namespace lockstep

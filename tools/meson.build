@@ -1,0 +1,48 @@
+# SPDX-License-Identifier: Apache-2.0
+tools_sources = files(
+  'cli/bench_command.cpp',
+  'cli/cluster_change_command.cpp',
+  'cli/cluster_command.cpp',
+  'cli/cluster_mend_command.cpp',
+  'cli/cluster_rescue_command.cpp',
+  'cli/cluster_status.cpp',
+  'cli/command_line.cpp',
+  'cli/doctor/host_report.cpp',
+  'cli/doctor/host_tuning.cpp',
+  'cli/doctor_command.cpp',
+  'cli/hash_command.cpp',
+  'cli/journal_command.cpp',
+  'cli/journal_dump_command.cpp',
+  'cli/journal_repair_command.cpp',
+  'cli/output.cpp',
+  'cli/program.cpp',
+  'cli/progress.cpp',
+  'cli/query_command.cpp',
+  'cli/replay_command.cpp',
+  'cli/serve_command.cpp',
+  'cli/skip_command.cpp',
+  'cli/snapshot_command.cpp',
+  'load/load.cpp',
+  'load/load_connection.cpp',
+  'load/load_report.cpp',
+  'load/load_worker.cpp',
+)
+tools_deps = [server_dep, clients_dep]
+tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, cli11_dep, pch_dep],
+  cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()))
+tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
+
+# The commands that need no actor code.
+lockstep = executable('lockstep', 'cli/lockstep_main.cpp', dependencies: [tools_dep, pch_dep],
+  install: not meson.is_subproject())
+
+subdir('install')
+
+tools_tests = files(
+  'cli/cluster_status_test.cpp',
+  'cli/doctor/host_report_test.cpp',
+  'cli/doctor/host_tuning_test.cpp',
+)
+threads_tests += files(
+  'load/load_test.cpp',
+)

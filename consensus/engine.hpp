@@ -68,8 +68,8 @@ struct Update {
   }
 };
 
-/// StoredState::limbo_index of who cannot tell: a node that comes to a cluster may have been a member of it before.
-inline constexpr Index unknown_limbo_index = UINT64_MAX;
+/// StoredState::recovery_target_index of who cannot tell: a node that comes to a cluster may have been a member of it before.
+inline constexpr Index unknown_recovery_target = UINT64_MAX;
 
 /// What a node finds on its disk.
 struct StoredState {
@@ -80,7 +80,7 @@ struct StoredState {
   /// Acknowledged once, perhaps, up to here, and not on this disk any more; 0 if nothing is missing. Until the leader
   /// has brought the log this far the node votes as if its last entry were this one, of the stored term, and does not
   /// stand.
-  Index limbo_index = 0;
+  Index recovery_target_index = 0;
 };
 
 /// What the first members of a new cluster start from, the same for each. A node that joins later starts from nothing.
@@ -96,7 +96,7 @@ struct Status {
   bool settled = false;
   NodeId transferring_to = 0;  ///< while a leader hands over, it takes no submissions
   bool installing = false;     ///< between Update::install and installed()
-  bool limbo = false;          ///< StoredState::limbo_index is not made good yet
+  bool recovering = false;          ///< StoredState::recovery_target_index is not made good yet
   Index commit_index = 0;      ///< never falls
   Index applied_index = 0;
   Index durable_index = 0;  ///< all up to here is on this node's disk
@@ -169,7 +169,7 @@ class Engine {
 
   /// The leader of `term` was asked since start(), and its log ends at `last_index`: of what this node acknowledged
   /// before, nothing behind that was ever committed. So its limbo ends there at the latest.
-  virtual void limit_limbo(Term term, Index last_index) = 0;
+  virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;
   /// The newest one in the log, committed or not.

@@ -76,16 +76,16 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
 
 Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& update) {
   if (auto begun = begin_call(now_ms); !begun) return begun;
-  if (auto sound = check_stored(state); !sound) return sound;
+  if (auto valid = check_stored(state); !valid) return valid;
   Membership newest = state.snapshot ? state.snapshot->mark.membership : Membership{};
   for (const Entry& entry : state.entries)
     if (entry.kind == EntryKind::membership) newest = entry.membership;
   if (is_sole_voter(newest)) {
-    if (state.limbo_index == unknown_limbo_index)
+    if (state.recovery_target_index == unknown_recovery_target)
       return fail(ErrorCode::ambiguous,
                   "start a cluster's engine from the disk: this node had not caught up, and was the only voter once: "
                   "clear its directory, and let it come again");
-    if (state.limbo_index != 0)
+    if (state.recovery_target_index != 0)
       return fail(ErrorCode::ambiguous,
                   "start a cluster's engine from the disk: acknowledged batches may be missing, and no "
                   "other voter has them");
@@ -100,9 +100,9 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
 
 Result<void> RaftCore::start_from(const StoredState& state, Update& update) {
   vote_ = state.vote;
-  limbo_index_ = state.limbo_index;
-  limbo_term_ = limbo_index_ == unknown_limbo_index ? std::numeric_limits<Term>::max() : state.vote.term;
-  if (limbo_index_ != 0) raft_set_pre_vote(&raft_, true);
+  recovery_target_index_ = state.recovery_target_index;
+  recovery_target_term_ = recovery_target_index_ == unknown_recovery_target ? std::numeric_limits<Term>::max() : state.vote.term;
+  if (recovery_target_index_ != 0) raft_set_pre_vote(&raft_, true);
   snapshot_ = state.snapshot;
   log_.reset(state.first_index);
   log_.replace_from(state.first_index, state.entries);
@@ -185,7 +185,7 @@ Result<Index> RaftCore::append(std::span<const Entry> entries, const char* what,
   event.type = RAFT_SUBMIT;
   event.submit.entries = submitted.data();
   event.submit.n = submitted.size();
-  if (const int failed = try_step(event, update); failed != 0) return refusal(failed, what);
+  if (const int failed = try_step(event, update); failed != 0) return rejection(failed, what);
   submitted.give_contents_away();
   return first;
 }
@@ -203,11 +203,11 @@ Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor>
 }
 
 Result<void> RaftCore::check_change(const Membership& next) const {
-  constexpr auto refuse = [](ErrorCode code, std::string_view why) {
+  constexpr auto reject = [](ErrorCode code, std::string_view why) {
     return fail(code, fmt::format("change the members: {}", why));
   };
-  if (!leads()) return refuse(ErrorCode::busy, "this node does not lead");
-  if (const auto fault = fault_of(next); !fault.empty()) return refuse(ErrorCode::usage, fault);
+  if (!leads()) return reject(ErrorCode::busy, "this node does not lead");
+  if (const auto fault = fault_of(next); !fault.empty()) return reject(ErrorCode::usage, fault);
   const Member* promoted = nullptr;
   std::size_t differences = 0;
   for (const Member& member : next) {
@@ -215,26 +215,26 @@ Result<void> RaftCore::check_change(const Membership& next) const {
     if (before != nullptr && *before == member) continue;
     ++differences;
     if (before == nullptr && member.role == MemberRole::voter)
-      return refuse(ErrorCode::usage, "a voter is added as a learner and promoted when it has caught up");
+      return reject(ErrorCode::usage, "a voter is added as a learner and promoted when it has caught up");
     if (before != nullptr && before->role != member.role && member.role == MemberRole::voter) promoted = &member;
   }
   for (const Member& member : membership_)
     if (find_member(next, member.id) == nullptr) ++differences;
   if (differences != 1)
-    return refuse(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
+    return reject(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
   if (voter_count(next) == 1 && voter_count(membership_) > 1)
-    return refuse(ErrorCode::usage, "a cluster does not go back to one voter");
+    return reject(ErrorCode::usage, "a cluster does not go back to one voter");
   if (!options_.rules.settled_changes_only) return {};
 
-  if (!status_.settled) return refuse(ErrorCode::busy, "this leader has not applied an entry of its own term yet");
-  if (raft_.configuration_uncommitted_index != 0) return refuse(ErrorCode::busy, "the last change is not applied yet");
+  if (!status_.settled) return reject(ErrorCode::busy, "this leader has not applied an entry of its own term yet");
+  if (raft_.configuration_uncommitted_index != 0) return reject(ErrorCode::busy, "the last change is not applied yet");
   const auto waited_for = find_member(next, promoted_) == nullptr ? std::nullopt : progress(promoted_);
   if (waited_for && waited_for->match_index < promoted_index_)
-    return refuse(ErrorCode::busy, "the node promoted last does not know of it yet");
+    return reject(ErrorCode::busy, "the node promoted last does not know of it yet");
   if (promoted != nullptr) {
     const auto behind = progress(promoted->id);
     if (!behind || (behind->match_index < commit_index_ && behind->catch_up != CatchUp::finished))
-      return refuse(ErrorCode::busy, "the node to be promoted has not caught up");
+      return reject(ErrorCode::busy, "the node to be promoted has not caught up");
   }
   return {};
 }
@@ -277,16 +277,16 @@ Result<void> RaftCore::note_change(Index index, Update& update) {
 }
 
 Result<SnapshotMark> RaftCore::mark(Index index) const {
-  const auto refuse = [&](ErrorCode code, std::string_view why) {
+  const auto reject = [&](ErrorCode code, std::string_view why) {
     return fail(code, fmt::format("mark entry {} for a snapshot: {} (applied {}, durable {})", index, why,
                                   applied_index_, raft_.last_stored));
   };
   if (options_.rules.snapshot_within_durable && index > raft_.last_stored)
-    return refuse(ErrorCode::busy, "the log is not durable up to there yet");
+    return reject(ErrorCode::busy, "the log is not durable up to there yet");
   SnapshotMark made{index, index <= applied_index_ ? term_of(index) : 0, 0, {}};
   for (const CommittedMembership& committed : memberships_)
     if (committed.index <= index) made.membership_index = committed.index, made.membership = committed.membership;
-  if (made.term == 0 || made.membership_index == 0) return refuse(ErrorCode::usage, "it is not applied, or forgotten");
+  if (made.term == 0 || made.membership_index == 0) return reject(ErrorCode::usage, "it is not applied, or forgotten");
   return made;
 }
 
@@ -301,7 +301,7 @@ Result<void> RaftCore::snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, I
   event.snapshot.trailing = static_cast<unsigned>(std::min<Index>(trailing, std::numeric_limits<unsigned>::max()));
   if (auto done = step(event, "take note of a snapshot", update); !done) return done;
   snapshot_ = std::move(snapshot);
-  log_.drop_through(raft_.trail.offset);
+  log_.drop_through(raft_.uncommitted.offset);
   while (memberships_.size() > 1 && memberships_[1].index <= snapshot_->mark.index)
     memberships_.erase(memberships_.begin());
   return finish(update);
@@ -312,7 +312,7 @@ Result<void> RaftCore::transfer(std::uint64_t now_ms, NodeId to, Update& update)
   raft_event event{};
   event.type = RAFT_TRANSFER;
   event.transfer.server_id = to;
-  if (const int failed = try_step(event, update); failed != 0) return refusal(failed, "hand over leadership");
+  if (const int failed = try_step(event, update); failed != 0) return rejection(failed, "hand over leadership");
   return finish(update);
 }
 
@@ -354,11 +354,11 @@ void RaftCore::may_lead(bool allowed) {
 }
 
 /// Of an earlier term than the leader's its first entry ends the limbo anyway.
-void RaftCore::limit_limbo(Term term, Index last_index) {
-  if (leads() || term != raft_.current_term || last_index >= limbo_index_) return;
-  if (limbo_index_ != unknown_limbo_index && limbo_term_ != term) return;
-  limbo_index_ = last_index;
-  limbo_term_ = term;
+void RaftCore::limit_recovery_target(Term term, Index last_index) {
+  if (leads() || term != raft_.current_term || last_index >= recovery_target_index_) return;
+  if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;
+  recovery_target_index_ = last_index;
+  recovery_target_term_ = term;
   refresh();
 }
 

@@ -36,7 +36,7 @@ class RaftCore final : public Engine {
   Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) override;
   void hint(std::uint64_t now_ms, Update& update) override;
   void may_lead(bool allowed) override;
-  void limit_limbo(Term term, Index last_index) override;
+  void limit_recovery_target(Term term, Index last_index) override;
 
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }
@@ -55,7 +55,7 @@ class RaftCore final : public Engine {
   Result<Index> append(std::span<const Entry> entries, const char* what, Update& update);
   Result<void> begin_call(std::uint64_t now_ms);
   [[nodiscard]] bool leads() const { return raft_.state == RAFT_LEADER; }
-  [[nodiscard]] bool may_stand() const { return may_lead_ && limbo_index_ == 0; }
+  [[nodiscard]] bool may_stand() const { return may_lead_ && recovery_target_index_ == 0; }
   [[nodiscard]] bool is_sole_voter(const Membership& membership) const;
 
   // raft_receive.cpp
@@ -83,7 +83,7 @@ class RaftCore final : public Engine {
   [[nodiscard]] int try_step(raft_event& event, Update& update);
   /// The same where a refusal ends the engine.
   Result<void> step(raft_event& event, const char* what, Update& update);
-  [[nodiscard]] std::unexpected<Error> refusal(int raft_error, const char* what) const;
+  [[nodiscard]] std::unexpected<Error> rejection(int raft_error, const char* what) const;
   std::unexpected<Error> end(int raft_error, const char* what);
   void take_vote(Update& update);
   void take_entries(const raft_update& made, Update& update);
@@ -103,8 +103,8 @@ class RaftCore final : public Engine {
   std::uint64_t now_ms_ = 0;
   bool may_lead_ = true;
   HardVote vote_;
-  Index limbo_index_ = 0;
-  Term limbo_term_ = 0;
+  Index recovery_target_index_ = 0;
+  Term recovery_target_term_ = 0;
   Term barrier_term_ = 0;  ///< the last one that this node began as leader
   Term settled_term_ = 0;  ///< the last one in which it applied an entry of its own term
   NodeId promoted_ = 0;    ///< by the change at promoted_index_
@@ -124,7 +124,7 @@ class RaftCore final : public Engine {
   std::optional<Snapshot> snapshot_;
   std::optional<Snapshot> installing_;
   std::map<NodeId, Index> offered_to_;                ///< the last snapshot that each peer was offered
-  std::map<NodeId, std::uint64_t> refuses_since_ms_;  ///< who refuses what it had acknowledged to this leader
+  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< who refuses what it had acknowledged to this leader
   Snapshot offered_;                                  ///< what libraft is looking at
   std::vector<CommittedMembership> memberships_;      ///< applied, from the snapshot's on
   const raft_server* known_servers_ = nullptr;        ///< what membership_ was read from

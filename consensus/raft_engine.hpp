@@ -23,7 +23,7 @@ struct RaftRules {
   /// 4. A membership entry is the first of its AppendRequest, else it is taken for the entry at that first place.
   bool membership_first = true;
   /// 5. A pre-vote of a lower term is told the real term, or two nodes that need each other never agree on one.
-  bool answer_lower_pre_votes = true;
+  bool reply_to_stale_pre_votes = true;
   /// 6. No change of members before an entry of the own term is applied, one at a time, and none before those promoted
   /// by
   ///    the last one hold it: else two majorities can do without a common node.
@@ -38,16 +38,16 @@ struct RaftRules {
   bool anchor_at_snapshot = true;
   /// 10. A late refusal of what has been matched since is dropped, or that follower gets no entry until the next
   /// election.
-  bool drop_stale_refusals = true;
+  bool drop_stale_rejections = true;
   /// 11. A node votes although its own log does not make it a voter yet: a candidate counts the votes of its own log's.
   bool vote_before_promotion = true;
   /// 12. Who refuses a heartbeat that begins behind its log says first how far its log is committed, which is how far
   /// it is the leader's: a leader that offers snapshots heeds nothing else that tells it where a node stands.
-  bool say_committed_with_refusal = true;
+  bool say_committed_with_rejection = true;
   /// 13. A leader whose offer of a snapshot was lost, and that has a newer one, takes a refusal of the newer one's
   /// entry for what it is: that peer has neither. libraft waits for the offer's timeout, and may offer what is old by
   /// then.
-  bool refusals_of_newer_snapshots = true;
+  bool rejections_of_newer_snapshots = true;
   /// 14. A leader whose follower goes on refusing what it once acknowledged lets go: that one's disk has lost entries,
   /// and libraft sends none again that were matched in its term.
   bool let_go_of_lost_matches = true;

@@ -78,8 +78,8 @@ TEST_CASE("a follower that has more to come is told of the commit with it") {
   leader.persisted(begun.appends.at(0).ticket);
   leader.receive(2, AppendReply{term, 0, 2});
   leader.submit(1);
-  const Update answer = leader.receive(3, AppendReply{term, 0, 2});
-  for (const Message& message : answer.messages) {
+  const Update reply = leader.receive(3, AppendReply{term, 0, 2});
+  for (const Message& message : reply.messages) {
     const auto* const request = std::get_if<AppendRequest>(&message.body);
     CHECK((request == nullptr || !request->entries.empty()));
   }
@@ -103,8 +103,8 @@ TEST_CASE("a message that no sound peer sends is refused, and changes nothing") 
       {0, VoteReply{1, true, false}},
   };
   for (const Message& message : messages) {
-    const auto refused = follower->receive(0, message, update);
-    CHECK(refused.error().code == ErrorCode::corrupt);
+    const auto rejected = follower->receive(0, message, update);
+    CHECK(rejected.error().code == ErrorCode::corrupt);
   }
   CHECK(follower.status().term == 1);
   CHECK(update.messages.empty());
@@ -235,41 +235,41 @@ TEST_CASE("a node in limbo votes only for who has all it may have acknowledged, 
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
-  state.limbo_index = 5;
+  state.recovery_target_index = 5;
   LoneEngine node(state);
-  CHECK(node.status().limbo);
+  CHECK(node.status().recovering);
   CHECK(!sent<VoteReply>(node.receive(2, VoteRequest{5, 4, 4, true, false}), 2).granted);
   CHECK(!sent<VoteReply>(node.receive(2, VoteRequest{5, 4, 4, false, false}), 2).granted);
   CHECK(sent<VoteReply>(node.receive(3, VoteRequest{5, 5, 4, false, false}), 3).granted);
   for (int i = 0; i < 5; ++i) CHECK(node.timeout().messages.empty());
   const Update entries = node.receive(3, AppendRequest{5, 3, 4, 5, batch_entries(4, 2)});
-  CHECK(node.status().limbo);
+  CHECK(node.status().recovering);
   node.persisted(entries.appends.at(0).ticket);
-  CHECK(!node.status().limbo);
+  CHECK(!node.status().recovering);
 }
 
 TEST_CASE("limbo ends where the leader's log ended when it was asked, and not before the node has that") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
-  state.limbo_index = 1000;
+  state.recovery_target_index = 1000;
   LoneEngine node(state);
   node.receive(3, AppendRequest{4, 3, 4, 3, {}});
-  CHECK(node.status().limbo);
-  node->limit_limbo(3, 3);
-  CHECK(node.status().limbo);
-  node->limit_limbo(4, 4);
-  CHECK(node.status().limbo);
-  node->limit_limbo(4, 7);
+  CHECK(node.status().recovering);
+  node->limit_recovery_target(3, 3);
+  CHECK(node.status().recovering);
+  node->limit_recovery_target(4, 4);
+  CHECK(node.status().recovering);
+  node->limit_recovery_target(4, 7);
   const Update entry = node.receive(3, AppendRequest{4, 3, 4, 4, batch_entries(4, 1)});
   node.persisted(entry.appends.at(0).ticket);
-  CHECK_FALSE(node.status().limbo);
+  CHECK_FALSE(node.status().recovering);
 }
 
 TEST_CASE("who comes to a cluster gives no vote before it has all that the leader had when it came") {
   // It was a voter before it lost its disk: what it is sent first says that it is one.
   StoredState empty;
-  empty.limbo_index = unknown_limbo_index;
+  empty.recovery_target_index = unknown_recovery_target;
   LoneEngine node(empty, {}, 3);
   const Update first = node.receive(1, AppendRequest{5, 0, 0, 9, bootstrap_state(voters(3)).entries});
   node.persisted(first.appends.at(0).ticket);
@@ -278,19 +278,19 @@ TEST_CASE("who comes to a cluster gives no vote before it has all that the leade
     return sent<VoteReply>(node.receive(2, VoteRequest{6, 7, 4, false, false}), 2).granted;
   };
   CHECK_FALSE(votes());
-  node->limit_limbo(5, 9);
+  node->limit_recovery_target(5, 9);
   CHECK_FALSE(votes());
 }
 
 TEST_CASE("a new leader's committed entry ends limbo too, though its log is shorter") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
-  state.limbo_index = 9;
+  state.recovery_target_index = 9;
   LoneEngine node(state);
   const Update entries = node.receive(3, AppendRequest{5, 1, 1, 2, {barrier_entry(5)}});
-  CHECK(node.status().limbo);
+  CHECK(node.status().recovering);
   node.persisted(entries.appends.at(0).ticket);
-  CHECK(!node.status().limbo);
+  CHECK(!node.status().recovering);
 }
 
 TEST_CASE("what is found on a disk and makes no sense is refused") {
@@ -308,9 +308,9 @@ TEST_CASE("what is found on a disk and makes no sense is refused") {
   StoredState future = bootstrap_state(voters(3));
   future.entries.push_back(barrier_entry(2));
   CHECK(error_of(future) == ErrorCode::corrupt);
-  StoredState limbo = bootstrap_state(voters(1));
-  limbo.limbo_index = 3;
-  CHECK(error_of(limbo) == ErrorCode::ambiguous);
+  StoredState recovering = bootstrap_state(voters(1));
+  recovering.recovery_target_index = 3;
+  CHECK(error_of(recovering) == ErrorCode::ambiguous);
   CHECK(!make_raft_engine({}));
 }
 

@@ -100,10 +100,10 @@ bool RaftCore::is_behind(Index last_index, Term last_term) {
 
 Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& update) {
   const RaftRules& rules = options_.rules;
-  const bool behind_limbo =
-      limbo_index_ != 0 && std::tuple(request.last_term, request.last_index) < std::tuple(limbo_term_, limbo_index_);
-  const bool lower_pre_vote = rules.answer_lower_pre_votes && request.pre_vote && request.term < raft_.current_term;
-  if (behind_limbo || lower_pre_vote) {
+  const bool after_recovery =
+      recovery_target_index_ != 0 && std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
+  const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.current_term;
+  if (after_recovery || lower_pre_vote) {
     update.messages.push_back({peer, VoteReply{raft_.current_term, false, request.pre_vote}});
     return {};
   }
@@ -197,7 +197,7 @@ Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous
 /// A leader has all that was ever committed, so this holds whatever the term.
 void RaftCore::say_committed(NodeId peer, const AppendRequest& request, Update& update) {
   const Index known = std::min<Index>(commit_index_, raft_.last_stored);
-  if (!options_.rules.say_committed_with_refusal || installing_ || known == 0) return;
+  if (!options_.rules.say_committed_with_rejection || installing_ || known == 0) return;
   if (!request.entries.empty() || request.previous_index <= raft_last_index(&raft_)) return;
   update.messages.push_back({peer, AppendReply{request.term, 0, known}});
 }
@@ -215,20 +215,20 @@ Result<void> RaftCore::deliver_entries(NodeId peer, const AppendRequest& request
 
 /// The snapshot is of committed entries, so this leader has them: its entries may as well begin there.
 void RaftCore::anchor_at_snapshot(AppendRequest& request) const {
-  const Index snapshot = raft_.trail.snapshot.index;
-  if (installing_ || raft_.trail.offset == 0) return;
-  if (request.previous_index > raft_.trail.offset || request.previous_index >= snapshot) return;
+  const Index snapshot = raft_.uncommitted.snapshot.index;
+  if (installing_ || raft_.uncommitted.offset == 0) return;
+  if (request.previous_index > raft_.uncommitted.offset || request.previous_index >= snapshot) return;
   const auto known =
       static_cast<std::ptrdiff_t>(std::min<std::uint64_t>(request.entries.size(), snapshot - request.previous_index));
   request.entries.erase(request.entries.begin(), request.entries.begin() + known);
   request.previous_index = snapshot;
-  request.previous_term = raft_.trail.snapshot.term;
+  request.previous_term = raft_.uncommitted.snapshot.term;
 }
 
 Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update) {
   if (auto taken = deliver_reply(peer, reply, update); !taken) return taken;
   const auto offered = offered_to_.find(peer);
-  if (!options_.rules.refusals_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
+  if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
     return {};
   // Who lacks the newer one's entry, and ends before the one that was offered, has not got that either.
   const Index lacks = offered->second;
@@ -238,9 +238,9 @@ Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update)
 
 /// A refusal of what has been matched since is late, unless they go on, without a word that it is there after all.
 bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
-  if (reply.last_index >= matched) refuses_since_ms_.erase(peer);
+  if (reply.last_index >= matched) rejects_since_ms_.erase(peer);
   if (reply.rejected_index == 0 || reply.rejected_index > matched) return false;
-  const std::uint64_t since_ms = refuses_since_ms_.emplace(peer, now_ms_).first->second;
+  const std::uint64_t since_ms = rejects_since_ms_.emplace(peer, now_ms_).first->second;
   return options_.rules.let_go_of_lost_matches && now_ms_ - since_ms >= 2 * std::uint64_t{raft_.election_timeout};
 }
 
@@ -250,7 +250,7 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
     // What a leader knows of the others ends with its term, and a higher one ends that.
     if (has_lost_entries(peer, reply, known->match_index))
       ++term;
-    else if (options_.rules.drop_stale_refusals && reply.rejected_index != 0 &&
+    else if (options_.rules.drop_stale_rejections && reply.rejected_index != 0 &&
              reply.rejected_index <= known->match_index)
       return {};
   }

@@ -136,7 +136,7 @@ TEST_CASE("rule 4: a membership entry behind others is undone when it is truncat
 TEST_CASE("rule 5: two nodes that need each other elect one, though the one with the newer log has the older term") {
   for (const bool kept : {true, false}) {
     CAPTURE(kept);
-    EngineGroup group(with(&RaftRules::answer_lower_pre_votes, kept));
+    EngineGroup group(with(&RaftRules::reply_to_stale_pre_votes, kept));
     StoredState newer_log = stored(voters(3), 0, 3);
     newer_log.entries.push_back(batch_entries(3, 1).front());
     StoredState newer_term = stored(voters(3), 0, 7);
@@ -259,7 +259,7 @@ TEST_CASE("rule 9: entries from below the snapshot on are taken, not refused by 
 TEST_CASE("rule 10: a late refusal of what has been matched since does not cut a follower off from entries") {
   for (const bool kept : {true, false}) {
     CAPTURE(kept);
-    LoneEngine leader(stored(voters(3), 4, 1), with(&RaftRules::drop_stale_refusals, kept));
+    LoneEngine leader(stored(voters(3), 4, 1), with(&RaftRules::drop_stale_rejections, kept));
     const Update begun = leader.elect(3);
     leader.persisted(begun.appends.at(0).ticket);
     const Term term = leader.status().term;
@@ -306,20 +306,20 @@ TEST_CASE("rule 11: a learner votes for who may have promoted it, once a term, a
 TEST_CASE("rule 12: who refuses a heartbeat from behind its log says how far it is the leader's") {
   for (const bool kept : {true, false}) {
     CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::say_committed_with_refusal, kept));
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::say_committed_with_rejection, kept));
     const Update entries = follower.receive(2, AppendRequest{2, 1, 1, 15, batch_entries(2, 19)});
     follower.persisted(entries.appends.at(0).ticket);
-    const Update refused = follower.receive(2, AppendRequest{2, 50, 2, 50, {}});
-    REQUIRE(refused.messages.size() == (kept ? 2U : 1U));
-    CHECK(std::get<AppendReply>(refused.messages.back().body).rejected_index == 50);
-    if (kept) CHECK(std::get<AppendReply>(refused.messages.front().body) == AppendReply{2, 0, 15});
+    const Update rejected = follower.receive(2, AppendRequest{2, 50, 2, 50, {}});
+    REQUIRE(rejected.messages.size() == (kept ? 2U : 1U));
+    CHECK(std::get<AppendReply>(rejected.messages.back().body).rejected_index == 50);
+    if (kept) CHECK(std::get<AppendReply>(rejected.messages.front().body) == AppendReply{2, 0, 15});
   }
 }
 
 TEST_CASE("rule 13: a node that lost an offer is offered a snapshot again at once, although there is a newer one") {
   for (const bool kept : {true, false}) {
     CAPTURE(kept);
-    LoneEngine leader(stored(voters(3), 30, 1), with(&RaftRules::refusals_of_newer_snapshots, kept));
+    LoneEngine leader(stored(voters(3), 30, 1), with(&RaftRules::rejections_of_newer_snapshots, kept));
     const Update elected = leader.elect(2);
     const Index last = leader.status().last_index;
     leader.persisted(elected.appends.at(0).ticket);
@@ -329,17 +329,17 @@ TEST_CASE("rule 13: a node that lost an offer is offered a snapshot again at onc
       Update unused;
       REQUIRE(leader->snapshot_taken(leader.now_ms(), {*leader->mark(index), {}}, 2, unused));
     };
-    const auto refuse = [&](Index rejected) {
+    const auto reject = [&](Index rejected) {
       return leader.receive(3, AppendReply{leader.status().term, rejected, 1});
     };
     take(20);
-    REQUIRE(sent<InstallRequest>(refuse(sent<AppendRequest>(elected, 3).previous_index), 3).snapshot.mark.index == 20);
+    REQUIRE(sent<InstallRequest>(reject(sent<AppendRequest>(elected, 3).previous_index), 3).snapshot.mark.index == 20);
     take(25);
-    const Update refused = refuse(25);
+    const Update rejected = reject(25);
     if (kept)
-      CHECK(sent<InstallRequest>(refused, 3).snapshot.mark.index == 25);
+      CHECK(sent<InstallRequest>(rejected, 3).snapshot.mark.index == 25);
     else
-      CHECK(refused.messages.empty());
+      CHECK(rejected.messages.empty());
   }
 }
 
@@ -353,13 +353,13 @@ TEST_CASE(
     for (const std::uint64_t batch : {5U, 6U, 7U}) REQUIRE(group.submit(1, batch));
     const Status before = group[1].status();
     REQUIRE(group[2].status().last_index == 5);
-    StoredState damaged = bootstrap_state(voters(3));
-    damaged.vote.term = before.term;
-    damaged.limbo_index = before.last_index;
-    group.add(2, damaged);
+    StoredState corrupt = bootstrap_state(voters(3));
+    corrupt.vote.term = before.term;
+    corrupt.recovery_target_index = before.last_index;
+    group.add(2, corrupt);
     group.pass(5'000);
     CHECK((group[2].status().last_index >= before.last_index) == kept);
-    CHECK(group[2].status().limbo != kept);
+    CHECK(group[2].status().recovering != kept);
     CHECK((group[1].status().term == before.term) != kept);
     CHECK(group.has_leader());
     CHECK(!group.diverged());
@@ -383,23 +383,23 @@ TEST_CASE("rule 14: a leader stays where refusals came late, or one at a time") 
 TEST_CASE("rule 15: who is to take over stands for election once its disk has the end of the log") {
   for (const bool kept : {true, false}) {
     CAPTURE(kept);
-    LoneEngine heir(bootstrap_state(voters(3)), with(&RaftRules::stand_once_durable, kept));
-    const Update entries = heir.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
-    heir.receive(2, ElectNow{2, 4, 2});
-    CHECK(heir.status().role == Role::follower);
-    const Update durable = heir.persisted(entries.appends.at(0).ticket);
-    CHECK((heir.status().role == Role::candidate) == kept);
+    LoneEngine transfer_target(bootstrap_state(voters(3)), with(&RaftRules::stand_once_durable, kept));
+    const Update entries = transfer_target.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
+    transfer_target.receive(2, ElectNow{2, 4, 2});
+    CHECK(transfer_target.status().role == Role::follower);
+    const Update durable = transfer_target.persisted(entries.appends.at(0).ticket);
+    CHECK((transfer_target.status().role == Role::candidate) == kept);
     if (kept) CHECK(sent<VoteRequest>(durable, 3).disrupt_leader);
   }
 }
 
 TEST_CASE("rule 15: it stands no more once the leader has given it up") {
-  LoneEngine heir(bootstrap_state(voters(3)));
-  const Update entries = heir.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
-  heir.receive(2, ElectNow{2, 4, 2});
-  heir.pass(200);
-  heir.persisted(entries.appends.at(0).ticket);
-  CHECK(heir.status().role == Role::follower);
+  LoneEngine transfer_target(bootstrap_state(voters(3)));
+  const Update entries = transfer_target.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
+  transfer_target.receive(2, ElectNow{2, 4, 2});
+  transfer_target.pass(200);
+  transfer_target.persisted(entries.appends.at(0).ticket);
+  CHECK(transfer_target.status().role == Role::follower);
 }
 
 TEST_CASE("rule 16: a change of members that loses an election does not take the one before it back") {

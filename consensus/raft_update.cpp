@@ -50,14 +50,14 @@ Result<void> RaftCore::step(raft_event& event, const char* what, Update& update)
   return {};
 }
 
-std::unexpected<Error> RaftCore::refusal(int raft_error, const char* what) const {
+std::unexpected<Error> RaftCore::rejection(int raft_error, const char* what) const {
   return fail(code_of(raft_error),
               fmt::format("{}: {} (term {}, last entry {}, committed {})", what, raft_strerror(raft_error),
                           raft_.current_term, log_.last_index(), commit_index_));
 }
 
 std::unexpected<Error> RaftCore::end(int raft_error, const char* what) {
-  std::unexpected<Error> error = refusal(raft_error, what);
+  std::unexpected<Error> error = rejection(raft_error, what);
   ended_ = error.error();
   return error;
 }
@@ -147,7 +147,7 @@ Result<void> RaftCore::finish(Update& update) {
   // leader has to apply before it knows all that was acknowledged.
   if (leads() && barrier_term_ != raft_current_term(&raft_)) {
     barrier_term_ = raft_current_term(&raft_);
-    refuses_since_ms_.clear();
+    rejects_since_ms_.clear();
     promoted_ = 0;  // of an earlier change the first entry of this term says all
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
@@ -167,8 +167,8 @@ void RaftCore::refresh() {
     membership_ = from_raft(raft_.configuration);
   }
   const Index covered = std::min<Index>(commit_index_, raft_.last_stored);
-  if (limbo_index_ != 0 && !installing_ && (covered >= limbo_index_ || term_of(covered) > limbo_term_))
-    limbo_index_ = 0;
+  if (recovery_target_index_ != 0 && !installing_ && (covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
+    recovery_target_index_ = 0;
 
   status_.role = leads() ? Role::leader : raft_.state == RAFT_CANDIDATE ? Role::candidate : Role::follower;
   status_.term = raft_current_term(&raft_);
@@ -176,7 +176,7 @@ void RaftCore::refresh() {
   status_.settled = leads() && settled_term_ == status_.term;
   status_.transferring_to = raft_transferee(&raft_);
   status_.installing = installing_.has_value();
-  status_.limbo = limbo_index_ != 0;
+  status_.recovering = recovery_target_index_ != 0;
   status_.commit_index = commit_index_;
   status_.applied_index = applied_index_;
   status_.durable_index = raft_.last_stored;

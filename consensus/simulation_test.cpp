@@ -34,14 +34,14 @@ void run_seeds(const char* test, SimulationOptions options) {
     const SimulationFigures& figures = cluster.figures();
     sum.acknowledged += figures.acknowledged, sum.messages += figures.messages, sum.terms += figures.terms;
     sum.crashes += figures.crashes, sum.snapshots += figures.snapshots, sum.installs += figures.installs;
-    sum.changes += figures.changes, sum.transfers += figures.transfers, sum.limbos += figures.limbos;
+    sum.changes += figures.changes, sum.transfers += figures.transfers, sum.recoveries += figures.recoveries;
   }
   const std::string text = fmt::format(
       "{}: {} acknowledged, {} messages, {} terms, {} crashes, {} snapshots, {} installed, {} changes of members, {} "
       "transfers, "
       "{} tails lost",
       test, sum.acknowledged, sum.messages, sum.terms, sum.crashes, sum.snapshots, sum.installs, sum.changes,
-      sum.transfers, sum.limbos);
+      sum.transfers, sum.recoveries);
   if (many != 0) std::puts(text.c_str());
   CHECK_MESSAGE(sum.acknowledged > 0, text);
 }

@@ -83,7 +83,7 @@ struct Case {
   std::unique_ptr<JournalRun> run;
 };
 
-std::optional<ErrorCode> refusal(MemoryDisk& disk, std::vector<Finding>* findings = nullptr) {
+std::optional<ErrorCode> rejection(MemoryDisk& disk, std::vector<Finding>* findings = nullptr) {
   const auto recovered = recover(disk, {.directory = directory}, findings);
   if (recovered) return std::nullopt;
   return recovered.error().code;
@@ -182,7 +182,7 @@ TEST_CASE("T09: all headers under way torn at once are a torn tail") {
   for (std::size_t piece = 0; piece < 8; ++piece) {
     MemoryDisk after = headers.disk.after_power_cut([&](std::size_t n) { return n % 24 >= 8 || n % 24 != piece; });
     std::vector<Finding> findings;
-    CHECK_FALSE(refusal(after, &findings));
+    CHECK_FALSE(rejection(after, &findings));
     CHECK(recovered_index(after) >= 1);
   }
 }
@@ -227,7 +227,7 @@ TEST_CASE("T13: a damaged or shortened segment before a sound one refuses the st
     const auto bytes = two.disk.bytes(segment_path(1));
     const auto size = static_cast<std::ptrdiff_t>(end * cut / 40);
     two.disk.put(segment_path(1), {bytes.begin(), bytes.begin() + size});
-    CHECK(refusal(two.disk) == ErrorCode::corrupt);
+    CHECK(rejection(two.disk) == ErrorCode::corrupt);
     const auto read = read_and_compare(two.disk, directory, two.history);
     CHECK_FALSE(read);
   }
@@ -243,7 +243,7 @@ TEST_CASE("T15: a middle batch whose first sector, or length alone, is zero is d
     const std::size_t length_bytes = sizeof(BlockHeader::total_bytes) + sizeof(BlockHeader::payload_bytes);
     const std::uint64_t from = at + (bytes == 0 ? offsetof(BlockHeader, total_bytes) : 0);
     middle.disk.overwrite(segment_path(1), from, std::vector<std::byte>(bytes == 0 ? length_bytes : bytes));
-    CHECK(refusal(middle.disk) == ErrorCode::corrupt);
+    CHECK(rejection(middle.disk) == ErrorCode::corrupt);
   }
 }
 
@@ -256,7 +256,7 @@ TEST_CASE("T16: sound blocks of another segment behind the end are old content: 
   reused.idle();
   reused.kill();
   const auto segments = list_journal(reused.disk, directory)->segments;
-  const std::uint64_t last = segments[segments.size() - 1 - small_journal.spare_segments];
+  const std::uint64_t last = segments[segments.size() - 1 - small_journal.preallocated_segments];
   REQUIRE(last > 1);
   const auto first = reused.disk.bytes(segment_path(1));
   const std::uint64_t end = reused.end_of(last);
@@ -265,7 +265,7 @@ TEST_CASE("T16: sound blocks of another segment behind the end are old content: 
     reused.disk.overwrite(segment_path(last), end, std::vector(old.begin(), old.end()));
     MemoryDisk disk = reused.disk.copy();
     std::vector<Finding> findings;
-    REQUIRE_FALSE(refusal(disk, &findings));
+    REQUIRE_FALSE(rejection(disk, &findings));
     CHECK(std::ranges::all_of(findings, [](const Finding& f) { return f.tail == TailClass::torn; }));
     CHECK(read_and_compare(disk, directory, reused.history).value() == 22);
   }
@@ -282,7 +282,7 @@ TEST_CASE("T22: a sector of a sealed segment filled at random refuses the start"
     const std::uint64_t at = sector * disk_block_bytes;
     if (at >= sealed.end_of(1)) break;
     sealed.disk.overwrite(segment_path(1), at, garbage);
-    CHECK(refusal(sealed.disk) == ErrorCode::corrupt);
+    CHECK(rejection(sealed.disk) == ErrorCode::corrupt);
   }
 }
 
@@ -304,7 +304,7 @@ TEST_CASE("T26: a segment under another's name is refused, whatever the name say
   renamed.kill();
   const auto bytes = renamed.disk.bytes(segment_path(2));
   renamed.disk.put(segment_path(1), {bytes.begin(), bytes.end()});
-  CHECK(refusal(renamed.disk) == ErrorCode::corrupt);
+  CHECK(rejection(renamed.disk) == ErrorCode::corrupt);
 }
 
 TEST_CASE("T28: the time in a segment's header decides nothing") {
@@ -350,21 +350,21 @@ TEST_CASE("T30: no block of a segment is on the disk before the SEAL of the one 
 
 TEST_CASE("T34: after a failed sync nothing is acknowledged, and a restart decides on what the medium holds") {
   for (std::uint64_t seed = 1; seed <= 30; ++seed) {
-    Case gate(seed);
-    gate.append_some(3);
-    gate.leave_in_flight({{3000}, {3000}});
-    gate.disk.complete_only(2);
-    gate.poll();
-    gate.disk.fail_at(1, DiskFault::error, EIO);
-    gate.disk.complete_only(UINT64_MAX);
-    gate.poll();
-    REQUIRE(gate.run->writer().failure());
-    CHECK(gate.run->writer().durable_index() == 3);
-    CHECK_FALSE(gate.run->writer().close());
-    gate.kill();
-    const std::uint64_t index = recovered_index(gate.disk);
+    Case read_index(seed);
+    read_index.append_some(3);
+    read_index.leave_in_flight({{3000}, {3000}});
+    read_index.disk.complete_only(2);
+    read_index.poll();
+    read_index.disk.fail_at(1, DiskFault::error, EIO);
+    read_index.disk.complete_only(UINT64_MAX);
+    read_index.poll();
+    REQUIRE(read_index.run->writer().failure());
+    CHECK(read_index.run->writer().durable_index() == 3);
+    CHECK_FALSE(read_index.run->writer().close());
+    read_index.kill();
+    const std::uint64_t index = recovered_index(read_index.disk);
     CHECK(index >= 3);
-    MemoryDisk after = gate.disk.after_power_cut(seed);
+    MemoryDisk after = read_index.disk.after_power_cut(seed);
     CHECK(recovered_index(after) == index);
   }
 }
@@ -412,7 +412,7 @@ TEST_CASE("T39: a hard state that knows more than the log holds refuses the star
     state.durable_index = 18'523'916;
     REQUIRE(file->store(state));
   }
-  CHECK(refusal(ahead.disk) == ErrorCode::corrupt);
+  CHECK(rejection(ahead.disk) == ErrorCode::corrupt);
 }
 
 // G. Sizes and encoding
@@ -444,7 +444,7 @@ TEST_CASE("T60: a clean stop is no reason to look less closely at the next start
   REQUIRE(stopped.run->writer().close());
   stopped.kill();
   stopped.disk.flip_bit(segment_path(1), (stopped.blocks(1)[4] + 300) * 8);
-  CHECK(refusal(stopped.disk) == ErrorCode::corrupt);
+  CHECK(rejection(stopped.disk) == ErrorCode::corrupt);
 }
 
 TEST_CASE("T61: a lost or damaged hash log is derived again, and a damaged SEAL is refused: same content or none") {
@@ -463,16 +463,16 @@ TEST_CASE("T61: a lost or damaged hash log is derived again, and a damaged SEAL 
   CHECK(recovered_index(lost) == 20);
   CHECK(read_and_compare(lost, directory, index.history).value() == 20);
 
-  MemoryDisk damaged = index.disk.copy();
-  damaged.flip_bit(directory + "/" + hash_log_name, (sizeof(HashLogHeader) + 70) * 8);
-  auto log = HashLog::open(damaged, directory, {}, 0, 20);
+  MemoryDisk corrupt = index.disk.copy();
+  corrupt.flip_bit(directory + "/" + hash_log_name, (sizeof(HashLogHeader) + 70) * 8);
+  auto log = HashLog::open(corrupt, directory, {}, 0, 20);
   REQUIRE_MESSAGE(log, log.error().message);
   CHECK_FALSE(log->find(10).value());
 
   for (std::uint64_t bit = 0; bit < 512 * 8; bit += 67) {
     MemoryDisk seal = index.disk.copy();
     seal.flip_bit(segment_path(1), index.blocks(1).back() * 8 + bit);
-    CHECK(refusal(seal) == ErrorCode::corrupt);
+    CHECK(rejection(seal) == ErrorCode::corrupt);
   }
 }
 
@@ -488,9 +488,9 @@ TEST_CASE("T67: a reader that met damage says so each time it is asked, and neve
   REQUIRE(reader);
   for (int i = 0; i < 3; ++i) REQUIRE(reader->next().value());
   for (int i = 0; i < 3; ++i) {
-    const auto refused = reader->next();
-    REQUIRE_FALSE(refused);
-    CHECK(refused.error().code == ErrorCode::corrupt);
+    const auto rejected = reader->next();
+    REQUIRE_FALSE(rejected);
+    CHECK(rejected.error().code == ErrorCode::corrupt);
   }
 }
 

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 journal_sources = files(
-  'disk/damaged_read.cpp',
+  'disk/corrupt_read.cpp',
   'disk/directory_lock.cpp',
   'disk/file_copy.cpp',
   'disk/posix_disk.cpp',
@@ -14,13 +14,13 @@ journal_sources = files(
   'format/segment_file.cpp',
   'read/anchors.cpp',
   'read/block_stream.cpp',
-  'read/damaged_header.cpp',
-  'read/holes.cpp',
+  'read/corrupt_header.cpp',
+  'read/gaps.cpp',
   'read/look_ahead.cpp',
   'read/reader.cpp',
   'read/segment_scan.cpp',
-  'read/spares.cpp',
-  'read/trail.cpp',
+  'read/preallocated.cpp',
+  'read/uncommitted_positions.cpp',
   'read/verdict.cpp',
   'repair/inspect.cpp',
   'repair/repair.cpp',
@@ -36,7 +36,7 @@ journal_sources = files(
   'write/append_record.cpp',
   'write/recovery.cpp',
   'write/retention.cpp',
-  'write/upkeep.cpp',
+  'write/maintenance.cpp',
   'write/writer.cpp',
 )
 journal_deps = [base_dep]
@@ -52,7 +52,7 @@ journal_tests = files(
   'format/hash_log_test.cpp',
   'format/log_base_test.cpp',
   'journal_test.cpp',
-  'read/damaged_header_test.cpp',
+  'read/corrupt_header_test.cpp',
   'read/reader_test.cpp',
   'read/verdict_test.cpp',
   'repair/repair_test.cpp',

@@ -18,15 +18,15 @@ const Checkpoint* find_checkpoint(const HashSide& side, std::uint64_t batch) {
 /// Batches that every answering side has a checkpoint for, ascending.
 std::vector<std::uint64_t> common_batches(const std::vector<HashSide>& sides) {
   std::map<std::uint64_t, std::size_t> count;
-  std::size_t answering = 0;
+  std::size_t replying = 0;
   for (const HashSide& side : sides) {
     if (side.error) continue;
-    ++answering;
+    ++replying;
     for (const Checkpoint& checkpoint : side.checkpoints) ++count[checkpoint.batch];
   }
   std::vector<std::uint64_t> common;
   for (const auto& [batch, sides_with_it] : count)
-    if (sides_with_it == answering) common.push_back(batch);
+    if (sides_with_it == replying) common.push_back(batch);
   return common;
 }
 
@@ -114,10 +114,10 @@ void group_sides(HashVerdict& verdict) {
 HashVerdict compare_hashes(const std::vector<HashSide>& sides, std::optional<std::uint64_t> at_batch) {
   HashVerdict verdict;
   verdict.at.resize(sides.size());
-  std::size_t answering = 0;
+  std::size_t replying = 0;
   for (const HashSide& side : sides) {
     if (!side.error) {
-      ++answering;
+      ++replying;
     } else if (verdict.reason.empty()) {
       verdict.reason = fmt::format("{}: {}", side.name, side.error->message);
     }
@@ -135,7 +135,7 @@ HashVerdict compare_hashes(const std::vector<HashSide>& sides, std::optional<std
     return verdict;
   }
   if (sides.size() < 2) verdict.reason = "fewer than two sides have a checkpoint";
-  if (answering == 0) return verdict;
+  if (replying == 0) return verdict;
 
   const std::vector<std::uint64_t> common = common_batches(sides);
   if (at_batch && !std::ranges::binary_search(common, *at_batch)) {

@@ -79,14 +79,14 @@ TEST_CASE("a state that healed is still a divergence") {
 }
 
 TEST_CASE("a side that lost a part of what it recorded makes the verdict incomplete, unless it differs") {
-  HashSide damaged = side("b", {at(1, 7)});
-  damaged.lost = "b/hashlog: its last 128 bytes are damaged";
-  const auto verdict = compare_hashes({side("a", {at(1, 7), at(2, 8)}), damaged}, {});
+  HashSide corrupt = side("b", {at(1, 7)});
+  corrupt.lost = "b/hashlog: its last 128 bytes are damaged";
+  const auto verdict = compare_hashes({side("a", {at(1, 7), at(2, 8)}), corrupt}, {});
   CHECK(verdict.kind == HashVerdict::Kind::incomplete);
-  CHECK(verdict.reason == damaged.lost);
+  CHECK(verdict.reason == corrupt.lost);
   CHECK(verdict.batch == 1);
-  CHECK(compare_hashes({side("a", {at(1, 7), at(2, 8)}), damaged}, 1).kind == HashVerdict::Kind::equal);
-  CHECK(compare_hashes({side("a", {at(1, 6), at(2, 8)}), damaged}, {}).kind == HashVerdict::Kind::diverged);
+  CHECK(compare_hashes({side("a", {at(1, 7), at(2, 8)}), corrupt}, 1).kind == HashVerdict::Kind::equal);
+  CHECK(compare_hashes({side("a", {at(1, 6), at(2, 8)}), corrupt}, {}).kind == HashVerdict::Kind::diverged);
 }
 
 TEST_CASE("a side that does not answer makes the verdict incomplete, never equal") {

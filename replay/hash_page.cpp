@@ -50,14 +50,14 @@ std::string print_hash_page(const HashPage& page) {
 
 Result<HashPage> parse_hash_page(const std::string& body) {
   const json page = json::parse(body, nullptr, false);
-  const auto refuse = [] { return fail(ErrorCode::incomplete, "the answer is not a lockstep.hash/2 page"); };
-  if (!page.is_object() || page.value("schema", json()) != page_schema) return refuse();
+  const auto reject = [] { return fail(ErrorCode::incomplete, "the answer is not a lockstep.hash/2 page"); };
+  if (!page.is_object() || page.value("schema", json()) != page_schema) return reject();
   const auto listed = page.find("checkpoints");
-  if (listed == page.end() || !listed->is_array()) return refuse();
+  if (listed == page.end() || !listed->is_array()) return reject();
   HashPage read;
   if (!read_digest(page, "cluster", read.origin.cluster) || !read_digest(page, "genesis", read.origin.genesis) ||
       !read_number(page, "application", read.origin.application))
-    return refuse();
+    return reject();
   std::vector<Checkpoint>& checkpoints = read.checkpoints;
   for (const json& entry : *listed) {
     Checkpoint checkpoint;
@@ -65,8 +65,8 @@ Result<HashPage> parse_hash_page(const std::string& body) {
         !read_number(entry, "seq", checkpoint.seq) || !read_number(entry, "time_ns", checkpoint.time_ns) ||
         !read_digest(entry, "root", checkpoint.root) || !read_digest(entry, "effects", checkpoint.effects) ||
         !read_digest(entry, "chain", checkpoint.chain))
-      return refuse();
-    if (!checkpoints.empty() && checkpoints.back().batch >= checkpoint.batch) return refuse();
+      return reject();
+    if (!checkpoints.empty() && checkpoints.back().batch >= checkpoint.batch) return reject();
     checkpoints.push_back(checkpoint);
   }
   return read;

@@ -19,8 +19,8 @@ TEST_CASE("ranges are half-open, may count from the end, and one number is itsel
 TEST_CASE("a malformed or empty range is refused with the forms there are") {
   for (const char* bad : {"x", "1..", "..5", "5..5", "8..5", "1...3", "--3..end", "1..2..3", "99999999999999999999",
                           " 1", "010", "010..12", "1,0", "10,00..end", ",1", "1..012", "-03..end"}) {
-    const auto refused = parse_seq_range(bad, 100);
-    REQUIRE_MESSAGE(!refused.has_value(), bad);
-    CHECK(refused.error().code == ErrorCode::usage);
+    const auto rejected = parse_seq_range(bad, 100);
+    REQUIRE_MESSAGE(!rejected.has_value(), bad);
+    CHECK(rejected.error().code == ErrorCode::usage);
   }
 }

@@ -3,14 +3,14 @@ replay_sources = files(
   'flatbuffers_json.cpp',
   'hash_compare.cpp',
   'hash_page.cpp',
-  'history_run.cpp',
-  'history_start.cpp',
+  'replay.cpp',
+  'replay_start.cpp',
   'journal_range.cpp',
-  'memory_history.cpp',
+  'memory_journal.cpp',
   'message_decoder.cpp',
   'record_printer.cpp',
   'recorded_roots.cpp',
-  'replica.cpp',
+  'inline_replayer.cpp',
   'test_kit.cpp',
 )
 replay_deps = [runtime_dep, json_dep]
@@ -26,5 +26,5 @@ replay_tests = files(
   'test_kit_test.cpp',
 )
 allocation_tests += files(
-  'history_memory_test.cpp',
+  'replay_memory_test.cpp',
 )

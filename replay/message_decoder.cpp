@@ -134,12 +134,12 @@ Result<std::string> MessageDecoder::json(std::uint32_t message_type, std::span<c
                 fmt::format("no message of type {:08x} in the journal's schema", message_type));
   const auto& [schema, object] = found->second;
   const std::string name = object->name()->str();
-  const auto refuse = [&] { return fail(ErrorCode::corrupt, fmt::format("the payload is not a {}", name)); };
+  const auto reject = [&] { return fail(ErrorCode::corrupt, fmt::format("the payload is not a {}", name)); };
   if (object->is_struct()) {
-    if (payload.size() < static_cast<std::size_t>(object->bytesize())) return refuse();
+    if (payload.size() < static_cast<std::size_t>(object->bytesize())) return reject();
     return valid_json(struct_json(*schema->root, *object, as_u8(payload)));
   }
-  if (payload.empty() || !flatbuffers::Verify(*schema->root, *object, as_u8(payload), payload.size())) return refuse();
+  if (payload.empty() || !flatbuffers::Verify(*schema->root, *object, as_u8(payload), payload.size())) return reject();
   std::string text;
   if (!schema->parser->SetRootType(name.c_str()) || !flatbuffers::GenerateText(*schema->parser, as_u8(payload), &text))
     return fail(ErrorCode::unsupported, fmt::format("a {} that FlatBuffers cannot print", name));

@@ -96,10 +96,10 @@ TEST_CASE("JSON becomes the message that it says, a table or a struct") {
   }
   for (const char* wrong : {"", "17", "{", R"({"acount": 1})", R"({"account": -1})", R"({"account": 1} {})"}) {
     CAPTURE(wrong);
-    const auto refused = decoder->encode(message_id<testing::Deposit>, wrong);
-    REQUIRE_FALSE(refused.has_value());
-    CHECK(refused.error().code == ErrorCode::usage);
-    CHECK(refused.error().message.find("it has account, amount") != std::string::npos);
+    const auto rejected = decoder->encode(message_id<testing::Deposit>, wrong);
+    REQUIRE_FALSE(rejected.has_value());
+    CHECK(rejected.error().code == ErrorCode::usage);
+    CHECK(rejected.error().message.find("it has account, amount") != std::string::npos);
   }
   CHECK_FALSE(decoder->encode(message_id<testing::Level>, R"({"price": 101})").has_value());
   CHECK_FALSE(decoder->encode(99, "{}").has_value());

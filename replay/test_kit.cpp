@@ -11,8 +11,8 @@
 
 #include "base/clock.hpp"
 #include "runtime/core/frames.hpp"
-#include "replay/memory_history.hpp"
-#include "replay/replica.hpp"
+#include "replay/memory_journal.hpp"
+#include "replay/inline_replayer.hpp"
 
 namespace lockstep {
 namespace {
@@ -65,7 +65,7 @@ std::string describe(const ReplyFrame& frame) {
       return fmt::format("a trap of kind {}", frame.detail);
     case Outcome::no_reply:
       return "no reply";
-    case Outcome::refused:
+    case Outcome::rejected:
     case Outcome::session:
       break;  // of durable sessions only
   }
@@ -73,9 +73,9 @@ std::string describe(const ReplyFrame& frame) {
 }
 
 /// Where two runs of one history part, found by running it twice more side by side.
-std::string first_difference(const Application& application, const MemoryHistory& history) {
-  Replica one(application, history.genesis(), {.executors = 1});
-  Replica other(application, history.genesis(), {.executors = replay_executors});
+std::string first_difference(const Application& application, const MemoryJournal& history) {
+  InlineReplayer one(application, history.genesis(), {.executors = 1});
+  InlineReplayer other(application, history.genesis(), {.executors = replay_executors});
   for (std::size_t i = 0; i < history.size(); ++i) {
     const BatchView batch = history.batch(i);
     one.run(batch);
@@ -136,9 +136,9 @@ struct TestKitCore::Core {
     return false;
   }
   void replay() const {
-    Replica again(application, history.genesis(), {.executors = replay_executors});
+    InlineReplayer again(application, history.genesis(), {.executors = replay_executors});
     for (std::size_t i = 0; i < history.size(); ++i) again.run(history.batch(i));
-    Replica& original = const_cast<Replica&>(live);
+    InlineReplayer& original = const_cast<InlineReplayer&>(live);
     if (again.end() == original.end() && again.checkpoints() == original.checkpoints()) return;
     const std::string text = fmt::format(
         "lockstep test kit: the history gave other bits when it was run again; {}. Something that is not "
@@ -154,8 +154,8 @@ struct TestKitCore::Core {
   ManualClock clock;
   ByteRing replies;
   ByteRing queries;
-  MemoryHistory history;
-  Replica live;
+  MemoryJournal history;
+  InlineReplayer live;
   std::deque<Received> received;
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
@@ -191,7 +191,7 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   std::memcpy(room.data(), &query, sizeof query);
   std::memcpy(room.data() + sizeof query, payload.data(), payload.size());
   core_->queries.publish();
-  core_->live.answer_queries();
+  core_->live.serve_queries();
   core_->collect();
 }
 

@@ -215,25 +215,25 @@ bool is_section(std::string_view section) {
   return false;
 }
 
-std::unexpected<Error> refuse(const std::string& name, const toml::source_region& at, std::string_view what) {
+std::unexpected<Error> reject(const std::string& name, const toml::source_region& at, std::string_view what) {
   return fail(ErrorCode::usage, fmt::format("{}:{}: {}", name, at.begin.line, what));
 }
 
 Result<void> validate_cluster(const NodeConfig& config) {
-  const auto refuse = [](std::string_view text) { return fail(ErrorCode::usage, std::string(text)); };
+  const auto reject = [](std::string_view text) { return fail(ErrorCode::usage, std::string(text)); };
   if (config.cluster_node == 0) return {};
   if (config.cluster_name.empty() || config.cluster_members.empty() || config.cluster_key.empty())
-    return refuse("[cluster] node is set: name, members and key_file have to be set too");
+    return reject("[cluster] node is set: name, members and key_file have to be set too");
   const bool encrypts = !config.cluster_certificate.empty();
   if (encrypts != !config.cluster_certificate_key.empty() || encrypts != !config.cluster_authority.empty())
-    return refuse("[cluster] certificate, certificate_key and authority belong together: set all three, or none");
+    return reject("[cluster] certificate, certificate_key and authority belong together: set all three, or none");
   if (config.cluster_begin && config.cluster_join)
-    return refuse("[cluster] begin makes a new cluster and join waits for one that runs: set one of them at most");
-  if (config.perimeters != 1) return refuse("[cluster] a member has one perimeter; leave [threads] perimeters at 1");
+    return reject("[cluster] begin makes a new cluster and join waits for one that runs: set one of them at most");
+  if (config.perimeters != 1) return reject("[cluster] a member has one perimeter; leave [threads] perimeters at 1");
   if (config.durability != Durability::fsync)
-    return refuse("[cluster] what a member acknowledges is synced; leave [node] durability at \"fsync\"");
+    return reject("[cluster] what a member acknowledges is synced; leave [node] durability at \"fsync\"");
   if (config.heartbeat_ms * 3 > config.election_ms)
-    return refuse("[cluster] election_ms is less than three times heartbeat_ms");
+    return reject("[cluster] election_ms is less than three times heartbeat_ms");
   return {};
 }
 
@@ -256,21 +256,21 @@ Result<void> parse_config(std::string_view toml_text, const std::string& name, N
   try {
     parsed = toml::parse(toml_text);
   } catch (const toml::parse_error& error) {
-    return refuse(name, error.source(), error.description());
+    return reject(name, error.source(), error.description());
   }
   for (const auto& [section, content] : parsed) {
     const toml::table* table = content.as_table();
     if (table == nullptr || !is_section(section.str()))
-      return refuse(name, content.source(),
+      return reject(name, content.source(),
                     fmt::format("unknown section or key '{}'; --dump-config prints all there are", section.str()));
     for (const auto& [entry, value] : *table) {
       const Key* key = find_key(section.str(), entry.str());
       if (key == nullptr)
-        return refuse(
+        return reject(
             name, value.source(),
             fmt::format("unknown key '{}' in [{}]; --dump-config prints all there are", entry.str(), section.str()));
       if (const auto wanted = key->read(config, value))
-        return refuse(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
+        return reject(name, value.source(), fmt::format("[{}] {} must be {}", section.str(), entry.str(), *wanted));
     }
   }
   return {};
@@ -288,22 +288,22 @@ Result<void> set_config(std::string_view key, const std::string& text, std::stri
 }
 
 Result<void> load_config(const std::string& path, NodeConfig& config) {
-  const auto refuse = [&](int error) {
+  const auto reject = [&](int error) {
     return fail(ErrorCode::usage, fmt::format("cannot read the configuration {}: {}", path, errno_text(error)));
   };
   const std::unique_ptr<std::FILE, int (*)(std::FILE*)> file(std::fopen(path.c_str(), "re"), std::fclose);
-  if (file == nullptr) return refuse(errno);
+  if (file == nullptr) return reject(errno);
   std::string content;
   for (char part[4096]; const std::size_t bytes = std::fread(part, 1, sizeof part, file.get());)
     content.append(part, bytes);
-  if (std::ferror(file.get()) != 0) return refuse(errno);  // a directory
+  if (std::ferror(file.get()) != 0) return reject(errno);  // a directory
   return parse_config(content, path, config);
 }
 
 Result<void> validate(const NodeConfig& config) {
   constexpr std::uint32_t record_header_bytes = 64;
-  const auto refuse = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
-  if (config.data.empty()) return refuse("no data directory; name one with --data DIR");
+  const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
+  if (config.data.empty()) return reject("no data directory; name one with --data DIR");
   if (const auto listen = parse_endpoint(config.listen); !listen) return std::unexpected(listen.error());
   if (!config.resp.empty())
     if (const auto resp = parse_endpoint(config.resp); !resp) return std::unexpected(resp.error());
@@ -311,25 +311,25 @@ Result<void> validate(const NodeConfig& config) {
     const auto admin = parse_endpoint(config.admin);
     if (!admin) return std::unexpected(admin.error());
     if (!is_loopback(*admin))
-      return refuse(
+      return reject(
           fmt::format("the admin address {} is not on loopback: whoever reaches it may look and order without "
                       "being asked who he is; use 127.0.0.1:PORT, and come from elsewhere through ssh -L or "
                       "a reverse proxy that asks",
                       config.admin));
   }
   if (!std::has_single_bit(config.batch_slabs))
-    return refuse(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
+    return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
   if (config.max_batch_bytes % 4096 != 0)
-    return refuse(fmt::format("[batches] max_bytes is {}; it must be a multiple of 4096", config.max_batch_bytes));
+    return reject(fmt::format("[batches] max_bytes is {}; it must be a multiple of 4096", config.max_batch_bytes));
   if (config.max_frame_bytes + record_header_bytes > config.max_batch_bytes)
-    return refuse(fmt::format("[limits] max_frame_bytes {} and its header do not fit [batches] max_bytes {}",
+    return reject(fmt::format("[limits] max_frame_bytes {} and its header do not fit [batches] max_bytes {}",
                               config.max_frame_bytes, config.max_batch_bytes));
   if (config.segment_bytes % 4096 != 0)
-    return refuse(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
+    return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
   if (config.threads != "auto" && config.threads != "one" && config.threads != "dedicated")
-    return refuse(fmt::format("[threads] layout '{}' is none of auto, one, dedicated", config.threads));
+    return reject(fmt::format("[threads] layout '{}' is none of auto, one, dedicated", config.threads));
   if (config.threads == "one" && config.perimeters != 1)
-    return refuse("[threads] layout \"one\" has one perimeter; leave perimeters at 1, or choose dedicated");
+    return reject("[threads] layout \"one\" has one perimeter; leave perimeters at 1, or choose dedicated");
   return validate_cluster(config);
 }
 

@@ -22,20 +22,20 @@ TEST_CASE("a dumped configuration reads back as itself") {
 }
 
 TEST_CASE("a wrong configuration is refused with line, key and what it may be") {
-  const auto refusal = [](std::string_view text) {
+  const auto rejection = [](std::string_view text) {
     NodeConfig config;
     const auto parsed = parse_config(text, "node.toml", config);
     return parsed ? std::string("accepted") : parsed.error().message;
   };
-  CHECK(refusal("[node]\n\ndurability = \"maybe\"\n") ==
+  CHECK(rejection("[node]\n\ndurability = \"maybe\"\n") ==
         "node.toml:3: [node] durability must be one of \"fsync\", \"write\", \"none\"");
-  CHECK(refusal("[batches]\nslabs = 1\n") == "node.toml:2: [batches] slabs must be an integer from 4 to 1024");
-  CHECK(refusal("[batches]\nslabs = \"16\"\n").find("must be an integer") != std::string::npos);
-  CHECK(refusal("[node]\nlissten = \"x\"\n").find("unknown key 'lissten' in [node]") != std::string::npos);
-  CHECK(refusal("[nodes]\n").find("unknown section or key 'nodes'") != std::string::npos);
-  CHECK(refusal("data = \"x\"\n").find("unknown section or key 'data'") != std::string::npos);
-  CHECK(refusal("[node\n").starts_with("node.toml:1: "));
-  CHECK(refusal("[threads]\npin = 1\n").find("true or false") != std::string::npos);
+  CHECK(rejection("[batches]\nslabs = 1\n") == "node.toml:2: [batches] slabs must be an integer from 4 to 1024");
+  CHECK(rejection("[batches]\nslabs = \"16\"\n").find("must be an integer") != std::string::npos);
+  CHECK(rejection("[node]\nlissten = \"x\"\n").find("unknown key 'lissten' in [node]") != std::string::npos);
+  CHECK(rejection("[nodes]\n").find("unknown section or key 'nodes'") != std::string::npos);
+  CHECK(rejection("data = \"x\"\n").find("unknown section or key 'data'") != std::string::npos);
+  CHECK(rejection("[node\n").starts_with("node.toml:1: "));
+  CHECK(rejection("[threads]\npin = 1\n").find("true or false") != std::string::npos);
 }
 
 TEST_CASE("a flag's value is taken as it is, or refused with the flag and what it may be") {

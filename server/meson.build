@@ -5,14 +5,14 @@ server_sources = files(
   'admin/membership_page.cpp',
   'admin/prometheus_text.cpp',
   'config.cpp',
-  'member.cpp',
-  'mending.cpp',
+  'cluster_services.cpp',
+  'unfence.cpp',
   'node.cpp',
   'node_cluster.cpp',
   'node_history.cpp',
   'node_repair.cpp',
   'node_status.cpp',
-  'node_storing.cpp',
+  'node_log_only.cpp',
 )
 server_deps = [replay_dep]
 server_lib = static_library('lockstep_server', server_sources, dependencies: [server_deps, prometheus_dep, httplib_dep, toml_dep, pch_dep])
@@ -24,6 +24,6 @@ server_tests = files(
   'config_test.cpp',
 )
 if get_option('cluster')
-  server_tests += files('member_test.cpp')
+  server_tests += files('cluster_services_test.cpp')
 endif
 threads_tests += files('node_threads_test.cpp')

@@ -44,7 +44,7 @@ Result<void> Node::Parts::open() {
   if (const auto valid = validate(config); !valid) return valid;
   layout = choose_layout(config);
   if (is_member()) {
-    auto made = cluster::Member::make(config);
+    auto made = cluster::ClusterServices::make(config);
     if (!made) return std::unexpected(made.error());
     member = std::move(*made);
   }
@@ -52,10 +52,10 @@ Result<void> Node::Parts::open() {
   if (auto installed = install_snapshot(); !installed) return installed;
   auto found = recover_journal();
   if (!found) return std::unexpected(found.error());
-  auto recovered = found->holes.empty() ? std::move(found) : mend_without_peers(std::move(*found));
+  auto recovered = found->gaps.empty() ? std::move(found) : repair_without_peers(std::move(*found));
   if (!recovered) return std::unexpected(recovered.error());
   const bool created = recovered->created && directories.was_empty();
-  auto opened = recovered->holes.empty() ? open_on(*recovered) : open_repair(std::move(*recovered));
+  auto opened = recovered->gaps.empty() ? open_on(*recovered) : open_repair(std::move(*recovered));
   // A first start that is refused leaves nothing; the hold on the directory is still there, so nobody else's goes.
   if (!opened && created) clear_data_directory(reactors[0]->disk(), config.data);
   if (opened) directories.keep();
@@ -66,12 +66,12 @@ Result<void> Node::Parts::open_on(Recovered& recovered) {
   identity = recovered.hard_state.value();
   if (member != nullptr)
     if (auto read = member->read_log(reactors[0]->disk(), recovered,
-                                     history_start->snapshot ? &*history_start->snapshot : nullptr);
+                                     replay_start->snapshot ? &*replay_start->snapshot : nullptr);
         !read)
       return read;
   if (auto run = run_journal(recovered.position); !run) return run;
   if (is_member() && (fence || halted_before))
-    if (auto begun = begin_storing(); !begun) return begun;
+    if (auto begun = begin_log_only(); !begun) return begun;
   sequencer = std::make_unique<Sequencer>(log_pool(), log_begin(),
                                           Sequencer::Options{.seal_depth = config.seal_depth,
                                                              .spare_slabs = is_member() ? config.batch_slabs / 4 : 0,
@@ -111,7 +111,7 @@ Result<Recovered> Node::Parts::recover_journal() {
   std::vector<Finding> findings;
   RecoveryOptions recovery{.directory = config.data};
   if (member != nullptr) recovery = member->recovery_options(config);
-  recovery.consent = [this](bool has_holes) { return look_before_settling(has_holes); };
+  recovery.consent = [this](bool has_gaps) { return look_before_settling(has_gaps); };
   auto recovered = recover(reactors[0]->disk(), recovery, &findings);
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   return recovered;
@@ -159,7 +159,7 @@ void Node::Parts::make_perimeter(std::uint32_t index) {
   options.schema_id = application.schema_id();
   if (resp_application != nullptr) options.resp = *resp_application;
   perimeters.push_back(std::make_unique<Perimeter>(client_network(index), application, std::move(routes), options));
-  for (std::uint32_t i = 0; i < layout.executors; ++i) perimeters.back()->add_answers(execution->replies(i, index));
+  for (std::uint32_t i = 0; i < layout.executors; ++i) perimeters.back()->add_replies(execution->replies(i, index));
 }
 
 /// The first perimeter binds what was asked for, the others the port it got.
@@ -194,7 +194,7 @@ Result<void> Node::Parts::open_admin() {
                       ? ClusterHandler()
                       : [this](const std::string& verb,
                                const std::map<std::string, std::string>&
-                                   parameters) { return cluster::membership_page(member->desk(), verb, parameters); }});
+                                   parameters) { return cluster::membership_page(member->changer(), verb, parameters); }});
   if (!server) return std::unexpected(server.error());
   admin = std::move(*server);
   return {};
@@ -272,11 +272,11 @@ void Node::Parts::wait_until_drained(std::int64_t deadline_ns) {
 /// Once no thread runs, of a stop that ran out of time: a full disk, as a rule.
 void Node::Parts::tell_what_is_left() const {
   const std::uint64_t unwritten = writer == nullptr ? 0 : log_pool().sealed() - writer->durable_index();
-  std::uint64_t unanswered = 0;
-  for (const auto& perimeter : perimeters) unanswered += perimeter->metrics().unanswered_total.value();
-  if (unanswered == 0 && (unwritten == 0 || is_member())) return;  // the other members send it what it lacks
+  std::uint64_t outstanding = 0;
+  for (const auto& perimeter : perimeters) outstanding += perimeter->metrics().outstanding_total.value();
+  if (outstanding == 0 && (unwritten == 0 || is_member())) return;  // the other members send it what it lacks
   log(LogLevel::warning, "node",
-      "within shutdown_timeout_ms, {} requests were not answered and {} batches not written{}; {}", unanswered,
+      "within shutdown_timeout_ms, {} requests were not answered and {} batches not written{}; {}", outstanding,
       unwritten, lacks_space() ? ", for there is no space" : "",
       is_member() ? "what the other members have of it may become history all the same"
                   : "none of it was acknowledged, and what was written of it will be executed at the next start");
@@ -319,7 +319,7 @@ Result<void> Node::stop() {
   if (parts_->repair() != nullptr) return parts_->stop_repair();
   const std::int64_t deadline_ns =
       parts_->clock.steady_ns() + std::int64_t{parts_->config.shutdown_timeout_ms} * 1'000'000;
-  if (parts_->replicator() != nullptr) parts_->replicator()->hand_over();
+  if (parts_->replicator() != nullptr) parts_->replicator()->transfer_leadership();
   for (auto& perimeter : parts_->perimeters) perimeter->request_stop(deadline_ns - 500'000'000);
   for (auto& runner : parts_->runners) runner->notify();
   parts_->wait_until_drained(deadline_ns);
@@ -361,15 +361,15 @@ std::optional<consensus::Status> Node::consensus_status() const {
   return parts_->replicator()->status();
 }
 
-cluster::MembershipDesk* Node::membership_desk() const {
-  return parts_->replicator() == nullptr ? nullptr : &parts_->member->desk();
+cluster::MembershipChanger* Node::membership_changer() const {
+  return parts_->replicator() == nullptr ? nullptr : &parts_->member->changer();
 }
 
 std::string Node::summary() const {
   if (parts_->repair() != nullptr)
     return fmt::format("{}: its journal is damaged; it serves nobody until the other members have mended it",
                        parts_->config.data);
-  const HistoryPosition& end = parts_->history.end;
+  const JournalPosition& end = parts_->history.end;
   return fmt::format("{}: {} batches, seq {}, chain {}; {} executors {}, durability {}, {}", parts_->config.data,
                      end.index, end.seq, end.chain.short_hex(), parts_->layout.executors,
                      parts_->layout.own_threads ? "on threads of their own" : "on the perimeter's thread",

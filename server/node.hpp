@@ -28,7 +28,7 @@
 namespace lockstep {
 
 namespace cluster {
-class MembershipDesk;
+class MembershipChanger;
 }
 
 /// Makes one thread's I/O. Called in open(), once for each perimeter; the first also has the journal's disk.
@@ -83,7 +83,7 @@ class Node {
   /// has passed it by.
   [[nodiscard]] std::optional<consensus::Status> consensus_status() const;
   /// Where changes of the members are asked for; null where there is no consensus_status(). Any thread.
-  [[nodiscard]] cluster::MembershipDesk* membership_desk() const;
+  [[nodiscard]] cluster::MembershipChanger* membership_changer() const;
 
   /// One line for a log: what was recovered and how the threads are laid out.
   [[nodiscard]] std::string summary() const;

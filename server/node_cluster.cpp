@@ -77,8 +77,8 @@ Result<void> Node::Parts::join_cluster() {
                                       .snapshots = snapshot_control(),
                                       .hello = peer_hello(),
                                       .committed = log_begin(),
-                                      .only_stores = storing != nullptr});
-  if (joined && !storing)
+                                      .is_log_only = log_only != nullptr});
+  if (joined && !log_only)
     checkpoints->set_listener([this](const Checkpoint& checkpoint) { replicator()->take_checkpoint(checkpoint); });
   return joined;
 }
@@ -111,7 +111,7 @@ nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId
 void Node::Parts::add_member_samples(std::vector<Sample>& all) const {
   const cluster::ReplicatorCounters& counters = replicator()->counters();
   consensus::Status status = replicator()->status();
-  if (storing) status.applied_index = history.end.index;  // what its log is told to be applied has passed it by
+  if (log_only) status.applied_index = history.end.index;  // what its log is told to be applied has passed it by
   cluster::add_member_samples({.self = config.cluster_node,
                                .status = status,
                                .stamps = member->leadership().stamping.load(std::memory_order_relaxed),
@@ -135,8 +135,8 @@ std::string Node::Parts::cluster_status() const {
                       {"last_batch", status.last_index},
                       {"durable_batch", status.durable_index},
                       {"committed_batch", status.commit_index},
-                      {"applied_batch", storing ? history.end.index : status.applied_index},
-                      {"limbo", status.limbo},
+                      {"applied_batch", log_only ? history.end.index : status.applied_index},
+                      {"recovering", status.recovering},
                       {"installing", status.installing},
                       {"transferring_to", status.transferring_to},
                       {"lacks_space", replicator()->lacks_space()},

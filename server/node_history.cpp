@@ -59,25 +59,25 @@ Genesis Node::Parts::first_genesis() const {
 }
 
 /// Whatever refuses a start and can be seen beforehand: it then leaves the directory as it was.
-Result<void> Node::Parts::look_before_settling(bool has_holes) {
+Result<void> Node::Parts::look_before_settling(bool has_gaps) {
   Disk& disk = reactors[0]->disk();
   auto fenced = cluster::look_for_fence(disk, config.data);
   if (!fenced) return std::unexpected(fenced.error());
   fence = *fenced;
-  if (has_holes) {
-    look_at_damaged();
+  if (has_gaps) {
+    look_at_corrupt();
   } else {
-    auto found = find_history_start(disk, config.data, StartFrom::newest_snapshot);
+    auto found = find_replay_start(disk, config.data, StartFrom::newest_snapshot);
     if (!found) return std::unexpected(found.error());
-    history_start.emplace(std::move(*found));
-    genesis = history_start->genesis.value_or(first_genesis());
+    replay_start.emplace(std::move(*found));
+    genesis = replay_start->genesis.value_or(first_genesis());
   }
   if (genesis.application != application.digest())
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: written by other actors than this program has (application {:016x}, here {:016x}); "
                             "serve it with the program that wrote it",
                             config.data, genesis.application, application.digest()));
-  if (has_holes) return validate(genesis);
+  if (has_gaps) return validate(genesis);
   const auto state = look_at_hard_state(disk, config.data);
   if (!state) return std::unexpected(state.error());
   if (!is_member() && state->replica_id != 0)
@@ -85,31 +85,31 @@ Result<void> Node::Parts::look_before_settling(bool has_holes) {
                 fmt::format("{}: of member {} of a cluster, whose history all members decide together; serve it with "
                             "that member's [cluster] section",
                             config.data, state->replica_id));
-  if (auto sound = check_hash_log(disk, config.data, state->cluster_id, state->replica_id); !sound) return sound;
-  if (history_start->genesis) warn_of_other_genesis(config.genesis, genesis, config.data);
+  if (auto valid = check_hash_log(disk, config.data, state->cluster_id, state->replica_id); !valid) return valid;
+  if (replay_start->genesis) warn_of_other_genesis(config.genesis, genesis, config.data);
   return validate(genesis);
 }
 
 /// Brings the executors to where the journal ends, and holds what they come to against what was recorded.
-Result<void> Node::Parts::run_journal(const HistoryPosition& end) {
+Result<void> Node::Parts::run_journal(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
   if (auto removed = remove_half_made_snapshots(disk, config.data); !removed) return removed;
   auto options = execution_options(end);
   if (!options) return std::unexpected(options.error());
   if (fence) return stand_still(end, *options);
-  auto made = history_start->execution(application, genesis, std::move(*options));
+  auto made = replay_start->execution(application, genesis, std::move(*options));
   if (!made) return std::unexpected(made.error());
   execution = std::move(*made);
   if (auto opened = open_hash_log(end.index); !opened) return opened;
-  auto run = run_from(*history_start, end.seq);
+  auto run = run_from(*replay_start, end.seq);
   if (!run && fence) return fence_itself(end, run.error());
   if (!run) return std::unexpected(run.error());
   history = *run;
-  const std::uint64_t newest_snapshot = history_start->position.index;
-  history_start.reset();
+  const std::uint64_t newest_snapshot = replay_start->position.index;
+  replay_start.reset();
   if (halted_before) return {};
   // What a member died of is committed, and comes again, if its own disk does not have it yet.
-  breadcrumbs->forget(is_member() ? history.end.seq : UINT64_MAX);
+  crash_markers->forget(is_member() ? history.end.seq : UINT64_MAX);
   make_snapshots(newest_snapshot);
   return open_actor_log();
 }
@@ -135,7 +135,7 @@ Result<void> Node::Parts::open_hash_log(std::uint64_t last_index) {
         "they are cut",
         path, hash_log->cut_index(), last_index);
   const Cursor* const durable = config.durability == Durability::fsync ? &execution->pool().written() : nullptr;
-  checkpoints = std::make_unique<CheckpointAgent>(execution->board(), *hash_log, durable);
+  checkpoints = std::make_unique<CheckpointAgent>(execution->collector(), *hash_log, durable);
   return {};
 }
 
@@ -149,7 +149,7 @@ Result<void> Node::Parts::open_actor_log() {
   return {};
 }
 
-Result<HistoryRun> Node::Parts::run_from(const HistoryStart& start, std::uint64_t last_seq) {
+Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64_t last_seq) {
   Disk& disk = reactors[0]->disk();
   auto content = read_hash_log(disk, config.data);
   if (!content) return std::unexpected(content.error());
@@ -168,7 +168,7 @@ Result<HistoryRun> Node::Parts::run_from(const HistoryStart& start, std::uint64_
   }
   auto reader = JournalReader::open(disk, config.data, start.position.index + 1);
   if (!reader) return std::unexpected(reader.error());
-  HistoryRunOptions options;
+  ReplaySettings options;
   options.own_threads = layout.own_threads;
   options.from = start.position;
   options.perimeters = config.perimeters;
@@ -181,7 +181,7 @@ Result<HistoryRun> Node::Parts::run_from(const HistoryStart& start, std::uint64_
     return hash_log->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (progress) options.on_progress = [&](std::uint64_t seq) { return progress(seq, last_seq); };
-  auto run = run_history(*reader, *execution, clock, options);
+  auto run = replay_journal(*reader, *execution, clock, options);
   if (run && run->end.index != 0 && !halted_before)
     if (auto equal = note(run->final_state, roots.compare_end(run->final_state)); !equal)
       return std::unexpected(equal.error());
@@ -207,17 +207,17 @@ void Node::Parts::make_snapshots(std::uint64_t newest_index) {
 }
 
 /// Looks at what the last process died of, and at what an operator wants passed over.
-Result<Execution::Options> Node::Parts::execution_options(const HistoryPosition& end) {
+Result<Execution::Options> Node::Parts::execution_options(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
-  auto opened = Breadcrumbs::open(disk, config.data);
+  auto opened = CrashMarkers::open(disk, config.data);
   if (!opened) return std::unexpected(opened.error());
-  breadcrumbs.emplace(std::move(*opened));
+  crash_markers.emplace(std::move(*opened));
   auto skips = read_skips(disk, config.data);
   if (!skips) return std::unexpected(skips.error());
 
-  const auto poison = breadcrumbs->poison(*skips);
+  const auto poison = crash_markers->poison(*skips);
   // Of a member it may lie behind a snapshot that it was given, or before it: the others' disks have it.
-  const bool is_ahead = poison && poison->seq > history_start->position.seq && (is_member() || poison->seq <= end.seq);
+  const bool is_ahead = poison && poison->seq > replay_start->position.seq && (is_member() || poison->seq <= end.seq);
   if (is_ahead && !fence) {
     halted_before = poison;
     log(LogLevel::error, "node",
@@ -225,21 +225,21 @@ Result<Execution::Options> Node::Parts::execution_options(const HistoryPosition&
         "answered on the state before it, requests are refused. {}",
         config.data, poison->count, poison->seq,
         is_member()
-            ? fmt::format("The member goes on storing and voting. Stop it, run 'lockstep cluster mend --data {}', and "
+            ? fmt::format("The member goes on storing and voting. Stop it, run 'lockstep cluster unfence --data {}', and "
                           "serve the directory with a mended program",
                           config.data)
             : fmt::format("Stop it, and either remove {0}/{1} and serve the directory with a mended program, or pass "
                           "over the message: lockstep skip {2} --data {0}",
-                          config.data, Breadcrumbs::file_name, poison->seq));
+                          config.data, CrashMarkers::file_name, poison->seq));
   }
   if (config.handler_timeout_ms != 0)
-    watchdog = std::make_unique<Watchdog>(std::span(breadcrumbs->slots(), layout.executors), config.handler_timeout_ms);
+    watchdog = std::make_unique<Watchdog>(std::span(crash_markers->slots(), layout.executors), config.handler_timeout_ms);
   return Execution::Options{.executors = layout.executors,
                             .perimeters = config.perimeters,
                             .slabs = config.batch_slabs,
                             .max_batch_bytes = config.max_batch_bytes,
                             .skips = std::move(*skips),
-                            .breadcrumbs = breadcrumbs->slots(),
+                            .crash_markers = crash_markers->slots(),
                             .sweep = {.quota_bytes = config.snapshot_quota_bytes / layout.executors}};
 }
 

@@ -3,7 +3,7 @@
 
 /// What a Node is made of. Private to the files that make up Node: node.cpp builds it, runs it and takes it apart;
 /// node_history.cpp brings it to where its journal ends; node_cluster.cpp makes it a cluster's member, node_repair.cpp
-/// one that mends its journal first, node_storing.cpp one that executes nothing more; node_status.cpp tells the world
+/// one that mends its journal first, node_log_only.cpp one that executes nothing more; node_status.cpp tells the world
 /// how it is.
 
 #include <memory>
@@ -19,12 +19,12 @@
 #include "runtime/perimeter/perimeter.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
-#include "runtime/executor/breadcrumbs.hpp"
+#include "runtime/executor/crash_markers.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
-#include "server/member.hpp"
+#include "server/cluster_services.hpp"
 #include "runtime/executor/execution.hpp"
-#include "replay/history_run.hpp"
-#include "replay/history_start.hpp"
+#include "replay/replay.hpp"
+#include "replay/replay_start.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/log/actor_log.hpp"
@@ -43,9 +43,9 @@ struct NodeLayout {
 };
 
 /// Of a cluster's member that may not execute: what its log passes through, which goes on while execution stands still.
-struct StoringOnly {
-  StoringOnly(const HistoryPosition& from, const BatchPool::Options& options) : committed(from), pool(options) {}
-  HistoryPosition committed;  ///< as far as that was known at the start
+struct LogOnly {
+  LogOnly(const JournalPosition& from, const BatchPool::Options& options) : committed(from), pool(options) {}
+  JournalPosition committed;  ///< as far as that was known at the start
   BatchPool pool;
 };
 
@@ -60,21 +60,21 @@ struct Node::Parts {
   std::vector<std::unique_ptr<io::Reactor>> reactors;  // one a perimeter; [0] also has the journal's disk
   std::unique_ptr<JournalWriter> writer;               // null in a halted node that stands alone
   std::optional<Recovered> untouched;                  // of such a node: the hold on its directory
-  std::optional<Breadcrumbs> breadcrumbs;
-  std::optional<Breadcrumbs::Deaths> halted_before;
+  std::optional<CrashMarkers> crash_markers;
+  std::optional<CrashMarkers::Crashes> halted_before;
   std::optional<cluster::Fence> fence;  // of a member whose state is wrong: nothing is executed, nothing answered
   std::unique_ptr<Watchdog> watchdog;
   std::unique_ptr<HashLog> hash_log;
   HardState identity;
   Genesis genesis;
-  std::optional<HistoryStart> history_start;  // from the look at the directory until its history has been run
-  HistoryRun history;
+  std::optional<ReplayStart> replay_start;  // from the look at the directory until its history has been run
+  ReplayResult history;
   std::unique_ptr<ActorLog> actor_log;  // null: cx.log() goes nowhere
   std::unique_ptr<Execution> execution;
-  std::unique_ptr<StoringOnly> storing;  // null in a node that executes, and in one that stands alone
+  std::unique_ptr<LogOnly> log_only;  // null in a node that executes, and in one that stands alone
   std::unique_ptr<Sequencer> sequencer;
   std::unique_ptr<JournalAgent> journal;    // null in a halted node, and in a cluster's member
-  std::unique_ptr<cluster::Member> member;  // null in a node that stands alone
+  std::unique_ptr<cluster::ClusterServices> member;  // null in a node that stands alone
   std::optional<io::NetworkSplit> split;    // of a member whose I/O has one network for clients and peers
   std::unique_ptr<CheckpointAgent> checkpoints;
   std::unique_ptr<Disk> snapshot_disk;             // of the snapshots' thread, if they have one
@@ -96,20 +96,20 @@ struct Node::Parts {
   Result<void> open_on(Recovered& recovered);
   Result<void> install_snapshot();
   Result<Recovered> recover_journal();
-  Result<void> look_before_settling(bool has_holes);
-  void look_at_damaged();
-  Result<Recovered> mend_without_peers(Recovered recovered);
+  Result<void> look_before_settling(bool has_gaps);
+  void look_at_corrupt();
+  Result<Recovered> repair_without_peers(Recovered recovered);
   Result<void> open_repair(Recovered&& recovered);
   Result<void> stop_repair();
-  Result<void> run_journal(const HistoryPosition& end);
-  Result<void> stand_still(const HistoryPosition& end, const Execution::Options& options);
-  Result<void> fence_itself(const HistoryPosition& end, const Error& difference);
-  Result<void> begin_storing();
+  Result<void> run_journal(const JournalPosition& end);
+  Result<void> stand_still(const JournalPosition& end, const Execution::Options& options);
+  Result<void> fence_itself(const JournalPosition& end, const Error& difference);
+  Result<void> begin_log_only();
   Result<void> open_hash_log(std::uint64_t last_index);
-  Result<HistoryRun> run_from(const HistoryStart& start, std::uint64_t last_seq);
+  Result<ReplayResult> run_from(const ReplayStart& start, std::uint64_t last_seq);
   Result<void> open_actor_log();
   void make_snapshots(std::uint64_t newest_index);
-  Result<Execution::Options> execution_options(const HistoryPosition& end);
+  Result<Execution::Options> execution_options(const JournalPosition& end);
   Result<void> open_journal(Recovered&& recovered);
   Result<void> load_uncommitted();
   Result<void> join_cluster();
@@ -130,11 +130,11 @@ struct Node::Parts {
   void tell_what_is_left() const;
 
   /// What the journal writes: the executors' batches, or those of a member that only stores.
-  [[nodiscard]] BatchPool& log_pool() const { return storing ? storing->pool : execution->pool(); }
+  [[nodiscard]] BatchPool& log_pool() const { return log_only ? log_only->pool : execution->pool(); }
   /// Behind which batch the log lies in slabs.
-  [[nodiscard]] const HistoryPosition& log_begin() const { return storing ? storing->committed : history.end; }
+  [[nodiscard]] const JournalPosition& log_begin() const { return log_only ? log_only->committed : history.end; }
   /// Who asks for snapshots, as far as the log is concerned.
-  [[nodiscard]] SnapshotControl* snapshot_control() const { return storing ? nullptr : execution->snapshots(); }
+  [[nodiscard]] SnapshotControl* snapshot_control() const { return log_only ? nullptr : execution->snapshots(); }
   [[nodiscard]] bool is_member() const { return config.cluster_node != 0; }
   [[nodiscard]] bool failed() const {
     return (journal != nullptr && journal->failed()) || (replicator() != nullptr && replicator()->failed()) ||

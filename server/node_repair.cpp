@@ -14,7 +14,7 @@ namespace lockstep {
 
 /// What the history began with, for the peers to compare: its first batch has it, and each snapshot. Where none of them
 /// can be read, the configuration says it, from which it came.
-void Node::Parts::look_at_damaged() {
+void Node::Parts::look_at_corrupt() {
   Disk& disk = reactors[0]->disk();
   genesis = first_genesis();
   if (const auto begun = read_genesis(disk, config.data); begun && *begun) {
@@ -32,8 +32,8 @@ void Node::Parts::look_at_damaged() {
 }
 
 /// Seals, marks and headers follow from what is beside them.
-Result<Recovered> Node::Parts::mend_without_peers(Recovered recovered) {
-  if (std::ranges::all_of(recovered.holes, &Hole::lacks_batches)) return recovered;
+Result<Recovered> Node::Parts::repair_without_peers(Recovered recovered) {
+  if (std::ranges::all_of(recovered.gaps, &Gap::lacks_batches)) return recovered;
   {
     const Recovered let_go = std::move(recovered);
   }
@@ -66,7 +66,7 @@ std::vector<Sample> Node::Parts::repair_samples() const {
   return {{Sample::Kind::gauge,
            "lockstep_repairing",
            "Holes of a damaged journal that are being mended from the other members; meanwhile the node serves nobody.",
-           static_cast<double>(mended.holes),
+           static_cast<double>(mended.gaps),
            {}},
           {Sample::Kind::gauge,
            "lockstep_repair_missing_batches",
@@ -77,7 +77,7 @@ std::vector<Sample> Node::Parts::repair_samples() const {
 
 std::string Node::Parts::repair_status() const {
   const cluster::RepairProgress mended = repair()->progress();
-  const nlohmann::json repairing{{"holes", mended.holes},
+  const nlohmann::json repairing{{"gaps", mended.gaps},
                                  {"first_batch", mended.first},
                                  {"last_batch", mended.last},
                                  {"fetched_batches", mended.fetched},

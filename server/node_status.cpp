@@ -19,19 +19,19 @@ std::vector<Sample> Node::Parts::samples() const {
   using M = PerimeterMetrics;
   add(Kind::gauge, "lockstep_connections", "Clients connected now.", &M::connections);
   add(Kind::counter, "lockstep_connections_total", "Clients that connected.", &M::connections_total);
-  add(Kind::counter, "lockstep_connections_refused_total", "Clients beyond the limit.", &M::connections_refused_total);
-  add(Kind::counter, "lockstep_clients_overdue_total", "Clients that did not finish a hello or a frame in time.",
+  add(Kind::counter, "lockstep_connections_rejected_total", "Clients beyond the limit.", &M::connections_rejected_total);
+  add(Kind::counter, "lockstep_client_timeouts_total", "Clients that did not finish a hello or a frame in time.",
       &M::overdue_total);
-  add(Kind::counter, "lockstep_clients_cut_off_total", "Clients that did not read.", &M::cut_off_total);
+  add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients that did not read.", &M::cut_off_total);
   add(Kind::counter, "lockstep_received_bytes_total", "From clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "To clients.", &M::sent_bytes_total);
   add(Kind::counter, "lockstep_requests_total", "Requests stamped.", &M::requests_total);
   add(Kind::counter, "lockstep_queries_total", "Queries let in.", &M::queries_total);
   add(Kind::counter, "lockstep_session_records_total", "Sessions' beginnings, resumptions and ends stamped.",
       &M::session_records_total);
-  add(Kind::counter, "lockstep_answers_total", "Answers sent.", &M::answers_total);
-  add(Kind::counter, "lockstep_answers_orphaned_total", "Answers whose client had gone.", &M::orphans_total);
-  add(Kind::counter, "lockstep_holds_total", "Times a client was not read, as back-pressure.", &M::holds_total);
+  add(Kind::counter, "lockstep_replies_total", "Answers sent.", &M::replies_total);
+  add(Kind::counter, "lockstep_replies_orphaned_total", "Answers whose client had gone.", &M::orphans_total);
+  add(Kind::counter, "lockstep_connection_pauses_total", "Times a client was not read, as back-pressure.", &M::holds_total);
   all.push_back(
       {Kind::gauge, "lockstep_batch_sealed", "Last batch sealed.", static_cast<double>(log_pool().sealed()), {}});
   all.push_back({Kind::gauge,
@@ -45,7 +45,7 @@ std::vector<Sample> Node::Parts::samples() const {
                  halted_before ? 1.0 : 0.0,
                  {}});
   all.push_back({Kind::gauge,
-                 "lockstep_lacks_space",
+                 "lockstep_disk_full",
                  "1: no room for the journal's next segment; the log does not grow here.",
                  lacks_space() ? 1.0 : 0.0,
                  {}});
@@ -63,10 +63,10 @@ std::vector<Sample> Node::Parts::samples() const {
     double sum = 0;
     for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
     all.push_back({Kind::counter,
-                   "lockstep_refusals_total",
+                   "lockstep_rejections_total",
                    "Requests refused before the stamp, by reason.",
                    sum,
-                   {{"reason", std::string(refusal_text(static_cast<wire::WireError>(i)))}}});
+                   {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
   }
   return all;
 }
@@ -126,10 +126,10 @@ std::string Node::Parts::snapshot_page(bool ask) const {
     return json_text(page);
   }
   if (ask) page["asked"] = snapshots->ask();
-  const SnapshotAgent::Answer answer = snapshots->answer();
-  page["done"] = answer.done;
-  page["batch"] = answer.last_index;
-  page["failure"] = answer.failure;
+  const SnapshotAgent::Reply reply = snapshots->reply();
+  page["done"] = reply.done;
+  page["batch"] = reply.last_index;
+  page["failure"] = reply.failure;
   return json_text(page);
 }
 
@@ -158,7 +158,7 @@ std::string Node::Parts::status() const {
   if (replicator() != nullptr) page["cluster"] = nlohmann::json::parse(cluster_status());
   if (journal != nullptr) page["lacks_space"] = journal->lacks_space();
   if (fence) page["fenced"] = {{"at_batch", fence->batch}};
-  if (halted_before) page["halted"] = {{"before_seq", halted_before->seq}, {"deaths", halted_before->count}};
+  if (halted_before) page["halted"] = {{"before_seq", halted_before->seq}, {"crashes", halted_before->count}};
   return json_text(page);
 }
 

@@ -22,7 +22,7 @@
 #include "kv_resp.hpp"
 #include "lockstep/client.hpp"
 #include "server/admin/admin_server.hpp"
-#include "replay/history_run.hpp"
+#include "replay/replay.hpp"
 #include "server/node.hpp"
 #include "replay/recorded_roots.hpp"
 
@@ -56,7 +56,7 @@ NodeConfig threaded_config(const std::string& data) {
 std::uint64_t drive_bank(std::uint16_t port, std::uint64_t seed) {
   auto client = Client::connect({.port = port, .request_timeout = std::chrono::seconds(30)});
   if (!client) return 0;
-  std::uint64_t answered = 0;
+  std::uint64_t replied = 0;
   constexpr std::uint64_t window = 100;
   for (std::uint64_t sent = 0; sent < requests_each; sent += window) {
     for (std::uint64_t i = 0; i < window; ++i) {
@@ -65,11 +65,11 @@ std::uint64_t drive_bank(std::uint16_t port, std::uint64_t seed) {
       const auto number =
           i % 2 == 0 ? client->send<bank::Deposit>(ref<bank::Branch>(branch), from, std::int64_t{100})
                      : client->send<bank::Transfer>(ref<bank::Branch>(branch), from, from + 1, std::int64_t{3});
-      if (!number) return answered;
+      if (!number) return replied;
     }
-    while (client->in_flight() != 0) answered += client->collect_any() ? 1U : 0U;
+    while (client->in_flight() != 0) replied += client->collect_any() ? 1U : 0U;
   }
-  return answered;
+  return replied;
 }
 
 /// Pipelines of SET and GET on databases of several shards. Returns how many were answered.
@@ -80,19 +80,19 @@ std::uint64_t drive_store(std::uint16_t port) {
   std::string commands;
   for (std::uint64_t i = 0; i < requests_each; i += 3)
     commands += fmt::format("SELECT {}\r\nSET key{} {:0>200}\r\nGET key{}\r\n", i % 16, i % 50, i, i % 50);
-  std::uint64_t answered = 0;
+  std::uint64_t replied = 0;
   std::array<std::byte, 4096> buffer{};
   // Answers are +OK, +OK and a bulk of two lines: four lines for three commands.
   for (std::uint64_t lines = 0; lines < requests_each / 3 * 4;) {
     const auto written = socket->write(std::as_bytes(std::span(commands)));
-    if (!written) return answered;
+    if (!written) return replied;
     commands.erase(0, *written);
     const auto read = socket->read(buffer);
-    if (!read || (*read == 0 && !socket->wait(!commands.empty(), deadline))) return answered;
+    if (!read || (*read == 0 && !socket->wait(!commands.empty(), deadline))) return replied;
     lines += static_cast<std::uint64_t>(std::ranges::count(std::span(buffer).first(*read), std::byte{'\n'}));
-    answered = lines * 3 / 4;
+    replied = lines * 3 / 4;
   }
-  return answered;
+  return replied;
 }
 
 /// Asks for the node's pages until `done`. Returns how often all were there.
@@ -111,21 +111,21 @@ void serve(const NodeConfig& config, Clock& clock) {
                          [&] { return io::make_reactor(config.io, {.max_connections = 64}); });
   REQUIRE_MESSAGE(node, node.error().message);
   (*node)->start();
-  std::array<std::uint64_t, 4> answered{};
+  std::array<std::uint64_t, 4> replied{};
   std::uint64_t rounds = 0;
   std::atomic<bool> done{false};
   std::thread reader([&] { rounds = read_pages((*node)->admin_endpoint(), done); });
   {
     const std::uint16_t native = (*node)->native_endpoint().port;
     const std::uint16_t resp = (*node)->resp_endpoint().port;
-    const std::jthread first([&] { answered[0] = drive_bank(native, 0); });
-    const std::jthread second([&] { answered[1] = drive_bank(native, 17); });
-    const std::jthread third([&] { answered[2] = drive_store(resp); });
-    const std::jthread fourth([&] { answered[3] = drive_store(resp); });
+    const std::jthread first([&] { replied[0] = drive_bank(native, 0); });
+    const std::jthread second([&] { replied[1] = drive_bank(native, 17); });
+    const std::jthread third([&] { replied[2] = drive_store(resp); });
+    const std::jthread fourth([&] { replied[3] = drive_store(resp); });
   }
   done.store(true, std::memory_order_release);  // pairs with the load in read_pages
   reader.join();
-  for (const std::uint64_t count : answered) CHECK(count == requests_each);
+  for (const std::uint64_t count : replied) CHECK(count == requests_each);
   CHECK(rounds != 0);
   const auto metrics = admin_get((*node)->admin_endpoint(), "/metrics", 10'000);
   REQUIRE(metrics);
@@ -136,7 +136,7 @@ void serve(const NodeConfig& config, Clock& clock) {
   CHECK((*node)->stop());
 }
 
-Result<HistoryRun> replay(const std::string& data, std::uint32_t executors, bool own_threads, Clock& clock) {
+Result<ReplayResult> replay(const std::string& data, std::uint32_t executors, bool own_threads, Clock& clock) {
   PosixDisk disk;
   const auto genesis = read_genesis(disk, data);
   if (!genesis) return std::unexpected(genesis.error());
@@ -146,10 +146,10 @@ Result<HistoryRun> replay(const std::string& data, std::uint32_t executors, bool
   auto reader = JournalReader::open(disk, data);
   if (!reader) return std::unexpected(reader.error());
   Execution execution(bank_and_store(), genesis->value(), {.executors = executors});
-  HistoryRunOptions options;
+  ReplaySettings options;
   options.own_threads = own_threads;
   options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
-  auto run = run_history(*reader, execution, clock, options);
+  auto run = replay_journal(*reader, execution, clock, options);
   if (!run) return run;
   if (auto equal = recorded.compare_end(run->final_state); !equal) return std::unexpected(equal.error());
   CHECK(recorded.compared() > 20);
@@ -190,11 +190,11 @@ TEST_CASE("a layout that takes more memory than there is is refused before it is
   config.perimeters = 64;
   config.batch_slabs = 1 << 20;
   config.max_batch_bytes = 64 << 20;  // 64 TiB, and the rings
-  const auto refused = Node::open(bank_and_store(), &kv::resp_application, config, clock,
+  const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
                                   [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find("64 executors and 64 perimeters") != std::string::npos);
-  CHECK(refused.error().message.find("GiB of memory") != std::string::npos);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find("64 executors and 64 perimeters") != std::string::npos);
+  CHECK(rejected.error().message.find("GiB of memory") != std::string::npos);
   CHECK_FALSE(std::filesystem::exists(config.data));
 }
 

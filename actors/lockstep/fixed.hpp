@@ -164,7 +164,7 @@ constexpr std::optional<Fixed<Digits>> Fixed<Digits>::parse(std::string_view tex
   if (negative || text.starts_with('+')) text.remove_prefix(1);
   if (text.empty() || text.front() == '.' || text.back() == '.') return std::nullopt;
   std::int64_t units = 0;
-  unsigned behind_point = 0;
+  unsigned after_point = 0;
   bool point = false;
   const auto append = [&units](int digit) {  // kept negative: INT64_MIN has no positive
     return !__builtin_mul_overflow(units, 10, &units) && !__builtin_sub_overflow(units, digit, &units);
@@ -174,10 +174,10 @@ constexpr std::optional<Fixed<Digits>> Fixed<Digits>::parse(std::string_view tex
       point = true;
       continue;
     }
-    if (c < '0' || c > '9' || (point && behind_point == Digits) || !append(c - '0')) return std::nullopt;
-    behind_point += point ? 1 : 0;
+    if (c < '0' || c > '9' || (point && after_point == Digits) || !append(c - '0')) return std::nullopt;
+    after_point += point ? 1 : 0;
   }
-  for (; behind_point < Digits; ++behind_point) {
+  for (; after_point < Digits; ++after_point) {
     if (!append(0)) return std::nullopt;
   }
   if (!negative && units == INT64_MIN) return std::nullopt;

@@ -85,15 +85,15 @@ class alignas(8) HashMap {
   /// False if there was none.
   bool erase(Key key) {
     if (table_.is_null()) return false;
-    const auto [hole, found] = probe(Traits::hash(key), key);
+    const auto [gap, found] = probe(Traits::hash(key), key);
     if (!found) return false;
     Slot* const slots = slots_at();
-    detail::announce(slots + hole, 1);
-    detail::destroy(slots + hole, 1);
-    detail::zero(slots + hole, 1);
-    set_control(hole, 0);
+    detail::announce(slots + gap, 1);
+    detail::destroy(slots + gap, 1);
+    detail::zero(slots + gap, 1);
+    set_control(gap, 0);
     --size_;
-    shift_back(hole);
+    shift_back(gap);
     return true;
   }
   /// Makes room for so many entries without growing.
@@ -230,19 +230,19 @@ class alignas(8) HashMap {
   }
 
   /// Closes the gap that an erased entry leaves in its run: moves back each entry that the gap parts from its place.
-  void shift_back(std::uint64_t hole) {
+  void shift_back(std::uint64_t gap) {
     const std::uint8_t* const bytes = control();
     Slot* const slots = slots_at();
-    for (std::uint64_t at = (hole + 1) & mask(); bytes[at] != 0; at = (at + 1) & mask()) {
+    for (std::uint64_t at = (gap + 1) & mask(); bytes[at] != 0; at = (at + 1) & mask()) {
       const std::uint64_t home = Traits::hash(Traits::view(slots[at].key)) & mask();
-      if (((at - home) & mask()) < ((at - hole) & mask())) continue;
-      detail::announce(slots + hole, 1);
+      if (((at - home) & mask()) < ((at - gap) & mask())) continue;
+      detail::announce(slots + gap, 1);
       detail::announce(slots + at, 1);
-      detail::relocate(slots + hole, slots + at, 1);
+      detail::relocate(slots + gap, slots + at, 1);
       detail::zero(slots + at, 1);
-      set_control(hole, bytes[at]);
+      set_control(gap, bytes[at]);
       set_control(at, 0);
-      hole = at;
+      gap = at;
     }
   }
 

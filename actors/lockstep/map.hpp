@@ -127,9 +127,9 @@ class alignas(8) Map {
   }
 
   [[nodiscard]] iterator begin() { return first<V>(); }
-  [[nodiscard]] iterator end() { return behind_last<V>(); }
+  [[nodiscard]] iterator end() { return after_last<V>(); }
   [[nodiscard]] const_iterator begin() const { return first<const V>(); }
-  [[nodiscard]] const_iterator end() const { return behind_last<const V>(); }
+  [[nodiscard]] const_iterator end() const { return after_last<const V>(); }
   /// The first entry whose key is not less than `key`; upper_bound: that is greater.
   [[nodiscard]] iterator lower_bound(Key key) { return bound<V, false>(key); }
   [[nodiscard]] const_iterator lower_bound(Key key) const { return bound<const V, false>(key); }
@@ -197,7 +197,7 @@ class alignas(8) Map {
     return first_.is_null() ? MapIterator<K, Value>() : MapIterator<K, Value>(node_at(first_), 0);
   }
   template <class Value>
-  [[nodiscard]] MapIterator<K, Value> behind_last() const {
+  [[nodiscard]] MapIterator<K, Value> after_last() const {
     if (last_.is_null()) return {};
     return {node_at(last_), node_at(last_)->count};
   }

@@ -71,8 +71,8 @@ class Command {
  public:
   /// `arguments` has the name first; `name` is the same in capitals.
   Command(std::string_view name, std::span<const std::string_view> arguments, std::uint32_t database,
-          MessageBuilder& builder, std::string& answer)
-      : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), answer_(answer) {}
+          MessageBuilder& builder, std::string& response)
+      : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), reply_(response) {}
   Command(const Command&) = delete;
   Command& operator=(const Command&) = delete;
 
@@ -106,7 +106,7 @@ class Command {
     std::int64_t value = 0;
     const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), value);
     if (failed == std::errc{} && end == text.data() + text.size()) return value;
-    answer().error("ERR value is not an integer or out of range");
+    response().error("ERR value is not an integer or out of range");
     return std::nullopt;
   }
 
@@ -126,22 +126,22 @@ class Command {
   }
 
   /// Answers on the spot with what is written to it.
-  [[nodiscard]] Writer answer() {
-    answered_ = true;
-    return Writer(answer_);
+  [[nodiscard]] Writer response() {
+    replied_ = true;
+    return Writer(reply_);
   }
   void fail_arguments() {
     std::string text = "ERR wrong number of arguments for '";
     for (const char c : name_) text += c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
-    answer().error(text += "' command");
+    response().error(text += "' command");
   }
 
   /// A number that render() is given with the reply: which of several shapes the answer has.
   void set_shape(std::uint32_t shape) { shape_ = shape; }
 
   // What came of it, for the codec.
-  [[nodiscard]] bool is_asked() const { return asked_ && !answered_; }
-  [[nodiscard]] bool is_answered() const { return answered_; }
+  [[nodiscard]] bool is_asked() const { return asked_ && !replied_; }
+  [[nodiscard]] bool has_been_replied_to() const { return replied_; }
   [[nodiscard]] const Address& to() const { return to_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   [[nodiscard]] std::span<const std::byte> payload() const { return payload_; }
@@ -152,13 +152,13 @@ class Command {
   std::span<const std::string_view> arguments_;
   std::uint32_t database_;
   MessageBuilder& builder_;
-  std::string& answer_;
+  std::string& reply_;
   Address to_;
   std::uint32_t message_type_ = 0;
   std::span<const std::byte> payload_;
   std::uint32_t shape_ = 0;
   bool asked_ = false;
-  bool answered_ = false;
+  bool replied_ = false;
 };
 
 /// What an actor replied to a command.

@@ -60,12 +60,12 @@ class TransactionStream {
 };
 
 /// Who the answers go to. Called by one thread at a time, whichever the runtime delivers on.
-class Answers {
+class Replies {
  public:
   virtual void take(std::uint64_t number, bool accepted) = 0;
 
  protected:
-  ~Answers() = default;
+  ~Replies() = default;
 };
 
 /// One runtime with its threads, from its start to its end. send(), turn() and balances() are called by one thread.
@@ -85,8 +85,8 @@ class ActorRuntime {
 };
 
 /// Each runtime has `threads` threads beside the sending one, and answers to `answers`, which outlives it.
-std::unique_ptr<ActorRuntime> make_mutex_pool(Answers& answers, unsigned threads);
-std::unique_ptr<ActorRuntime> make_tbb_pool(Answers& answers, unsigned threads);
-std::unique_ptr<ActorRuntime> make_caf(Answers& answers, unsigned threads);
+std::unique_ptr<ActorRuntime> make_mutex_pool(Replies& replies, unsigned threads);
+std::unique_ptr<ActorRuntime> make_tbb_pool(Replies& replies, unsigned threads);
+std::unique_ptr<ActorRuntime> make_caf(Replies& replies, unsigned threads);
 
 }  // namespace lockstep::bench

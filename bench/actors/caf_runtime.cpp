@@ -14,16 +14,16 @@ namespace lockstep::bench {
 namespace {
 
 using Apply = caf::atom_constant<caf::atom("apply")>;
-using Answer = caf::atom_constant<caf::atom("answer")>;
+using Reply = caf::atom_constant<caf::atom("answer")>;
 
 caf::behavior teller(caf::event_based_actor*, Accounts* accounts) {
   return {[accounts](Apply, std::uint64_t number, std::uint64_t from, std::uint64_t to, std::int64_t amount) {
-    return caf::make_message(Answer::value, number, accounts->apply({number, from, to, amount}));
+    return caf::make_message(Reply::value, number, accounts->apply({number, from, to, amount}));
   }};
 }
 
-caf::behavior receiver(caf::event_based_actor*, Answers* answers) {
-  return {[answers](Answer, std::uint64_t number, bool accepted) { answers->take(number, accepted); }};
+caf::behavior receiver(caf::event_based_actor*, Replies* replies) {
+  return {[replies](Reply, std::uint64_t number, bool accepted) { replies->take(number, accepted); }};
 }
 
 caf::actor_system_config& with_threads(caf::actor_system_config& config, unsigned threads) {
@@ -33,10 +33,10 @@ caf::actor_system_config& with_threads(caf::actor_system_config& config, unsigne
 
 class CafRuntime final : public ActorRuntime {
  public:
-  CafRuntime(Answers& answers, unsigned threads)
+  CafRuntime(Replies& replies, unsigned threads)
       : system_(with_threads(config_, threads)),
         teller_(system_.spawn(teller, &accounts_)),
-        receiver_(system_.spawn(receiver, &answers)) {}
+        receiver_(system_.spawn(receiver, &replies)) {}
   ~CafRuntime() override {
     caf::anon_send_exit(teller_, caf::exit_reason::user_shutdown);
     caf::anon_send_exit(receiver_, caf::exit_reason::user_shutdown);
@@ -61,8 +61,8 @@ class CafRuntime final : public ActorRuntime {
 
 }  // namespace
 
-std::unique_ptr<ActorRuntime> make_caf(Answers& answers, unsigned threads) {
-  return std::make_unique<CafRuntime>(answers, threads);
+std::unique_ptr<ActorRuntime> make_caf(Replies& replies, unsigned threads) {
+  return std::make_unique<CafRuntime>(replies, threads);
 }
 
 }  // namespace lockstep::bench

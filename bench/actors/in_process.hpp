@@ -126,18 +126,18 @@ class InProcess {
     pool.written().publish(pool.sealed());
     pool.committed().publish(pool.sealed());
     execution_.agent(0).do_work(now_);
-    while (execution_.board().poll()) ++checkpoints_;
+    while (execution_.collector().poll()) ++checkpoints_;
     ByteRing& replies = execution_.replies(0, 0);
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
-      if (reinterpret_cast<const ReplyFrame*>(frame.data())->outcome != lockstep::Outcome::session) ++answered_;
+      if (reinterpret_cast<const ReplyFrame*>(frame.data())->outcome != lockstep::Outcome::session) ++replied_;
       replies.release();
     }
     replies.flush();
   }
 
   void finish() {
-    while (answered_ < sent_) turn();
-    LOCKSTEP_ASSERT(answered_ == sent_, "every message is answered once");
+    while (replied_ < sent_) turn();
+    LOCKSTEP_ASSERT(replied_ == sent_, "every message is answered once");
   }
 
   /// As a client that keeps so many requests in flight.
@@ -156,7 +156,7 @@ class InProcess {
   Now now_{1'700'000'000'000'000'000, 0};
   std::uint64_t state_ = 1;
   std::uint64_t sent_ = 0;
-  std::uint64_t answered_ = 0;
+  std::uint64_t replied_ = 0;
   std::uint64_t checkpoints_ = 0;
 };
 

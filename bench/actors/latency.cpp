@@ -30,7 +30,7 @@ constexpr double goal_ratio = 40;
 /// What one runtime showed at one rate.
 struct Shown {
   std::array<std::vector<double>, percentiles.size()> us;  ///< a value a sample
-  std::vector<double> answered_per_s;
+  std::vector<double> replies_per_s;
   Histogram all_ns;
   std::string regimes;  ///< a letter a sample; ~ where it changed meanwhile
   int behind = 0;
@@ -60,10 +60,10 @@ std::string rate_name(double rate_per_s) {
 std::vector<Contestant> contestants() {
   const auto threads = static_cast<unsigned>(std::max<std::size_t>(allowed_cpus().size(), 2) - 1);
   return {
-      {"lockstep", [](Answers& answers) { return make_lockstep(answers, {}); }},
-      {"mutex and condvar", [threads](Answers& answers) { return make_mutex_pool(answers, threads); }},
-      {"oneTBB", [threads](Answers& answers) { return make_tbb_pool(answers, threads); }},
-      {"CAF", [threads](Answers& answers) { return make_caf(answers, threads); }},
+      {"lockstep", [](Replies& replies) { return make_lockstep(replies, {}); }},
+      {"mutex and condvar", [threads](Replies& replies) { return make_mutex_pool(replies, threads); }},
+      {"oneTBB", [threads](Replies& replies) { return make_tbb_pool(replies, threads); }},
+      {"CAF", [threads](Replies& replies) { return make_caf(replies, threads); }},
   };
 }
 
@@ -78,7 +78,7 @@ void take_sample(const Contestant& contestant, double rate_per_s, double ticks_p
   for (std::size_t i = 0; i < percentiles.size(); ++i) {
     shown.us[i].push_back(static_cast<double>(run.latency_ns.percentile(percentiles[i])) / 1000);
   }
-  shown.answered_per_s.push_back(run.answered_per_s);
+  shown.replies_per_s.push_back(run.replies_per_s);
   shown.all_ns.merge(run.latency_ns);
   shown.behind += run.behind ? 1 : 0;
 }
@@ -92,7 +92,7 @@ void print_rate(double rate_per_s, const std::vector<Contestant>& names, const A
     const Shown& shown = at_rate[i];
     std::vector<std::string> row{names[i].name, us(best_of(shown.us[0]))};
     for (const auto& values : shown.us) row.push_back(us(median_of(values)));
-    row.push_back(fmt::format("{:.0f}", median_of(shown.answered_per_s)));
+    row.push_back(fmt::format("{:.0f}", median_of(shown.replies_per_s)));
     row.push_back(fmt::format("{}", shown.behind));
     row.push_back(shown.regimes);
     table.add_row(std::move(row));
@@ -101,15 +101,15 @@ void print_rate(double rate_per_s, const std::vector<Contestant>& names, const A
 }
 
 void add_rows(Table& figures, double rate_per_s, const std::string& name, const Shown& shown) {
-  const auto samples = fmt::format("{}", shown.answered_per_s.size());
+  const auto samples = fmt::format("{}", shown.replies_per_s.size());
   for (std::size_t i = 0; i < percentiles.size(); ++i) {
     figures.add_row({fmt::format("{} at {}", percentile_names[i], rate_name(rate_per_s)), name, "all", "us",
                      fmt::format("{:.3f}", median_of(shown.us[i])), fmt::format("{:.3f}", best_of(shown.us[i])),
                      samples, "0"});
   }
   figures.add_row({fmt::format("answered at {}", rate_name(rate_per_s)), name, "all", "1/s",
-                   fmt::format("{:.0f}", median_of(shown.answered_per_s)),
-                   fmt::format("{:.0f}", std::ranges::max(shown.answered_per_s)), samples, "0"});
+                   fmt::format("{:.0f}", median_of(shown.replies_per_s)),
+                   fmt::format("{:.0f}", std::ranges::max(shown.replies_per_s)), samples, "0"});
 }
 
 void write_plots(const Results& results, const std::vector<Contestant>& names, const std::vector<AtRate>& shown) {

@@ -22,7 +22,7 @@ namespace {
 constexpr std::uint64_t warm_up_transactions = 4'000;
 constexpr std::uint64_t warm_up_window = 64;
 /// Transactions that are due at once go together, so that a runtime which batches may.
-constexpr int sends_per_turn = 64;
+constexpr int sends_per_poll = 64;
 constexpr double longest_wait_s = 20;
 constexpr std::chrono::milliseconds rest{60};
 
@@ -42,29 +42,29 @@ class PlannedTimes {
   std::array<std::uint64_t, 1U << 16U> ticks_{};
 };
 
-class Load final : public Answers {
+class Load final : public Replies {
  public:
   Load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns)
       : contestant_(contestant), plan_(plan), ticks_per_ns_(ticks_per_ns) {}
 
   void take(std::uint64_t number, bool) override {
     const std::uint64_t now = ticks();
-    const std::uint64_t taken = answered_.load(std::memory_order_relaxed);  // of this thread, or one that handed over
+    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // of this thread, or one that handed over
     if (contestant_.actors == 1 && number != taken) disordered_ = true;
     numbers_ += number;
     if (number >= warm_up_transactions) {
       const std::uint64_t planned = interval_ticks_ > 0 ? planned_at(number) : sent_at_.of(number);
       result_.latency_ns.add(now > planned ? in_ns(now - planned) : 0);
     }
-    last_answer_ = now;
-    answered_.store(taken + 1, std::memory_order_release);  // pairs with answered()
+    last_reply_ = now;
+    replied_.store(taken + 1, std::memory_order_release);  // pairs with answered()
   }
 
   LoadRun run() {
     {
       const std::unique_ptr<ActorRuntime> runtime = contestant_.make(*this);
       send_by_window(*runtime, warm_up_transactions, warm_up_window, UINT64_MAX);
-      await_answers(*runtime);
+      await_replies(*runtime);
       // Only now: threads that the runtime started would have been pinned along.
       pin_to_cpu(allowed_cpus().front());
       start_ = ticks();
@@ -74,16 +74,16 @@ class Load final : public Answers {
       } else {
         send_by_window(*runtime, UINT64_MAX, plan_.window, start_ + in_ticks(plan_.seconds));
       }
-      await_answers(*runtime);
+      await_replies(*runtime);
       check(runtime->balances());
     }
-    const double seconds = static_cast<double>(in_ns(last_answer_ - start_)) / 1e9;
-    result_.answered_per_s = static_cast<double>(sent_ - warm_up_transactions) / seconds;
+    const double seconds = static_cast<double>(in_ns(last_reply_ - start_)) / 1e9;
+    result_.replies_per_s = static_cast<double>(sent_ - warm_up_transactions) / seconds;
     return result_;
   }
 
  private:
-  [[nodiscard]] std::uint64_t answered() const { return answered_.load(std::memory_order_acquire); }
+  [[nodiscard]] std::uint64_t replied() const { return replied_.load(std::memory_order_acquire); }
   [[nodiscard]] std::uint64_t in_ns(std::uint64_t elapsed_ticks) const {
     return static_cast<std::uint64_t>(static_cast<double>(elapsed_ticks) / ticks_per_ns_);
   }
@@ -108,7 +108,7 @@ class Load final : public Answers {
     while (sent_ < end) {
       const std::uint64_t now = ticks();
       if (now > give_up_at) break;
-      for (int i = 0; i < sends_per_turn && sent_ < end && planned_at(sent_) <= now; ++i) {
+      for (int i = 0; i < sends_per_poll && sent_ < end && planned_at(sent_) <= now; ++i) {
         if (!send_next(runtime)) break;
       }
       runtime.turn();
@@ -118,8 +118,8 @@ class Load final : public Answers {
 
   void send_by_window(ActorRuntime& runtime, std::uint64_t end, std::uint64_t window, std::uint64_t until) {
     while (sent_ < end && ticks() < until) {
-      const std::uint64_t room = window - (sent_ - answered());
-      for (std::uint64_t i = 0; i < std::min<std::uint64_t>(room, sends_per_turn) && sent_ < end; ++i) {
+      const std::uint64_t room = window - (sent_ - replied());
+      for (std::uint64_t i = 0; i < std::min<std::uint64_t>(room, sends_per_poll) && sent_ < end; ++i) {
         sent_at_.of(sent_) = ticks();
         if (!send_next(runtime)) break;
       }
@@ -127,17 +127,17 @@ class Load final : public Answers {
     }
   }
 
-  void await_answers(ActorRuntime& runtime) {
+  void await_replies(ActorRuntime& runtime) {
     const std::uint64_t give_up_at = ticks() + in_ticks(longest_wait_s);
-    while (answered() < sent_) {
+    while (replied() < sent_) {
       runtime.turn();
       if (ticks() > give_up_at)
-        give_up(contestant_.name, fmt::format("{} of {} transactions were answered", answered(), sent_));
+        give_up(contestant_.name, fmt::format("{} of {} transactions were answered", replied(), sent_));
     }
   }
 
   void check(const std::vector<std::int64_t>& balances) const {
-    if (answered() != sent_ || disordered_ || numbers_ != sent_ * (sent_ - 1) / 2)
+    if (replied() != sent_ || disordered_ || numbers_ != sent_ * (sent_ - 1) / 2)
       give_up(contestant_.name, "a transaction was answered twice, never, or out of order");
     std::vector<Accounts> expected(contestant_.actors);
     TransactionStream stream;
@@ -160,9 +160,9 @@ class Load final : public Answers {
   // What take() writes.
   bool disordered_ = false;
   std::uint64_t numbers_ = 0;
-  std::uint64_t last_answer_ = 0;
+  std::uint64_t last_reply_ = 0;
   LoadRun result_;
-  alignas(128) std::atomic<std::uint64_t> answered_{0};
+  alignas(128) std::atomic<std::uint64_t> replied_{0};
 };
 
 }  // namespace

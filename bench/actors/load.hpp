@@ -20,7 +20,7 @@ namespace lockstep::bench {
 
 struct Contestant {
   std::string name;
-  std::function<std::unique_ptr<ActorRuntime>(Answers&)> make;
+  std::function<std::unique_ptr<ActorRuntime>(Replies&)> make;
   unsigned actors = 1;  ///< a transaction is for the actor of its number modulo this
 };
 
@@ -32,7 +32,7 @@ struct LoadPlan {
 
 struct LoadRun {
   Histogram latency_ns;
-  double answered_per_s = 0;  ///< from the start to the last answer
+  double replies_per_s = 0;  ///< from the start to the last answer
   bool behind = false;        ///< the sender could not keep to the plan: what it was to send took it a quarter longer
 };
 

@@ -55,8 +55,8 @@ Genesis genesis_of_tellers() {
 
 class LockstepRuntime final : public ActorRuntime {
  public:
-  LockstepRuntime(Answers& answers, const LockstepShape& shape)
-      : answers_(answers),
+  LockstepRuntime(Replies& responses, const LockstepShape& shape)
+      : replies_(responses),
         shape_(shape),
         execution_(tellers(), genesis_of_tellers(),
                    {.executors = shape.executors, .perimeters = 1, .slabs = 16, .max_batch_bytes = 256U << 10}),
@@ -97,7 +97,7 @@ class LockstepRuntime final : public ActorRuntime {
     BatchPool& pool = execution_.pool();
     pool.written().publish(pool.sealed());
     pool.committed().publish(pool.sealed());
-    while (execution_.board().poll()) {
+    while (execution_.collector().poll()) {
     }
     for (unsigned i = 0; i < shape_.executors; ++i) take_replies(i);
   }
@@ -119,7 +119,7 @@ class LockstepRuntime final : public ActorRuntime {
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       const auto& reply = *reinterpret_cast<const ReplyFrame*>(frame.data());
       LOCKSTEP_ASSERT(reply.outcome == Outcome::reply, "every transaction is answered");
-      answers_.take(reply.request, reply.message_type == message_id<bank::Transferred>);
+      replies_.take(reply.request, reply.message_type == message_id<bank::Transferred>);
       replies.release();
     }
     replies.flush();
@@ -149,7 +149,7 @@ class LockstepRuntime final : public ActorRuntime {
     return amount;
   }
 
-  Answers& answers_;
+  Replies& replies_;
   LockstepShape shape_;
   SystemClock clock_;
   Execution execution_;
@@ -161,8 +161,8 @@ class LockstepRuntime final : public ActorRuntime {
 
 }  // namespace
 
-std::unique_ptr<ActorRuntime> make_lockstep(Answers& answers, const LockstepShape& shape) {
-  return std::make_unique<LockstepRuntime>(answers, shape);
+std::unique_ptr<ActorRuntime> make_lockstep(Replies& responses, const LockstepShape& shape) {
+  return std::make_unique<LockstepRuntime>(responses, shape);
 }
 
 }  // namespace lockstep::bench

@@ -18,6 +18,6 @@ struct LockstepShape {
   unsigned actors = 1;
 };
 
-std::unique_ptr<ActorRuntime> make_lockstep(Answers& answers, const LockstepShape& shape);
+std::unique_ptr<ActorRuntime> make_lockstep(Replies& responses, const LockstepShape& shape);
 
 }  // namespace lockstep::bench

@@ -62,7 +62,7 @@ class Pool {
 
  private:
   /// Messages of one actor before another gets the thread.
-  static constexpr int messages_per_turn = 64;
+  static constexpr int messages_per_poll = 64;
 
   void make_ready(Actor& actor) {
     {
@@ -86,7 +86,7 @@ class Pool {
 
   /// True when the actor has mail left.
   static bool take_turn(Actor& actor) {
-    for (int i = 0; i < messages_per_turn; ++i) {
+    for (int i = 0; i < messages_per_poll; ++i) {
       Message message;
       {
         const std::scoped_lock lock(actor.mutex_);
@@ -111,11 +111,11 @@ class Pool {
 
 class Receiver final : public Actor {
  public:
-  explicit Receiver(Answers& answers) : answers_(answers) {}
-  void on(const Message& message) override { answers_.take(message.transaction.number, message.accepted); }
+  explicit Receiver(Replies& replies) : replies_(replies) {}
+  void on(const Message& message) override { replies_.take(message.transaction.number, message.accepted); }
 
  private:
-  Answers& answers_;
+  Replies& replies_;
 };
 
 class Teller final : public Actor {
@@ -134,7 +134,7 @@ class Teller final : public Actor {
 
 class MutexPool final : public ActorRuntime {
  public:
-  MutexPool(Answers& answers, unsigned threads) : receiver_(answers), teller_(pool_, receiver_), pool_(threads) {}
+  MutexPool(Replies& replies, unsigned threads) : receiver_(replies), teller_(pool_, receiver_), pool_(threads) {}
   bool send(const Transaction& transaction) override {
     pool_.post(teller_, {transaction, false});
     return true;
@@ -150,8 +150,8 @@ class MutexPool final : public ActorRuntime {
 
 }  // namespace
 
-std::unique_ptr<ActorRuntime> make_mutex_pool(Answers& answers, unsigned threads) {
-  return std::make_unique<MutexPool>(answers, threads);
+std::unique_ptr<ActorRuntime> make_mutex_pool(Replies& replies, unsigned threads) {
+  return std::make_unique<MutexPool>(replies, threads);
 }
 
 }  // namespace lockstep::bench

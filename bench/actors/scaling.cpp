@@ -33,7 +33,7 @@ struct Degree {
 std::vector<Degree> in_flight_degrees() {
   std::vector<Degree> degrees;
   for (unsigned window = 1; window <= 64; window *= 2) {
-    degrees.push_back({window, {"lockstep", [](Answers& answers) { return make_lockstep(answers, {}); }}, window});
+    degrees.push_back({window, {"lockstep", [](Replies& replies) { return make_lockstep(replies, {}); }}, window});
   }
   return degrees;
 }
@@ -45,8 +45,8 @@ std::vector<Degree> executor_degrees() {
   for (unsigned executors = 1; executors <= most; ++executors) {
     degrees.push_back({executors,
                        {"lockstep",
-                        [executors](Answers& answers) {
-                          return make_lockstep(answers, {.executors = executors, .actors = scaled_actors});
+                        [executors](Replies& replies) {
+                          return make_lockstep(replies, {.executors = executors, .actors = scaled_actors});
                         },
                         scaled_actors},
                        window_per_executor * executors});
@@ -65,7 +65,7 @@ void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) 
   do {
     for (Degree& degree : degrees) {
       const LoadPlan plan{.rate_per_s = 0, .window = degree.window, .seconds = sample_seconds};
-      degree.rates_per_s.push_back(run_load(degree.contestant, plan, ticks_per_ns).answered_per_s);
+      degree.rates_per_s.push_back(run_load(degree.contestant, plan, ticks_per_ns).replies_per_s);
     }
   } while (std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count() < seconds);
 }

@@ -65,10 +65,10 @@ class Actor {
 
 class TbbPool final : public ActorRuntime {
  public:
-  TbbPool(Answers& answers, unsigned threads)
+  TbbPool(Replies& replies, unsigned threads)
       : parallelism_(tbb::global_control::max_allowed_parallelism, threads + 1),
         arena_(static_cast<int>(threads), 0),
-        receiver_(arena_, Receive{answers}),
+        receiver_(arena_, Receive{replies}),
         teller_(arena_, Apply{accounts_, receiver_}) {}
 
   bool send(const Transaction& transaction) override {
@@ -80,8 +80,8 @@ class TbbPool final : public ActorRuntime {
 
  private:
   struct Receive {
-    Answers& answers;
-    void operator()(const Message& message) const { answers.take(message.transaction.number, message.accepted); }
+    Replies& replies;
+    void operator()(const Message& message) const { replies.take(message.transaction.number, message.accepted); }
   };
   struct Apply {
     Accounts& accounts;
@@ -100,8 +100,8 @@ class TbbPool final : public ActorRuntime {
 
 }  // namespace
 
-std::unique_ptr<ActorRuntime> make_tbb_pool(Answers& answers, unsigned threads) {
-  return std::make_unique<TbbPool>(answers, threads);
+std::unique_ptr<ActorRuntime> make_tbb_pool(Replies& replies, unsigned threads) {
+  return std::make_unique<TbbPool>(replies, threads);
 }
 
 }  // namespace lockstep::bench

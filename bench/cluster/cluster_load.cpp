@@ -43,8 +43,8 @@ class KvWorkload final : public Workload {
 
 LoadResult load_lockstep(const LoadOptions& options) {
   LoadResult result = need(run_load(options, [](std::uint32_t) { return std::make_unique<KvWorkload>(); }));
-  if (!result.complete() || result.refused + result.trapped != 0)
-    give_up(fmt::format("of {} requests {} were answered: {} {}", options.requests, result.answered, result.ended_by,
+  if (!result.complete() || result.rejected + result.trapped != 0)
+    give_up(fmt::format("of {} requests {} were answered: {} {}", options.requests, result.replied, result.ended_by,
                         result.first_error));
   return result;
 }

@@ -90,7 +90,7 @@ class EtcdSession final : public PeerSession {
     std::string body = {};
     std::size_t read = 0;
     std::string status = {};  ///< grpc-status, of the trailers
-    bool has_answer = false;
+    bool has_reply = false;
   };
 
   void flush(std::string& out) {
@@ -128,14 +128,14 @@ class EtcdSession final : public PeerSession {
 
   static int on_data(nghttp2_session*, std::uint8_t, std::int32_t stream, const std::uint8_t*, std::size_t,
                      void* self) {
-    static_cast<EtcdSession*>(self)->put_of(stream).has_answer = true;
+    static_cast<EtcdSession*>(self)->put_of(stream).has_reply = true;
     return 0;
   }
 
   static int on_close(nghttp2_session* session, std::int32_t stream, std::uint32_t error, void* self) {
     auto* const here = static_cast<EtcdSession*>(self);
     const Put& put = here->put_of(stream);
-    if (error != 0 || put.status != "0" || !put.has_answer)
+    if (error != 0 || put.status != "0" || !put.has_reply)
       give_up(fmt::format("etcd refused a put: HTTP/2 error {}, gRPC status '{}'", error, put.status));
     (*here->acknowledged_)(static_cast<std::uint32_t>(
         reinterpret_cast<std::uintptr_t>(nghttp2_session_get_stream_user_data(session, stream))));

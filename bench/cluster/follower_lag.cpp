@@ -32,9 +32,9 @@ Client connect(const char* port) {
   return std::move(*client);
 }
 
-std::int64_t balance_in(const ClientResult<Answer>& answer) {
-  if (!answer) give_up(answer.error().message);
-  const auto* const balance = answer->as<::bank::Balance>();
+std::int64_t balance_in(const ClientResult<Reply>& reply) {
+  if (!reply) give_up(reply.error().message);
+  const auto* const balance = reply->as<::bank::Balance>();
   if (balance == nullptr) give_up("what was answered is no balance");
   return balance->amount();
 }
@@ -56,14 +56,14 @@ void measure(Client& leader, Client& follower, int deposits) {
     while (true) {
       const std::int64_t asked_ns = clock.steady_ns();
       const std::int64_t told = balance_in(follower.query_stale<::bank::GetBalance>(branch, account));
-      const std::int64_t answered_ns = clock.steady_ns();
-      question_ns.add(static_cast<std::uint64_t>(answered_ns - asked_ns));
+      const std::int64_t replied_ns = clock.steady_ns();
+      question_ns.add(static_cast<std::uint64_t>(replied_ns - asked_ns));
       if (told > balance) give_up("a follower told of more than there is");
       if (told == balance) {
-        lag_ns.add(static_cast<std::uint64_t>(answered_ns - acknowledged_ns));
+        lag_ns.add(static_cast<std::uint64_t>(replied_ns - acknowledged_ns));
         break;
       }
-      if (answered_ns - acknowledged_ns > patience_ns) give_up("a follower did not follow");
+      if (replied_ns - acknowledged_ns > patience_ns) give_up("a follower did not follow");
     }
   }
   const auto us = [](const Histogram& times_ns, double percent) {

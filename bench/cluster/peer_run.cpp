@@ -47,15 +47,15 @@ class PeerLoad {
   }
 
   LoadResult run() {
-    start_ns_ = last_answer_ns_ = clock_.steady_ns();
-    while (result_.answered < options_.requests) {
+    start_ns_ = last_reply_ns_ = clock_.steady_ns();
+    while (result_.replied < options_.requests) {
       const std::int64_t next_plan_ns = send_due();
       wait(next_plan_ns);
-      if (result_.sent != result_.answered && clock_.steady_ns() - last_answer_ns_ > options_.patience_ns)
+      if (result_.sent != result_.replied && clock_.steady_ns() - last_reply_ns_ > options_.patience_ns)
         give_up(fmt::format("no answer within {} s; {} of {} came", options_.patience_ns / 1'000'000'000,
-                            result_.answered, options_.requests));
+                            result_.replied, options_.requests));
     }
-    result_.elapsed_ns = last_answer_ns_ - start_ns_;
+    result_.elapsed_ns = last_reply_ns_ - start_ns_;
     return result_;
   }
 
@@ -112,7 +112,7 @@ class PeerLoad {
     connection.planned_ns[slot] = timed_from_ns;
     connection.session->request(slot, connection.next_request, connection.output);
     connection.next_request += options_.connections;
-    if (result_.sent++ == result_.answered) last_answer_ns_ = std::max(last_answer_ns_, timed_from_ns);
+    if (result_.sent++ == result_.replied) last_reply_ns_ = std::max(last_reply_ns_, timed_from_ns);
   }
 
   void write(Connection& connection) {
@@ -153,8 +153,8 @@ class PeerLoad {
             result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - connection.planned_ns[slot]));
             connection.planned_ns[slot] = 0;
             connection.free_slots.push_back(slot);
-            ++result_.answered;
-            last_answer_ns_ = now_ns;
+            ++result_.replied;
+            last_reply_ns_ = now_ns;
           },
           connection.output);
     }
@@ -166,7 +166,7 @@ class PeerLoad {
   std::vector<Connection> connections_;
   std::array<char, 1U << 16U> buffer_{};
   std::int64_t start_ns_ = 0;
-  std::int64_t last_answer_ns_ = 0;
+  std::int64_t last_reply_ns_ = 0;
   LoadResult result_;
 };
 

@@ -21,27 +21,27 @@ std::uint64_t calibrate_work(std::uint64_t nanoseconds) {
 std::size_t Connection::received(std::size_t bytes, std::uint64_t work_rounds) {
   filled_ += bytes;
   std::size_t replies = 0;
-  for (; filled_ - answered_ >= message_bytes; answered_ += message_bytes, ++replies) {
+  for (; filled_ - replied_ >= message_bytes; replied_ += message_bytes, ++replies) {
     Message message;
-    std::memcpy(&message, filling() + answered_, sizeof message);
+    std::memcpy(&message, filling() + replied_, sizeof message);
     LOCKSTEP_ASSERT(is_well_formed(message, MessageKind::request), "the service got something that is no request");
     work(work_rounds);
     message.kind = MessageKind::reply;
-    message.answer = answer_to(message);
-    std::memcpy(filling() + answered_, &message, sizeof message);
+    message.response = reply_to(message);
+    std::memcpy(filling() + replied_, &message, sizeof message);
   }
   return replies;
 }
 
 std::span<const std::byte> Connection::start_send() {
   LOCKSTEP_ASSERT(can_send(), "one send of a connection at a time");
-  const std::span<const std::byte> replies{filling(), answered_};
-  const std::size_t rest = filled_ - answered_;
+  const std::span<const std::byte> replies{filling(), replied_};
+  const std::size_t rest = filled_ - replied_;
   current_ = (current_ + 1) % buffers;
   ++held_;
   std::memcpy(filling(), replies.data() + replies.size(), rest);
   filled_ = rest;
-  answered_ = 0;
+  replied_ = 0;
   sending_ = true;
   return replies;
 }

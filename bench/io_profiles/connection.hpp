@@ -50,7 +50,7 @@ class Connection {
   }
 
   /// There are replies, none is being sent, and another buffer is free to fill meanwhile.
-  [[nodiscard]] bool can_send() const { return answered_ > 0 && !sending_ && held_ + 1 < buffers; }
+  [[nodiscard]] bool can_send() const { return replied_ > 0 && !sending_ && held_ + 1 < buffers; }
   [[nodiscard]] bool is_sending() const { return sending_; }
   /// Takes all replies for one send; they stay in place until released(). Only when can_send().
   [[nodiscard]] std::span<const std::byte> start_send();
@@ -66,7 +66,7 @@ class Connection {
   std::byte* memory_;
   std::size_t current_ = 0;   // the buffer that fills
   std::size_t filled_ = 0;    // bytes in it
-  std::size_t answered_ = 0;  // of these, whole replies
+  std::size_t replied_ = 0;  // of these, whole replies
   std::size_t held_ = 0;      // buffers before the current one that are not released
   bool sending_ = false;
 };

@@ -113,7 +113,7 @@ std::int64_t LoadClient::ask_as_planned() {
   };
   const std::int64_t now = now_ns();
   while (plan_ns() <= now && plan_ns() < end_ns_) {
-    Link* const link = link_with_room();
+    Link* const link = link_with_capacity();
     if (link == nullptr) return no_time;
     ask(*link, plan_ns());
     ++planned_;
@@ -121,7 +121,7 @@ std::int64_t LoadClient::ask_as_planned() {
   return plan_ns() < end_ns_ ? plan_ns() : under_way_ > 0 ? no_time : end_ns_;
 }
 
-LoadClient::Link* LoadClient::link_with_room() {
+LoadClient::Link* LoadClient::link_with_capacity() {
   for (std::size_t tried = 0; tried < links_.size(); ++tried) {
     Link& link = links_[next_link_];
     next_link_ = (next_link_ + 1) % links_.size();
@@ -174,9 +174,9 @@ void LoadClient::take(Link& link, const Message& reply, std::int64_t now_ns) {
   const Asked& asked = link.asked[link.first];
   const Message request = request_of(asked.number);
   if (!is_well_formed(reply, MessageKind::reply) || reply.number != request.number ||
-      reply.payload != request.payload || reply.answer != answer_to(request))
+      reply.payload != request.payload || reply.response != reply_to(request))
     give_up(fmt::format("request {} got a wrong reply: number {}, answer {:#x} instead of {:#x}", request.number,
-                        reply.number, reply.answer, answer_to(request)));
+                        reply.number, reply.response, reply_to(request)));
   window_.latencies_ns.add(static_cast<std::uint64_t>(now_ns - asked.since_ns));
   ++window_.requests;
   link.first = (link.first + 1) % load_.depth;

@@ -62,7 +62,7 @@ class LoadClient {
   void ask_flat_out(Link& link);
   /// Asks what is due; returns when the next is, or no_time when a reply must come first.
   std::int64_t ask_as_planned();
-  Link* link_with_room();
+  Link* link_with_capacity();
   void send(Link& link);
   void wait(std::int64_t until_ns);
   void receive(Link& link);

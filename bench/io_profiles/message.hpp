@@ -23,12 +23,12 @@ struct Message {
   std::uint32_t length;  ///< bytes behind this field: 60
   MessageKind kind;
   std::uint64_t number;  ///< of the request; counts up on each connection, in steps of its own
-  std::uint64_t answer;  ///< 0 in a request
+  std::uint64_t response;  ///< 0 in a request
   std::array<std::uint64_t, 5> payload;
 };
 inline constexpr std::size_t message_bytes = 64;
 static_assert(sizeof(Message) == message_bytes);
-static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && offsetof(Message, answer) == 16 &&
+static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && offsetof(Message, response) == 16 &&
               offsetof(Message, payload) == 24);
 
 /// The finalizer of SplitMix64 (Steele, Lea, Flood 2014).
@@ -45,10 +45,10 @@ static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && 
 }
 
 /// What the reply to `request` holds as its answer.
-[[nodiscard]] inline std::uint64_t answer_to(const Message& request) {
-  std::uint64_t answer = request.number;
-  for (const std::uint64_t word : request.payload) answer = mix(answer ^ word);
-  return answer;
+[[nodiscard]] inline std::uint64_t reply_to(const Message& request) {
+  std::uint64_t response = request.number;
+  for (const std::uint64_t word : request.payload) response = mix(response ^ word);
+  return response;
 }
 
 [[nodiscard]] inline bool is_well_formed(const Message& message, MessageKind kind) {

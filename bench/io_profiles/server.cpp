@@ -155,9 +155,9 @@ void ServerProcess::wait_until_ready() {
 ServerUsage ServerProcess::usage() {
   const char question = '?';
   write_all(control_.get(), &question, sizeof question);
-  ServerUsage answer;
-  receive(&answer, sizeof answer);
-  return answer;
+  ServerUsage reply;
+  receive(&reply, sizeof reply);
+  return reply;
 }
 
 void ServerProcess::receive(void* to, std::size_t bytes) {

@@ -18,7 +18,7 @@
 #include "journal/testing/batches.hpp"
 #include "journal/write/writer.hpp"
 #include "runtime/io/reactor.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -54,11 +54,11 @@ class FreshJournal {
         reactor_(need(io::make_reactor(io::Backend::automatic))),
         writer_(need(JournalWriter::open(
             reactor_->disk(), need(recover(reactor_->disk(), {.directory = directory})),
-            {.segment_bytes = segment_bytes, .max_inflight = in_flight, .spare_segments = 1}, {}))) {
+            {.segment_bytes = segment_bytes, .max_inflight = in_flight, .preallocated_segments = 1}, {}))) {
     constexpr std::int64_t quiet_ns = 20'000'000;
     // A segment gets its name when it is whole; the hard state that counts it is stored behind that.
     for (std::int64_t busy_ns = now_ns(); now_ns() - busy_ns < quiet_ns || !writer_->can_append();)
-      if (turn_or_wait(1'000'000) != 0 || segments_in(directory_) < 2) busy_ns = now_ns();
+      if (poll_or_wait(1'000'000) != 0 || segments_in(directory_) < 2) busy_ns = now_ns();
   }
   ~FreshJournal() { std::filesystem::remove_all(directory_); }
   FreshJournal(const FreshJournal&) = delete;
@@ -71,7 +71,7 @@ class FreshJournal {
     return done;
   }
   /// A turn, and when it did nothing, sleep until there is something to do; how much it did.
-  int turn_or_wait(std::int64_t timeout_ns = -1) {
+  int poll_or_wait(std::int64_t timeout_ns = -1) {
     const int done = turn();
     if (done == 0) reactor_->wait(timeout_ns);
     return done;
@@ -147,7 +147,7 @@ class RawFile {
   std::span<const std::byte> source_;
   std::uint32_t block_bytes_;
   std::uint64_t offset_ = 0;
-  io::Ring ring_;
+  io::IoUring ring_;
 };
 
 }  // namespace
@@ -188,7 +188,7 @@ double DurableLoad::journal_seconds(const std::string& directory) const {
       writer.append(blocks_->batches[appended++].view());
       journal.turn();
     } else {
-      journal.turn_or_wait();
+      journal.poll_or_wait();
     }
   }
   const double seconds = seconds_since(began_ns);
@@ -222,10 +222,10 @@ Histogram DurableLoad::journal_latency_ns(const std::string& directory) const {
   JournalWriter& writer = journal.writer();
   Histogram latency_ns;
   for (const OwnedBatch& batch : blocks_->batches) {
-    while (!writer.can_append()) journal.turn_or_wait();
+    while (!writer.can_append()) journal.poll_or_wait();
     const std::int64_t began_ns = SystemClock{}.steady_ns();
     writer.append(batch.view());
-    while (writer.durable_index() < batch.header.index) journal.turn_or_wait();
+    while (writer.durable_index() < batch.header.index) journal.poll_or_wait();
     latency_ns.add(static_cast<std::uint64_t>(SystemClock{}.steady_ns() - began_ns));
   }
   journal.check(blocks_->batches);

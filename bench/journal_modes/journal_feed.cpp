@@ -30,7 +30,7 @@ class JournalThread {
   explicit JournalThread(const std::string& directory)
       : reactor_(need(io::make_reactor(io::Backend::automatic))),
         writer_(need(JournalWriter::open(reactor_->disk(), need(recover(reactor_->disk(), {.directory = directory})),
-                                         {.spare_segments = 1}, {}))),
+                                         {.preallocated_segments = 1}, {}))),
         pool_({.slabs = 16, .max_batch_bytes = 1U << 20U}),
         agent_(*writer_, pool_, Durability::fsync) {
     thread_ = std::thread([this] { run(); });
@@ -61,7 +61,7 @@ class JournalThread {
   }
   /// Sleeps when there is nothing to do, though nobody wakes it: a thread that spins here, at a real-time priority even
   /// one that yields, keeps the disk's completions from this CPU.
-  int turn_or_wait() {
+  int poll_or_wait() {
     constexpr std::int64_t look_again_ns = 20'000;
     const int done = turn();
     if (done == 0) reactor_->wait(look_again_ns);
@@ -71,9 +71,9 @@ class JournalThread {
     // Until there are two segments, and nobody makes another.
     constexpr std::int64_t quiet_ns = 50'000'000;
     for (std::int64_t busy_ns = clock_.steady_ns(); clock_.steady_ns() - busy_ns < quiet_ns || !writer_->can_append();)
-      if (turn_or_wait() != 0) busy_ns = clock_.steady_ns();
+      if (poll_or_wait() != 0) busy_ns = clock_.steady_ns();
     ready_.store(true, std::memory_order_release);
-    while (!stop_.load(std::memory_order_acquire)) turn_or_wait();
+    while (!stop_.load(std::memory_order_acquire)) poll_or_wait();
     need(writer_->close([this] { reactor_->turn(); }));
   }
 

@@ -69,16 +69,16 @@ class Load {
   }
 
   void run() {
-    while (greeted_ < connections_.size()) turn();
+    while (handshake_done_ < connections_.size()) turn();
     started_ns_ = clock_.steady_ns();
     for (Connection& connection : connections_) send_next(connection);
-    while (answered_ < options_.requests) turn();
+    while (replied_ < options_.requests) turn();
     const double seconds = static_cast<double>(clock_.steady_ns() - started_ns_) / 1e9;
     const auto us = [&](double percent) { return static_cast<double>(latency_ns_.percentile(percent)) / 1000; };
     fmt::print(
         "{{\"requests\":{},\"rate\":{:.1f},\"p50\":{:.1f},\"p90\":{:.1f},\"p99\":{:.1f},\"p99.9\":{:.1f},\"max\":{:.1f}"
         "}}\n",
-        answered_, static_cast<double>(answered_) / seconds, us(50), us(90), us(99), us(99.9), us(100));
+        replied_, static_cast<double>(replied_) / seconds, us(50), us(90), us(99), us(99.9), us(100));
     if (options_.hgrm.empty()) return;
     if (const auto written = write_file(options_.hgrm, latency_ns_.hgrm(1000)); !written)
       give_up(written.error().message);
@@ -103,7 +103,7 @@ class Load {
     if (::epoll_ctl(poll_.get(), EPOLL_CTL_ADD, fd, &event) != 0) give_up_on("epoll_ctl");
     connection.output = protocol_->hello(number);
     connection.greets = !connection.output.empty();
-    greeted_ += connection.greets ? 0 : 1;
+    handshake_done_ += connection.greets ? 0 : 1;
     write(connection);
   }
 
@@ -112,7 +112,7 @@ class Load {
     const int ready = ::epoll_wait(poll_.get(), events.data(), static_cast<int>(events.size()), 1000);
     if (ready < 0 && errno != EINTR) give_up_on("epoll_wait");
     if (static_cast<double>(clock_.steady_ns() - created_ns_) > options_.seconds * 1e9)
-      give_up(fmt::format("{} of {} requests were answered in {} s", answered_, options_.requests, options_.seconds));
+      give_up(fmt::format("{} of {} requests were answered in {} s", replied_, options_.requests, options_.seconds));
     for (int i = 0; i < ready; ++i) {
       Connection& connection = connections_[events[static_cast<std::size_t>(i)].data.u32];
       if (!connection.output.empty()) write(connection);
@@ -160,22 +160,22 @@ class Load {
       const Received received = protocol_->look_at(std::string_view(connection.input).substr(done), connection.output);
       if (received.kind == Received::Kind::part) break;
       done += received.bytes;
-      if (received.kind == Received::Kind::answer) take_answer(connection);
+      if (received.kind == Received::Kind::reply) take_reply(connection);
     }
     connection.input.erase(0, done);
     if (!connection.output.empty()) write(connection);
     if (connection.awaited == 0 && started_ns_ != 0 && issued_ < options_.requests) send_next(connection);
   }
 
-  void take_answer(Connection& connection) {
+  void take_reply(Connection& connection) {
     if (connection.greets) {
       connection.greets = false;
-      ++greeted_;
+      ++handshake_done_;
       return;
     }
     if (connection.awaited == 0) give_up("an answer came that nobody asked for");
     --connection.awaited;
-    ++answered_;
+    ++replied_;
     latency_ns_.add(static_cast<std::uint64_t>(clock_.steady_ns() - connection.sent_ns));
   }
 
@@ -186,10 +186,10 @@ class Load {
   Descriptor poll_;
   std::vector<Connection> connections_;
   std::array<char, 1U << 16U> buffer_{};
-  std::size_t greeted_ = 0;
+  std::size_t handshake_done_ = 0;
   std::int64_t started_ns_ = 0;
   std::uint64_t issued_ = 0;
-  std::uint64_t answered_ = 0;
+  std::uint64_t replied_ = 0;
   std::uint64_t random_ = 1;
   Histogram latency_ns_;
 };

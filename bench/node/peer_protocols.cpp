@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::string_view value = "xxx";
 
-[[noreturn]] void refuse(std::string_view peer, std::string_view what) {
+[[noreturn]] void reject(std::string_view peer, std::string_view what) {
   fmt::print(stderr, "peer_load: {} answered: {}\n", peer, what.substr(0, 400));
   std::exit(1);
 }
@@ -21,7 +21,7 @@ constexpr std::string_view value = "xxx";
 std::size_t number_at(std::string_view peer, std::string_view text) {
   std::size_t number = 0;
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), number);
-  if (error != std::errc() || end == text.data()) refuse(peer, text);
+  if (error != std::errc() || end == text.data()) reject(peer, text);
   return number;
 }
 
@@ -47,11 +47,11 @@ class Nats final : public PeerProtocol {
       if (input.size() < line_bytes + payload_bytes + 2) return {};
       const std::string_view payload = input.substr(line_bytes, payload_bytes);
       if (!payload.starts_with("{\"stream\":") || payload.find("\"seq\":") == std::string_view::npos)
-        refuse("nats-server", payload);
-      return {Received::Kind::answer, line_bytes + payload_bytes + 2};
+        reject("nats-server", payload);
+      return {Received::Kind::response, line_bytes + payload_bytes + 2};
     }
-    if (line == "PONG") return {Received::Kind::answer, line_bytes};
-    if (line.starts_with("-ERR")) refuse("nats-server", line);
+    if (line == "PONG") return {Received::Kind::response, line_bytes};
+    if (line.starts_with("-ERR")) reject("nats-server", line);
     if (line == "PING") reply += "PONG\r\n";
     return {Received::Kind::other, line_bytes};  // INFO
   }
@@ -86,12 +86,12 @@ class Etcd final : public PeerProtocol {
     if (head_end == std::string_view::npos) return {};
     const std::string_view head = input.substr(0, head_end);
     const std::size_t length_at = head.find(length_name);
-    if (!head.starts_with("HTTP/1.1 200") || length_at == std::string_view::npos) refuse("etcd", input);
+    if (!head.starts_with("HTTP/1.1 200") || length_at == std::string_view::npos) reject("etcd", input);
     const std::size_t body_bytes = number_at("etcd", head.substr(length_at + length_name.size()));
     if (input.size() < head_end + 4 + body_bytes) return {};
     const std::string_view body = input.substr(head_end + 4, body_bytes);
-    if (body.find("\"revision\":") == std::string_view::npos) refuse("etcd", body);
-    return {Received::Kind::answer, head_end + 4 + body_bytes};
+    if (body.find("\"revision\":") == std::string_view::npos) reject("etcd", body);
+    return {Received::Kind::response, head_end + 4 + body_bytes};
   }
 };
 

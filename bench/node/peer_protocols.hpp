@@ -21,7 +21,7 @@ namespace lockstep::bench {
 
 /// What lies at the beginning of what a connection has received.
 struct Received {
-  enum class Kind : std::uint8_t { part, answer, other };  ///< `part`: it has not come as a whole yet
+  enum class Kind : std::uint8_t { part, response, other };  ///< `part`: it has not come as a whole yet
   Kind kind = Kind::part;
   std::size_t bytes = 0;  ///< that it takes
 };

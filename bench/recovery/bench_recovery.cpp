@@ -21,7 +21,7 @@
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/history_start.hpp"
+#include "replay/replay_start.hpp"
 #include "runtime/core/runner.hpp"
 
 namespace lockstep::bench {
@@ -51,7 +51,7 @@ struct Batches {
   explicit Batches(const std::string& directory) {
     PosixDisk disk;
     auto reader = need(JournalReader::open(
-        disk, directory, need(find_history_start(disk, directory, StartFrom::newest_snapshot)).position.index + 1));
+        disk, directory, need(find_replay_start(disk, directory, StartFrom::newest_snapshot)).position.index + 1));
     while (const auto batch = need(reader.next())) {
       headers.push_back(*batch->header);
       payloads.emplace_back(batch->payload.begin(), batch->payload.end());
@@ -64,7 +64,7 @@ struct Batches {
 /// The executor on a thread of its own, as a restart has it, fed from memory.
 double execute(const std::string& directory, const Batches& batches) {
   PosixDisk disk;
-  auto start = need(find_history_start(disk, directory, StartFrom::newest_snapshot));
+  auto start = need(find_replay_start(disk, directory, StartFrom::newest_snapshot));
   auto execution = need(start.execution(LedgerNode::application(), LedgerNode::genesis(),
                                         {.executors = 1, .slabs = 16, .max_batch_bytes = 256U << 10}));
   SystemClock clock;
@@ -84,12 +84,12 @@ double execute(const std::string& directory, const Batches& batches) {
       } else {
         std::this_thread::yield();
       }
-      while (execution->board().poll()) {
+      while (execution->collector().poll()) {
       }
       runner.notify();
     }
     while (pool.executed_by_all() < pool.sealed()) {
-      while (execution->board().poll()) {
+      while (execution->collector().poll()) {
       }
       std::this_thread::yield();
     }
@@ -108,7 +108,7 @@ int run(const Options& options) {
   const double mib = options.mib == 0 ? default_mib : options.mib;
   const std::string directory = std::filesystem::temp_directory_path() / fmt::format("lockstep-bench-{}", getpid());
   fmt::print("{}", describe_machine());
-  make_history(directory, static_cast<std::uint64_t>(mib * 1048576));
+  make_journal(directory, static_cast<std::uint64_t>(mib * 1048576));
   double total_mib = 0;
   for (const std::string& path : files_of(directory))
     total_mib += static_cast<double>(std::filesystem::file_size(path)) / 1048576;

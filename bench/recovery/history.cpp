@@ -18,7 +18,7 @@
 
 namespace lockstep::bench {
 
-SnapshotWritten make_history(const std::string& directory, std::uint64_t bytes) {
+SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) {
   PosixDisk disk;
   auto recovered = need(recover(disk, {.directory = directory}));
   const ClusterId cluster = recovered.hard_state.value().cluster_id;
@@ -27,7 +27,7 @@ SnapshotWritten make_history(const std::string& directory, std::uint64_t bytes) 
   Execution& execution = node.execution();
   auto writer = need(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
   JournalAgent journal(*writer, execution.pool(), Durability::write, execution.snapshots());
-  CheckpointAgent checkpoints(execution.board(), log, &execution.pool().written());
+  CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().written());
   SnapshotAgent snapshots(disk, execution, checkpoints,
                           {.directory = directory,
                            .cluster_id = cluster,
@@ -47,9 +47,9 @@ SnapshotWritten make_history(const std::string& directory, std::uint64_t bytes) 
     execution.agent(0).do_work(now);
     checkpoints.do_work(now);
     snapshots.do_work(now);
-    node.take_answers([](std::uint64_t) {});
-    if (wish == 0 && node.answered() > 100'000) wish = snapshots.ask();
-    if (wish != 0 && snapshots.answer().done == wish && behind_bytes == UINT64_MAX)
+    node.take_replies([](std::uint64_t) {});
+    if (wish == 0 && node.replied() > 100'000) wish = snapshots.ask();
+    if (wish != 0 && snapshots.reply().done == wish && behind_bytes == UINT64_MAX)
       behind_bytes = writer->counters().bytes;
   }
   while (execution.pool().executed_by_all() < execution.pool().sealed() ||
@@ -57,7 +57,7 @@ SnapshotWritten make_history(const std::string& directory, std::uint64_t bytes) 
     journal.do_work({0, clock.steady_ns()});
     execution.agent(0).do_work({});
     checkpoints.do_work({});
-    node.take_answers([](std::uint64_t) {});
+    node.take_replies([](std::uint64_t) {});
   }
   need(writer->close());
   return {snapshots.metrics().bytes_total.value(),

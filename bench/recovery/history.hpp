@@ -16,7 +16,7 @@ struct SnapshotWritten {
 };
 
 /// Writes the directory: some messages, a snapshot, then `bytes` of journal.
-SnapshotWritten make_history(const std::string& directory, std::uint64_t bytes);
+SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes);
 
 /// Its segments and snapshots, in order.
 [[nodiscard]] std::vector<std::string> files_of(const std::string& directory);

@@ -21,7 +21,7 @@
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/history_start.hpp"
+#include "replay/replay_start.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -118,13 +118,13 @@ void measure_snapshots(double seconds, Table& figures) {
   const double started_s = now_s();
   do {
     directory.clear();
-    const SnapshotWritten written = make_history(directory.path(), static_cast<std::uint64_t>(journal_mib * mib));
+    const SnapshotWritten written = make_journal(directory.path(), static_cast<std::uint64_t>(journal_mib * mib));
     if (written.bytes == 0) give_up("no snapshot was taken");
     rows[0].values.push_back(static_cast<double>(written.bytes) / mib / written.seconds);
     drop_from_cache(directory.path());
     PosixDisk disk;
     const double before_s = now_s();
-    auto start = need(find_history_start(disk, directory.path(), StartFrom::newest_snapshot));
+    auto start = need(find_replay_start(disk, directory.path(), StartFrom::newest_snapshot));
     const auto execution = need(start.execution(LedgerNode::application(), LedgerNode::genesis(), {}));
     rows[1].values.push_back(static_cast<double>(written.bytes) / mib / (now_s() - before_s));
   } while (now_s() - started_s < seconds);

@@ -17,7 +17,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/storage/journal_agent.hpp"
 #include "runtime/sequencer/sequencer.hpp"
-#include "replay/history_run.hpp"
+#include "replay/replay.hpp"
 #include "replay/recorded_roots.hpp"
 #include "runtime/core/runner.hpp"
 
@@ -80,7 +80,7 @@ class Recorder {
                    {.executors = 1, .perimeters = 1, .slabs = 16, .max_batch_bytes = max_batch_bytes}),
         sequencer_(execution_.pool(), {}, {.schema_id = bank_application().schema_id()}),
         journal_(*writer_, execution_.pool(), Durability::write),
-        checkpoints_(execution_.board(), log_, &execution_.pool().written()),
+        checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
         executor_({.name = "executor", .spin_ns = 100'000}, clock_, nullptr, {&execution_.agent(0)}) {
     sequencer_.add_due(execution_.due(0));
     sequencer_.append_genesis(encode(genesis_of_bank()), clock_.real_ns());
@@ -93,10 +93,10 @@ class Recorder {
     std::uint64_t sent = 0;
     while (writer_->counters().bytes < bytes) {
       const std::int64_t now_ns = clock_.real_ns();
-      for (int i = 0; i < sends_per_turn && send(messages[sent % messages.size()], now_ns); ++i) ++sent;
+      for (int i = 0; i < sends_per_poll && send(messages[sent % messages.size()], now_ns); ++i) ++sent;
       turn();
     }
-    while (answered_ < sent) turn();
+    while (replied_ < sent) turn();
     const double seconds = static_cast<double>(clock_.steady_ns() - started_ns) / 1e9;
     executor_.request_stop();
     executor_.join();
@@ -106,12 +106,12 @@ class Recorder {
     while (pool.written().read() < pool.sealed()) journal_.do_work({0, clock_.steady_ns()});
     const std::uint64_t written_bytes = writer_->counters().bytes;
     need(writer_->close());
-    LOCKSTEP_ASSERT(answered_ == sent, "every message is answered once");
+    LOCKSTEP_ASSERT(replied_ == sent, "every message is answered once");
     return {sent, written_bytes, seconds};
   }
 
  private:
-  static constexpr int sends_per_turn = 256;
+  static constexpr int sends_per_poll = 256;
 
   bool send(const Prepared& message, std::int64_t now_ns) {
     std::byte* const room = sequencer_.claim(message.header.length);
@@ -129,7 +129,7 @@ class Recorder {
     checkpoints_.do_work(now);
     ByteRing& replies = execution_.replies(0, 0);
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
-      ++answered_;
+      ++replied_;
       replies.release();
     }
     replies.flush();
@@ -145,7 +145,7 @@ class Recorder {
   JournalAgent journal_;
   CheckpointAgent checkpoints_;
   Runner executor_;
-  std::uint64_t answered_ = 0;
+  std::uint64_t replied_ = 0;
 };
 
 }  // namespace
@@ -162,10 +162,10 @@ double replay_bank(const std::string& directory, std::uint32_t executors, const 
   JournalReader reader = need(JournalReader::open(disk, directory));
   Execution execution(bank_application(), genesis_of_bank(),
                       {.executors = std::max(executors, 1U), .max_batch_bytes = max_batch_bytes});
-  HistoryRunOptions options;
+  ReplaySettings options;
   options.own_threads = executors != 0;
   options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
-  const HistoryRun run = need(run_history(reader, execution, clock, options));
+  const ReplayResult run = need(replay_journal(reader, execution, clock, options));
   const double seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
   need(recorded.compare_end(run.final_state));
   if (recorded.compared() == 0 || recorded.not_recorded() != 0 || run.handlers < recording.messages)

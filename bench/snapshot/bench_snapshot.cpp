@@ -47,7 +47,7 @@ class Bench {
  public:
   explicit Bench(const std::string& directory)
       : log_(std::move(*HashLog::open(disk_, directory, {}, 0, UINT64_MAX))),
-        checkpoints_(node_.execution().board(), log_, &node_.execution().pool().written()),
+        checkpoints_(node_.execution().collector(), log_, &node_.execution().pool().written()),
         snapshots_(snapshot_disk_, node_.execution(), checkpoints_,
                    {.directory = directory,
                     .genesis = encode(LedgerNode::genesis()),
@@ -61,7 +61,7 @@ class Bench {
     for (std::uint64_t i = 0; i < 2'000'000; ++i) {  // every page, with near certainty
       while (!node_.send(0, 0)) turn();
     }
-    while (node_.answered() < node_.sent()) turn();
+    while (node_.replied() < node_.sent()) turn();
   }
   ~Bench() {
     for (Runner* runner : {&executor_, &writer_}) runner->request_stop();
@@ -76,12 +76,12 @@ class Bench {
     const std::int64_t started_ns = clock_.steady_ns();
     std::int64_t planned = 0;  // messages sent
     const std::int64_t count = round_ns / interval_ns;
-    while (planned < count || node_.answered() < node_.sent()) {
+    while (planned < count || node_.replied() < node_.sent()) {
       const std::int64_t now_ns = clock_.steady_ns() - started_ns;
       while (planned < count && planned * interval_ns <= now_ns &&
              node_.send(static_cast<std::uint64_t>(planned), started_ns + now_ns))
         ++planned;
-      if (with_snapshots && snapshots_.answer().done >= wishes) wishes = snapshots_.ask();
+      if (with_snapshots && snapshots_.reply().done >= wishes) wishes = snapshots_.ask();
       // So that on few CPUs the others run too, and a real-time scheduler has nothing to throttle.
       std::this_thread::sleep_for(std::chrono::microseconds(20));
       turn([&](std::uint64_t request) {
@@ -89,7 +89,7 @@ class Bench {
         latencies.add(static_cast<std::uint64_t>(std::max<std::int64_t>(0, clock_.steady_ns() - plan_ns)));
       });
     }
-    while (snapshots_.answer().done < wishes) {  // none reaches into the next round
+    while (snapshots_.reply().done < wishes) {  // none reaches into the next round
       node_.send(0, clock_.steady_ns());
       turn();
     }
@@ -114,7 +114,7 @@ class Bench {
     checkpoints_.do_work(now);
     SnapshotControl& control = *node_.execution().snapshots();
     control.stored.publish(control.published.read());
-    node_.take_answers(take);
+    node_.take_replies(take);
   }
   void turn() {
     turn([](std::uint64_t) {});

@@ -91,17 +91,17 @@ class LedgerNode {
 
   /// Calls take(request) for each answer that has come.
   template <class Take>
-  void take_answers(Take&& take) {
+  void take_replies(Take&& take) {
     ByteRing& replies = execution_.replies(0, 0);
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       take(reinterpret_cast<const ReplyFrame*>(frame.data())->request);
-      ++answered_;
+      ++replied_;
       replies.release();
     }
     replies.flush();
   }
   [[nodiscard]] std::uint64_t sent() const { return sent_; }
-  [[nodiscard]] std::uint64_t answered() const { return answered_; }
+  [[nodiscard]] std::uint64_t replied() const { return replied_; }
 
  private:
   static constexpr std::int64_t first_time_ns = 1'700'000'000'000'000'000;
@@ -116,7 +116,7 @@ class LedgerNode {
   MessageBuilder builder_;
   std::uint64_t state_ = 1;
   std::uint64_t sent_ = 0;
-  std::uint64_t answered_ = 0;
+  std::uint64_t replied_ = 0;
 };
 
 }  // namespace lockstep::bench

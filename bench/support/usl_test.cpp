@@ -14,14 +14,14 @@ namespace {
 constexpr std::array counts{1.0, 2.0, 3.0, 4.0, 6.0, 8.0, 12.0, 16.0, 24.0, 32.0, 48.0, 64.0};
 
 /// Rates of a system that obeys the law, each off by a normal error of `noise`.
-std::vector<UslPoint> measured(const UslFit& law, double noise) {
+std::vector<UslPoint> measured(const UslFit& invariant, double noise) {
   std::mt19937_64 random(1);
   std::vector<UslPoint> points;
   for (const double n : counts) {
     // The sum of twelve uniform draws is normal enough, and the same with every standard library.
     double error = -6;
     for (int i = 0; i < 12; ++i) error += static_cast<double>(random() >> 11) * 0x1p-53;
-    points.push_back({n, law.rate(n) * (1 + noise * error)});
+    points.push_back({n, invariant.rate(n) * (1 + noise * error)});
   }
   return points;
 }
@@ -29,24 +29,24 @@ std::vector<UslPoint> measured(const UslFit& law, double noise) {
 }  // namespace
 
 TEST_CASE("the fit recovers the parameters that exact rates were made with") {
-  const UslFit law{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(law, 0));
+  const UslFit invariant{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
+  const auto fit = fit_usl(measured(invariant, 0));
   REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(law.gamma).epsilon(1e-6));
-  CHECK(fit->alpha == doctest::Approx(law.alpha).epsilon(1e-6));
-  CHECK(fit->beta == doctest::Approx(law.beta).epsilon(1e-6));
+  CHECK(fit->gamma == doctest::Approx(invariant.gamma).epsilon(1e-6));
+  CHECK(fit->alpha == doctest::Approx(invariant.alpha).epsilon(1e-6));
+  CHECK(fit->beta == doctest::Approx(invariant.beta).epsilon(1e-6));
   CHECK(fit->worst_error < 1e-9);
   REQUIRE(fit->peak());
   CHECK(*fit->peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
 }
 
 TEST_CASE("the fit comes near the parameters when rates are off by two per cent") {
-  const UslFit law{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(law, 0.02));
+  const UslFit invariant{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
+  const auto fit = fit_usl(measured(invariant, 0.02));
   REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(law.gamma).epsilon(0.05));
-  CHECK(fit->alpha == doctest::Approx(law.alpha).epsilon(0.3));
-  CHECK(fit->beta == doctest::Approx(law.beta).epsilon(0.2));
+  CHECK(fit->gamma == doctest::Approx(invariant.gamma).epsilon(0.05));
+  CHECK(fit->alpha == doctest::Approx(invariant.alpha).epsilon(0.3));
+  CHECK(fit->beta == doctest::Approx(invariant.beta).epsilon(0.2));
   CHECK(fit->worst_error < 0.06);
 }
 

@@ -10,7 +10,7 @@
 
 namespace lockstep {
 
-Answer::Answer(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload)
+Reply::Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload)
     : request_(request),
       message_type_(message_type),
       bytes_(payload.size()),
@@ -47,17 +47,17 @@ ClientResult<void> Client::flush() {
   return connection_->flush();
 }
 
-ClientResult<Answer> Client::collect(std::uint64_t request) {
+ClientResult<Reply> Client::collect(std::uint64_t request) {
   return connection_->collect(request);
 }
 
-ClientResult<Answer> Client::collect_or_abandon(std::uint64_t request) {
-  ClientResult<Answer> answer = collect(request);
-  if (!answer) abandon(request);
-  return answer;
+ClientResult<Reply> Client::collect_or_abandon(std::uint64_t request) {
+  ClientResult<Reply> reply = collect(request);
+  if (!reply) abandon(request);
+  return reply;
 }
 
-ClientResult<Answer> Client::collect_any(std::uint64_t* failed) {
+ClientResult<Reply> Client::collect_any(std::uint64_t* failed) {
   return connection_->collect_any(failed);
 }
 

@@ -11,7 +11,7 @@
 #include <thread>
 #include <vector>
 
-#include "runtime/testing/served_bench.hpp"
+#include "runtime/testing/served_fixture.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;
@@ -19,7 +19,7 @@ using Kind = ClientError::Kind;
 
 namespace {
 
-Client connected(const ServedBench& node, std::chrono::milliseconds request_timeout = std::chrono::seconds(20)) {
+Client connected(const ServedFixture& node, std::chrono::milliseconds request_timeout = std::chrono::seconds(20)) {
   auto client = Client::connect({.port = node.port(), .request_timeout = request_timeout});
   REQUIRE(client.has_value());
   return std::move(*client);
@@ -46,20 +46,20 @@ struct DeafListener {
 
 TEST_CASE("a request comes back as the message it was answered with") {
   for (const io::Backend backend : {io::Backend::epoll, io::Backend::automatic}) {
-    ServedBench node({}, backend);
+    ServedFixture node({}, backend);
     Client client = connected(node);
-    const auto answer = client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
-    REQUIRE(answer.has_value());
-    REQUIRE(answer->as<Deposit>() != nullptr);
-    CHECK(answer->as<Deposit>()->amount() == 250);
-    CHECK(answer->as<Withdraw>() == nullptr);
+    const auto reply = client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
+    REQUIRE(reply.has_value());
+    REQUIRE(reply->as<Deposit>() != nullptr);
+    CHECK(reply->as<Deposit>()->amount() == 250);
+    CHECK(reply->as<Withdraw>() == nullptr);
     CHECK(client.node().session != 0);
     CHECK(client.in_flight() == 0);
   }
 }
 
 TEST_CASE("a struct message and a query go the same way") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node);
   const auto bumped = client.request<Bump>(ref<Teller>(1), std::int64_t{-3});
   REQUIRE(bumped.has_value());
@@ -70,7 +70,7 @@ TEST_CASE("a struct message and a query go the same way") {
 }
 
 TEST_CASE("many requests may be in flight and be collected in any order") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node);
   std::vector<std::uint64_t> numbers;
   for (std::int64_t i = 0; i != 20'000; ++i) {
@@ -79,9 +79,9 @@ TEST_CASE("many requests may be in flight and be collected in any order") {
     numbers.push_back(*number);
   }
   for (std::size_t i = numbers.size(); i-- != 10'000;) {
-    const auto answer = client.collect(numbers[i]);
-    REQUIRE(answer.has_value());
-    CHECK(answer->as<Deposit>()->amount() == static_cast<std::int64_t>(i));
+    const auto reply = client.collect(numbers[i]);
+    REQUIRE(reply.has_value());
+    CHECK(reply->as<Deposit>()->amount() == static_cast<std::int64_t>(i));
   }
   std::size_t rest = 0;
   for (; client.in_flight() != 0; ++rest) REQUIRE(client.collect_any().has_value());
@@ -89,20 +89,20 @@ TEST_CASE("many requests may be in flight and be collected in any order") {
 }
 
 TEST_CASE("what the node refuses is an error with its code, and the connection goes on") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node);
   const auto number = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {});
   REQUIRE(number.has_value());
-  const auto refused = client.collect(*number);
-  REQUIRE_FALSE(refused.has_value());
-  CHECK(refused.error().kind == Kind::refused);
-  CHECK(refused.error().code == wire::WireError::unknown_type);
-  CHECK(refused.error().message.find("receives") != std::string::npos);
+  const auto rejected = client.collect(*number);
+  REQUIRE_FALSE(rejected.has_value());
+  CHECK(rejected.error().kind == Kind::rejected);
+  CHECK(rejected.error().code == wire::WireError::unknown_type);
+  CHECK(rejected.error().message.find("receives") != std::string::npos);
   CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
 }
 
 TEST_CASE("a message beyond the node's limit is not sent") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node);
   const std::vector<std::byte> large(client.node().max_payload_bytes + 1);
   const auto sent = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large);
@@ -112,14 +112,14 @@ TEST_CASE("a message beyond the node's limit is not sent") {
 }
 
 TEST_CASE("a number that is not in flight cannot be collected") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node);
   CHECK(client.collect(99).error().kind == Kind::misuse);
   CHECK(client.collect_any().error().kind == Kind::misuse);
 }
 
 TEST_CASE("an answer that does not come in time is a timeout, and the next request is answered") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
   const auto late = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
@@ -131,14 +131,14 @@ TEST_CASE("an answer that does not come in time is a timeout, and the next reque
 }
 
 TEST_CASE("a node that stops closes its clients, and calls that find no other in time say so") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(300));
   node.stop();
   ClientError error;
   for (;;) {
-    const auto answer = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
-    if (answer) continue;
-    error = answer.error();
+    const auto reply = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
+    if (reply) continue;
+    error = reply.error();
     break;
   }
   CHECK(error.kind == Kind::closed);
@@ -146,7 +146,7 @@ TEST_CASE("a node that stops closes its clients, and calls that find no other in
 }
 
 TEST_CASE("a request that could not be sent yet is in flight, and its number is told") {
-  auto node = std::make_unique<ServedBench>();
+  auto node = std::make_unique<ServedFixture>();
   Client client = connected(*node, std::chrono::milliseconds(100));
   node.reset();
   std::size_t told = 0;
@@ -157,7 +157,7 @@ TEST_CASE("a request that could not be sent yet is in flight, and its number is 
 }
 
 TEST_CASE("what times out stays in flight and can be collected later") {
-  ServedBench node;
+  ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
   const auto number = client.send<Bump>(ref<Teller>(1), std::int64_t{7});
@@ -165,14 +165,14 @@ TEST_CASE("what times out stays in flight and can be collected later") {
   CHECK(client.collect(*number).error().kind == Kind::timeout);
   CHECK(client.in_flight() == 1);
   node.set_silent(false);
-  auto answer = client.collect(*number);
-  for (int i = 0; i < 100 && !answer; ++i) answer = client.collect(*number);
-  REQUIRE(answer.has_value());
-  CHECK(answer->as<Bump>()->amount() == 7);
+  auto reply = client.collect(*number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(*number);
+  REQUIRE(reply.has_value());
+  CHECK(reply->as<Bump>()->amount() == 7);
 }
 
 TEST_CASE("a node that has forgotten the session leaves open requests unknown, and the next go on in a new one") {
-  auto node = std::make_unique<ServedBench>();
+  auto node = std::make_unique<ServedFixture>();
   const std::uint16_t port = node->port();
   Client client = connected(*node);
   REQUIRE(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
@@ -181,7 +181,7 @@ TEST_CASE("a node that has forgotten the session leaves open requests unknown, a
   REQUIRE(open.has_value());
   REQUIRE(client.flush().has_value());
   node.reset();
-  node = std::make_unique<ServedBench>(NodeBench::Options{}, io::Backend::epoll, port);
+  node = std::make_unique<ServedFixture>(NodeFixture::Options{}, io::Backend::epoll, port);
   CHECK(client.collect(*open).error().kind == Kind::unknown);
   const auto next = client.request<Bump>(ref<Teller>(1), std::int64_t{3});
   REQUIRE(next.has_value());
@@ -189,9 +189,9 @@ TEST_CASE("a node that has forgotten the session leaves open requests unknown, a
 }
 
 TEST_CASE("queries do not hide that a session is idle, and need none") {
-  NodeBench::Options options;
+  NodeFixture::Options options;
   options.perimeter.codec.session_expiry_ms = 100;
-  ServedBench node(options);
+  ServedFixture node(options);
   Client client = connected(node);
   REQUIRE(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
   const std::uint64_t first = client.node().session;
@@ -217,25 +217,25 @@ TEST_CASE("nobody at an address, and somebody who says nothing, are both unreach
   CHECK(nobody.error().message.find(std::to_string(free_port)) != std::string::npos);
 
   const DeafListener silent;
-  const auto unanswered = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
-  REQUIRE_FALSE(unanswered.has_value());
-  CHECK(unanswered.error().kind == Kind::unreachable);
+  const auto outstanding = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
+  REQUIRE_FALSE(outstanding.has_value());
+  CHECK(outstanding.error().kind == Kind::unreachable);
 }
 
 TEST_CASE("a client of several nodes goes to the one that lets requests in, and on to another when that is gone") {
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
-  ServedBench follower({.leadership = &follows});
-  auto leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads});
-  ServedBench next({.leadership = &leads});
+  ServedFixture follower({.leadership = &follows});
+  auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
+  ServedFixture next({.leadership = &leads});
   auto client = Client::connect({.port = follower.port(),
                                  .others = {{.port = leader->port()}, {.port = next.port()}},
                                  .request_timeout = std::chrono::seconds(20)});
   REQUIRE_MESSAGE(client.has_value(), client.error().message);
-  const auto answer = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
-  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
-  CHECK(answer->as<Deposit>()->amount() == 250);
+  const auto reply = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
+  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
+  CHECK(reply->as<Deposit>()->amount() == 250);
   const std::uint64_t first_session = client->node().session;
   CHECK(first_session != 0);
   leader.reset();
@@ -249,20 +249,20 @@ TEST_CASE("a client that only asks goes to the node that leads, and stays where 
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
-  ServedBench follower({.leadership = &follows});
-  ServedBench leader({.leadership = &leads});
+  ServedFixture follower({.leadership = &follows});
+  ServedFixture leader({.leadership = &leads});
   auto client = Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}});
   REQUIRE(client.has_value());
   for (std::uint64_t account = 1; account <= 3; ++account) {
-    const auto answer = client->query_stale<GetBalance>(ref<Teller>(1), account);
-    REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
-    CHECK(answer->as<GetBalance>()->account() == account);
+    const auto reply = client->query_stale<GetBalance>(ref<Teller>(1), account);
+    REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
+    CHECK(reply->as<GetBalance>()->account() == account);
   }
   CHECK(leader.connections() == 0);
   for (std::uint64_t account = 1; account <= 3; ++account) {
-    const auto answer = client->request<GetBalance>(ref<Teller>(1), account);
-    REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
-    CHECK(answer->as<GetBalance>()->account() == account);
+    const auto reply = client->request<GetBalance>(ref<Teller>(1), account);
+    REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
+    CHECK(reply->as<GetBalance>()->account() == account);
   }
   CHECK(leader.connections() == 1);
   CHECK(follower.connections() == 1);
@@ -271,8 +271,8 @@ TEST_CASE("a client that only asks goes to the node that leads, and stays where 
 TEST_CASE("while nobody leads, a client that only asks tries each node now and then, and is answered in the end") {
   Leadership one;
   Leadership other;
-  ServedBench first({.leadership = &one});
-  ServedBench second({.leadership = &other});
+  ServedFixture first({.leadership = &one});
+  ServedFixture second({.leadership = &other});
   auto client = Client::connect(
       {.port = first.port(), .others = {{.port = second.port()}}, .request_timeout = std::chrono::milliseconds(200)});
   REQUIRE(client.has_value());
@@ -283,28 +283,28 @@ TEST_CASE("while nobody leads, a client that only asks tries each node now and t
   CHECK((early.error().kind == Kind::closed || early.error().kind == Kind::timeout));
   CHECK(first.connections() + second.connections() < 100);
   other.stamping = true;
-  auto answer = client->collect(*number);
-  for (int i = 0; i < 100 && !answer; ++i) answer = client->collect(*number);
-  CHECK(answer.has_value());
+  auto reply = client->collect(*number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client->collect(*number);
+  CHECK(reply.has_value());
 }
 
 TEST_CASE("of several nodes, one that owes an answer and is silent is left for the next") {
-  ServedBench hung;
-  ServedBench node;
+  ServedFixture hung;
+  ServedFixture node;
   auto client = Client::connect({.port = hung.port(),
                                  .others = {{.port = node.port()}},
                                  .request_timeout = std::chrono::seconds(20),
                                  .silence_timeout = std::chrono::milliseconds(100)});
   REQUIRE(client.has_value());
   hung.set_silent(true);
-  const auto answer = client->request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
-  CHECK(answer->as<GetBalance>()->account() == 44);
+  const auto reply = client->request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
+  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
+  CHECK(reply->as<GetBalance>()->account() == 44);
 }
 
 TEST_CASE("of several nodes, none is left for a pause that the program made itself") {
-  ServedBench node;
-  ServedBench other;
+  ServedFixture node;
+  ServedFixture other;
   auto client = Client::connect({.port = node.port(),
                                  .others = {{.port = other.port()}},
                                  .request_timeout = std::chrono::seconds(20),
@@ -318,8 +318,8 @@ TEST_CASE("of several nodes, none is left for a pause that the program made itse
 }
 
 TEST_CASE("of two nodes that are silent, neither is waited for for ever, and one may yet answer") {
-  ServedBench first;
-  ServedBench second;
+  ServedFixture first;
+  ServedFixture second;
   auto client = Client::connect({.port = first.port(),
                                  .others = {{.port = second.port()}},
                                  .request_timeout = std::chrono::milliseconds(300),
@@ -333,17 +333,17 @@ TEST_CASE("of two nodes that are silent, neither is waited for for ever, and one
   REQUIRE_FALSE(late.has_value());
   CHECK((late.error().kind == Kind::timeout || late.error().kind == Kind::closed));
   first.set_silent(false);
-  auto answer = client->collect(*number);
-  for (int i = 0; i < 100 && !answer; ++i) answer = client->collect(*number);
-  CHECK(answer.has_value());
+  auto reply = client->collect(*number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client->collect(*number);
+  CHECK(reply.has_value());
 }
 
 TEST_CASE("of several nodes, one that takes long over its hello is waited for when there is no other") {
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
-  ServedBench follower({.leadership = &follows});
-  auto leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads});
+  ServedFixture follower({.leadership = &follows});
+  auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   const std::uint16_t port = leader->port();
   auto client = Client::connect({.port = port,
                                  .others = {{.port = follower.port()}},
@@ -351,16 +351,16 @@ TEST_CASE("of several nodes, one that takes long over its hello is waited for wh
                                  .request_timeout = std::chrono::seconds(20)});
   REQUIRE_MESSAGE(client.has_value(), client.error().message);
   leader.reset();
-  leader = std::make_unique<ServedBench>(NodeBench::Options{.leadership = &leads}, io::Backend::epoll, port);
+  leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads}, io::Backend::epoll, port);
   leader->set_pause(std::chrono::milliseconds(200));
-  const auto answer = client->request<Bump>(ref<Teller>(1), std::int64_t{7});
-  REQUIRE_MESSAGE(answer.has_value(), answer.error().message);
-  CHECK(answer->as<Bump>()->amount() == 7);
+  const auto reply = client->request<Bump>(ref<Teller>(1), std::int64_t{7});
+  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
+  CHECK(reply->as<Bump>()->amount() == 7);
 }
 
 TEST_CASE("of several nodes, one that says nothing leaves the others their time") {
   const DeafListener deaf;
-  ServedBench node;
+  ServedFixture node;
   const auto client = Client::connect(
       {.port = deaf.port, .others = {{.port = node.port()}}, .connect_timeout = std::chrono::milliseconds(600)});
   CHECK(client.has_value());

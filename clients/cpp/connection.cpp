@@ -34,7 +34,7 @@ ClientError error_of(Kind kind, std::string message) {
 Kind kind_of(wire::WireError code) {
   if (code == wire::WireError::trapped) return Kind::trapped;
   if (code == wire::WireError::halted) return Kind::unknown;
-  return code == wire::WireError::answer_lost ? Kind::answer_lost : Kind::refused;
+  return code == wire::WireError::reply_lost ? Kind::reply_lost : Kind::rejected;
 }
 
 ClientError error_of(const Frame& frame) {
@@ -95,19 +95,19 @@ bool Client::Connection::dial(Deadline deadline, Deadline hello_by) {
   reader_ = client::FrameReader();
   output_.clear();
   written_ = 0;
-  if (!greet(hello_by)) {
+  if (!send_handshake(hello_by)) {
     if (socket_) lose_socket("no answer in time");
     lost_because_ = fmt::format("saying hello to {}:{}: {}", node.host, node.port, lost_because_);
     return false;
   }
   if (!builder_) builder_.emplace(std::min(node_.max_payload_bytes, largest_message_bytes));
-  unanswered_.append_to(output_);
+  outstanding_.append_to(output_);
   silent_since_ = steady_clock::now();
   return true;
 }
 
-bool Client::Connection::greet(Deadline deadline) {
-  greeted_ = false;
+bool Client::Connection::send_handshake(Deadline deadline) {
+  handshake_done_ = false;
   asked_for_session_ = needs_session_;
   wire::Hello hello;
   hello.capabilities = wire::capability_queries;
@@ -117,11 +117,11 @@ bool Client::Connection::greet(Deadline deadline) {
   wire::FrameHeader header;
   header.kind = wire::FrameKind::hello;
   client::append_frame(output_, header, std::as_bytes(std::span(&hello, 1)));
-  while (!greeted_) {
+  while (!handshake_done_) {
     const bool wrote = write_some();
     const bool read = read_some();
     if (over_ || !socket_) return false;
-    if (!greeted_ && !wrote && !read && !socket_->wait(written_ != output_.size(), deadline)) return false;
+    if (!handshake_done_ && !wrote && !read && !socket_->wait(written_ != output_.size(), deadline)) return false;
   }
   session_ = node_.session;
   return true;
@@ -136,7 +136,7 @@ ClientResult<void> Client::Connection::open_session(Deadline deadline) {
       continue;
     }
     silent_since_ = steady_clock::now();
-    if (greet(patience(deadline))) continue;
+    if (send_handshake(patience(deadline))) continue;
     if (over_) return std::unexpected(*over_);
     if (socket_) leave_silent_node();
   }
@@ -167,7 +167,7 @@ ClientResult<void> Client::Connection::reconnect(Deadline deadline) {
     if (now + pause >= deadline) break;
     std::this_thread::sleep_for(pause);
   }
-  const bool has_requests = unanswered_.distance(last_request_ + 1) != 0;
+  const bool has_requests = outstanding_.distance(last_request_ + 1) != 0;
   return std::unexpected(error_of(
       Kind::closed, lost_because_ + (has_requests ? "; whether what is unanswered ran is not known yet" : "")));
 }
@@ -182,11 +182,11 @@ ClientResult<std::uint64_t> Client::Connection::queue(wire::FrameHeader header, 
     if (session_ == 0)
       if (auto open = open_session(deadline); !open) return std::unexpected(open.error());
     if (auto open = wait_for_window(deadline); !open) return std::unexpected(open.error());
-    header.ack_distance = static_cast<std::uint16_t>(unanswered_.distance(header.request));
+    header.ack_distance = static_cast<std::uint16_t>(outstanding_.distance(header.request));
   }
   ++last_request_;
-  if (unanswered_.empty()) owes_ = false;
-  unanswered_.add(header, payload);
+  if (outstanding_.empty()) owes_ = false;
+  outstanding_.add(header, payload);
   if (socket_) client::append_frame(output_, header, payload);
   // It is in flight whatever becomes of this: an error here would have the caller ask again, under another number.
   if (socket_ && output_.size() - written_ >= flush_bytes) std::ignore = flush();
@@ -196,7 +196,7 @@ ClientResult<std::uint64_t> Client::Connection::queue(wire::FrameHeader header, 
 /// The node takes no request that lies a whole window above one that is unanswered.
 ClientResult<void> Client::Connection::wait_for_window(Deadline deadline) {
   const std::uint64_t window = std::max(node_.reply_window, 1U);
-  while (unanswered_.distance(last_request_ + 1) >= window)
+  while (outstanding_.distance(last_request_ + 1) >= window)
     if (auto turned = turn(true, deadline); !turned) return turned;
   return {};
 }
@@ -204,7 +204,7 @@ ClientResult<void> Client::Connection::wait_for_window(Deadline deadline) {
 /// A session that was silent for long may be closed by the time the next request gets there, and then nobody could
 /// tell whether that ran; so with nothing unanswered it is given up in time.
 void Client::Connection::renew_idle_session() {
-  if (!socket_ || !unanswered_.empty() || session_ == 0) return;
+  if (!socket_ || !outstanding_.empty() || session_ == 0) return;
   if (steady_clock::now() - last_asked_ < std::chrono::milliseconds(node_.session_expiry_ms / 2)) return;
   say_goodbye();
   lose_socket("the session was idle");
@@ -274,15 +274,15 @@ void Client::Connection::take(const Frame& frame) {
   if (request != 0) turned_away_ = 0;
   switch (frame.header.kind) {
     case wire::FrameKind::hello_ok:
-      if (!greeted_ && frame.payload.size() >= sizeof node_) {
+      if (!handshake_done_ && frame.payload.size() >= sizeof node_) {
         std::memcpy(&node_, frame.payload.data(), sizeof node_);
-        greeted_ = node_.magic == wire::protocol_magic;
+        handshake_done_ = node_.magic == wire::protocol_magic;
       }
-      if (!greeted_) end(error_of(Kind::unreachable, "what answers there is not a lockstep node"));
+      if (!handshake_done_) end(error_of(Kind::unreachable, "what answers there is not a lockstep node"));
       return;
     case wire::FrameKind::reply:
-      if (unanswered_.erase(request))
-        arrived_.emplace(request, Answer(request, frame.header.message_type, frame.payload));
+      if (outstanding_.erase(request))
+        arrived_.emplace(request, Reply(request, frame.header.message_type, frame.payload));
       return;
     case wire::FrameKind::error:
       return take_error(frame);
@@ -300,12 +300,12 @@ void Client::Connection::take_error(const Frame& frame) {
   ClientError error = error_of(frame);
   const std::uint64_t request = frame.header.request;
   if (request != 0) {
-    if (unanswered_.erase(request)) arrived_.emplace(request, std::unexpected(std::move(error)));
+    if (outstanding_.erase(request)) arrived_.emplace(request, std::unexpected(std::move(error)));
   } else if (error.code == wire::WireError::no_session) {
     lose_session();
     lose_socket(std::move(error.message));
   } else if (error.code == wire::WireError::not_leader) {
-    if (greeted_) turn_to_next();
+    if (handshake_done_) turn_to_next();
     lose_socket(std::move(error.message));
   } else if (error.code == wire::WireError::overload || error.code == wire::WireError::stopping) {
     lose_socket(std::move(error.message));
@@ -328,7 +328,7 @@ void Client::Connection::lose_socket(std::string reason) {
 /// The node has forgotten the session. What was unanswered may have run, or may not, and must not be sent in another.
 void Client::Connection::lose_session() {
   session_ = 0;
-  for (const std::uint64_t request : unanswered_.take_requests())
+  for (const std::uint64_t request : outstanding_.take_requests())
     arrived_.emplace(request, std::unexpected(error_of(Kind::unknown,
                                                        "the session expired before this was answered; whether it ran "
                                                        "cannot be told any more")));
@@ -339,40 +339,40 @@ void Client::Connection::end(ClientError error) {
   if (!over_) over_ = std::move(error);
 }
 
-ClientResult<Answer> Client::Connection::hand_out(std::uint64_t request) {
+ClientResult<Reply> Client::Connection::hand_out(std::uint64_t request) {
   auto node_handle = arrived_.extract(request);
   return std::move(node_handle.mapped());
 }
 
-ClientResult<Answer> Client::Connection::collect(std::uint64_t request) {
+ClientResult<Reply> Client::Connection::collect(std::uint64_t request) {
   const Deadline deadline = request_deadline();
   while (!arrived_.contains(request)) {
-    if (!unanswered_.contains(request))
+    if (!outstanding_.contains(request))
       return std::unexpected(error_of(Kind::misuse, fmt::format("request {} is not in flight", request)));
     if (const auto turned = turn(true, deadline); !turned) return std::unexpected(turned.error());
   }
   return hand_out(request);
 }
 
-ClientResult<Answer> Client::Connection::collect_any(std::uint64_t* failed) {
+ClientResult<Reply> Client::Connection::collect_any(std::uint64_t* failed) {
   if (failed != nullptr) *failed = 0;
   if (in_flight() == 0) return std::unexpected(error_of(Kind::misuse, "no request is in flight"));
   const Deadline deadline = request_deadline();
   while (arrived_.empty())
     if (const auto turned = turn(true, deadline); !turned) return std::unexpected(turned.error());
   const std::uint64_t request = arrived_.begin()->first;
-  ClientResult<Answer> answer = hand_out(request);
-  if (!answer && failed != nullptr) *failed = request;
-  return answer;
+  ClientResult<Reply> response = hand_out(request);
+  if (!response && failed != nullptr) *failed = request;
+  return response;
 }
 
 void Client::Connection::abandon(std::uint64_t request) {
-  unanswered_.erase(request);
+  outstanding_.erase(request);
   arrived_.erase(request);
 }
 
 void Client::Connection::say_goodbye() {
-  if (over_ || !socket_ || !greeted_) return;
+  if (over_ || !socket_ || !handshake_done_) return;
   wire::FrameHeader header;
   header.kind = wire::FrameKind::goodbye;
   client::append_frame(output_, header, {});

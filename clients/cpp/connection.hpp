@@ -19,7 +19,7 @@
 
 #include "client/frame_reader.hpp"
 #include "client/socket.hpp"
-#include "client/unanswered.hpp"
+#include "client/pending_requests.hpp"
 #include "lockstep/client.hpp"
 
 namespace lockstep {
@@ -34,12 +34,12 @@ class Client::Connection {
   [[nodiscard]] ClientResult<void> open();
   [[nodiscard]] ClientResult<std::uint64_t> queue(wire::FrameHeader header, std::span<const std::byte> payload);
   [[nodiscard]] ClientResult<void> flush();
-  [[nodiscard]] ClientResult<Answer> collect(std::uint64_t request);
-  [[nodiscard]] ClientResult<Answer> collect_any(std::uint64_t* failed);
+  [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
+  [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed);
   void abandon(std::uint64_t request);
   void say_goodbye();
 
-  [[nodiscard]] std::size_t in_flight() const { return unanswered_.size() + arrived_.size(); }
+  [[nodiscard]] std::size_t in_flight() const { return outstanding_.size() + arrived_.size(); }
   [[nodiscard]] const wire::HelloOk& node() const { return node_; }
   [[nodiscard]] MessageBuilder& builder() { return *builder_; }
 
@@ -50,7 +50,7 @@ class Client::Connection {
   [[nodiscard]] ClientResult<void> reconnect(Deadline deadline);
   [[nodiscard]] bool dial(Deadline deadline, Deadline hello_by);
   [[nodiscard]] bool dial_each(Deadline deadline, Deadline hello_by);
-  [[nodiscard]] bool greet(Deadline deadline);
+  [[nodiscard]] bool send_handshake(Deadline deadline);
   [[nodiscard]] ClientResult<void> open_session(Deadline deadline);
   [[nodiscard]] Deadline patience(Deadline deadline) const;
   void leave_silent_node();
@@ -63,7 +63,7 @@ class Client::Connection {
   void lose_socket(std::string reason);
   void lose_session();
   void end(ClientError error);
-  [[nodiscard]] ClientResult<Answer> hand_out(std::uint64_t request);
+  [[nodiscard]] ClientResult<Reply> hand_out(std::uint64_t request);
 
   ClientOptions options_;
   std::vector<NodeAddress> nodes_;
@@ -72,7 +72,7 @@ class Client::Connection {
   client::FrameReader reader_;
   std::string output_;
   std::size_t written_ = 0;         ///< of output_
-  bool greeted_ = false;            ///< over this socket
+  bool handshake_done_ = false;            ///< over this socket
   bool asked_for_session_ = false;  ///< over this socket
   bool needs_session_ = false;      ///< there has been a request since the last one was given up
   std::string lost_because_;
@@ -86,8 +86,8 @@ class Client::Connection {
   std::optional<MessageBuilder> builder_;
   std::uint64_t last_request_ = 0;
   std::chrono::steady_clock::time_point last_asked_;  ///< by a request: queries do not keep the session open
-  client::Unanswered unanswered_;
-  std::unordered_map<std::uint64_t, ClientResult<Answer>> arrived_;
+  client::PendingRequests outstanding_;
+  std::unordered_map<std::uint64_t, ClientResult<Reply>> arrived_;
   std::optional<ClientError> over_;  ///< what no other connection would mend; every later call gets it
 };
 

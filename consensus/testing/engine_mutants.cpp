@@ -29,7 +29,7 @@ class RepliesBeforeVoteIsStored final : public ForwardingEngine {
   std::optional<HardVote> late_;
 };
 
-class CountsRefusalsAsVotes final : public ForwardingEngine {
+class CountsRejectionsAsVotes final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void before_receive(Message& message) override {
     if (auto* const reply = std::get_if<VoteReply>(&message.body)) reply->granted = true;
@@ -163,7 +163,7 @@ std::span<const EngineMutant> engine_mutants() {
       {"forgets its vote at a restart", wrap<ForgetsVoteAtStart>},
       {"stores no vote", wrap<StoresNoVote>},
       {"lets a vote's reply leave before the vote is stored", wrap<RepliesBeforeVoteIsStored>},
-      {"takes a refusal for a vote", wrap<CountsRefusalsAsVotes>},
+      {"takes a refusal for a vote", wrap<CountsRejectionsAsVotes>},
       {"votes for a log that lacks what it has", wrap<VotesForOlderLogs>},
       {"acknowledges before its disk has it", wrap<AcknowledgesBeforeDurable>},
       {"acknowledges what it has not compared", wrap<AcknowledgesWhatWasNotCompared>},

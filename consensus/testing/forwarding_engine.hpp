@@ -60,8 +60,8 @@ class ForwardingEngine : public Engine {
     (void)pass(now_ms, update, [&](Update& own) -> Result<void> { return inner_->hint(now_ms, own), Result<void>{}; });
   }
   void may_lead(bool allowed) override { inner_->may_lead(allowed); }
-  void limit_limbo(Term term, Index last_index) override {
-    inner_->limit_limbo(term, last_index);
+  void limit_recovery_target(Term term, Index last_index) override {
+    inner_->limit_recovery_target(term, last_index);
     status_ = inner_->status();
   }
   [[nodiscard]] const Status& status() const override { return status_; }

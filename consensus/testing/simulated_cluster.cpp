@@ -126,11 +126,11 @@ void SimulatedCluster::chaos() {
   if (draw < 30) {
     if (target->up && is_up(nodes_.size() - (nodes_.size() - 1) / 2 + (chance(0.2) ? 0 : 1))) {
       crash(*target);
-      const bool others_whole = std::ranges::none_of(nodes_, [](const auto& node) { return node->limbo_index != 0; });
+      const bool others_whole = std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
       const Index last = target->disk.last_index();
       if (options_.rot && others_whole && chance(0.3) && target->disk.rot(1 + below(5)) != 0) {
-        target->limbo_index = last;
-        ++figures_.limbos;
+        target->recovery_target_index = last;
+        ++figures_.recoveries;
       }
     }
   } else if (draw < 55) {
@@ -262,7 +262,7 @@ std::string SimulatedCluster::run() {
     if (leading == nullptr || !leading->engine->status().settled) return false;
     return std::ranges::all_of(nodes_, [&](const auto& node) {
       return is_voter(leading->engine->membership(), node->id) && node->applied > acknowledged &&
-             node->applied + 1000 > leading->applied && !node->engine->status().limbo;
+             node->applied + 1000 > leading->applied && !node->engine->status().recovering;
     });
   };
   // The client goes on for a while, so that what follows the faults is seen to work too.
@@ -291,7 +291,7 @@ std::string SimulatedCluster::describe() const {
     text += fmt::format("node {}: {} term {} of {} last {} durable {} committed {} applied {}{}{}{}, members", node->id,
                         roles[static_cast<std::size_t>(status.role)], status.term, status.leader, status.last_index,
                         status.durable_index, status.commit_index, node->applied, status.settled ? " settled" : "",
-                        status.installing ? " installing" : "", status.limbo ? " limbo" : "");
+                        status.installing ? " installing" : "", status.recovering ? " limbo" : "");
     for (const Member& member : node->engine->membership())
       text += fmt::format(" {}{}", member.id, member.role == MemberRole::voter ? "v" : "l");
     text += '\n';

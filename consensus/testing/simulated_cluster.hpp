@@ -40,7 +40,7 @@ struct SimulationFigures {
   std::uint64_t installs = 0;
   std::uint64_t changes = 0;
   std::uint64_t transfers = 0;
-  std::uint64_t limbos = 0;
+  std::uint64_t recoveries = 0;
 };
 
 class SimulatedCluster {

@@ -63,7 +63,7 @@ void SimulatedCluster::start(Node& node) {
   node.armed_ms = 0;
   node.seen_commit = node.seen_role_term = 0;
   StoredState state = node.disk.read();
-  state.limbo_index = node.limbo_index;
+  state.recovery_target_index = node.recovery_target_index;
   node.log.reset(state.first_index);
   node.log.replace_from(state.first_index, state.entries);
   node.memberships.clear();
@@ -80,7 +80,7 @@ void SimulatedCluster::crash(Node& node) {
   ++figures_.crashes;
   node.up = false;
   ++node.life;
-  node.limbo_index = node.engine->status().limbo ? node.limbo_index : 0;
+  node.recovery_target_index = node.engine->status().recovering ? node.recovery_target_index : 0;
   node.disk.crash(random_);
   node.disk_busy_until_us = 0;
   if (!node.disk.fault().empty()) violate(fmt::format("node {}: {}", node.id, node.disk.fault()));

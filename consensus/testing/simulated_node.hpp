@@ -13,7 +13,7 @@ struct SimulatedCluster::Node {
   bool up = false;
   bool may_lead = true;
   SimulatedDisk disk;
-  Index limbo_index = 0;  ///< stored beside the log
+  Index recovery_target_index = 0;  ///< stored beside the log
   std::uint64_t slow_us = 0;
   std::uint64_t disk_busy_until_us = 0;
 

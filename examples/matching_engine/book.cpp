@@ -27,7 +27,7 @@ struct Book::Subject {
 
 /// What a report tells beside its subject.
 struct Book::Happening {
-  Event event = Event::Refused;
+  Event event = Event::Rejected;
   Reason reason = Reason::None;
   std::int64_t price = 0;
   std::uint32_t quantity = 0;
@@ -53,7 +53,7 @@ void Book::enter(const Entry& entry, const Moment& moment, ReportList& reports) 
   if (why == Reason::None && entry.kind == OrderKind::FillOrKill && !can_fill(incoming)) why = Reason::NotFillable;
   if (why != Reason::None) {
     incoming.remaining = 0;
-    return report(incoming, {Event::Refused, why, entry.price, entry.quantity}, moment, reports);
+    return report(incoming, {Event::Rejected, why, entry.price, entry.quantity}, moment, reports);
   }
 
   Levels& met = levels_of(opposite(entry.side));
@@ -78,15 +78,15 @@ void Book::enter(const Entry& entry, const Moment& moment, ReportList& reports) 
 void Book::cancel(const OrderKey& key, const Moment& moment, ReportList& reports) {
   const auto* const handle = index.peek(key);
   if (handle != nullptr) return take_off(*handle, largest_quantity, moment, reports);
-  report({.key = key}, {Event::Refused, Reason::UnknownOrder}, moment, reports);
+  report({.key = key}, {Event::Rejected, Reason::UnknownOrder}, moment, reports);
 }
 
 void Book::reduce(const OrderKey& key, std::uint32_t by, const Moment& moment, ReportList& reports) {
   const auto* const handle = index.peek(key);
-  if (handle == nullptr) return report({.key = key}, {Event::Refused, Reason::UnknownOrder, 0, by}, moment, reports);
+  if (handle == nullptr) return report({.key = key}, {Event::Rejected, Reason::UnknownOrder, 0, by}, moment, reports);
   if (by != 0) return take_off(*handle, by, moment, reports);
   const Subject subject = Subject::of(*orders.peek(*handle));
-  report(subject, {Event::Refused, Reason::BadQuantity, subject.price, by}, moment, reports);
+  report(subject, {Event::Rejected, Reason::BadQuantity, subject.price, by}, moment, reports);
 }
 
 void Book::set_halted(bool now_halted, const Moment& moment, ReportList& reports) {

@@ -183,14 +183,14 @@ TEST_CASE("no share is made or lost: what was entered rests, traded twice over, 
     reports.clear();
     apply(message, {7, i, 0}, book, reports);
     arena.commit();
-    bool refused = false;
+    bool rejected = false;
     for (const ExecutionReport& report : reports.view()) {
       REQUIRE(report.number() == next_number++);
-      if (report.event() == Event::Refused) refused = true;
+      if (report.event() == Event::Rejected) rejected = true;
       if (report.event() == Event::Traded) traded += report.quantity();
       if (report.event() == Event::Cancelled || report.event() == Event::Reduced) taken_off += report.quantity();
     }
-    if (message.kind == BookMessage::Kind::enter && !refused) asked += message.entry.quantity;
+    if (message.kind == BookMessage::Kind::enter && !rejected) asked += message.entry.quantity;
   }
   std::uint64_t rests = 0;
   for (const Side side : {Side::Buy, Side::Sell})
@@ -274,7 +274,7 @@ TEST_CASE("fill-or-kill trades whole or leaves the book as it was") {
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Buy, 100, 11, OrderKind::FillOrKill));
   REQUIRE(both.reports().size() == 1);
-  CHECK(both.reports()[0].event() == Event::Refused);
+  CHECK(both.reports()[0].event() == Event::Rejected);
   CHECK(both.reports()[0].reason() == Reason::NotFillable);
   both.apply(order(4, Side::Buy, 101, 20, OrderKind::FillOrKill));
   CHECK(both.reports().size() == 2);

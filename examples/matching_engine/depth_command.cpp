@@ -45,11 +45,11 @@ std::string json_of(const Depth& depth) {
 int print_depth(const BookOptions& at, std::uint32_t levels, bool json) {
   auto client = connect(at.connect);
   if (!client) return report(client.error());
-  const auto answer = client->request<GetDepth>(lockstep::ref<OrderBook>(at.symbol), levels);
-  if (!answer && answer.error().trap == lockstep::TrapKind::no_actor)
+  const auto reply = client->request<GetDepth>(lockstep::ref<OrderBook>(at.symbol), levels);
+  if (!reply && reply.error().trap == lockstep::TrapKind::no_actor)
     return report({lockstep::ErrorCode::io, fmt::format("book {} has had no message yet", at.symbol)});
-  if (!answer) return report({lockstep::ErrorCode::io, answer.error().message});
-  const Depth* const depth = answer->as<Depth>();
+  if (!reply) return report({lockstep::ErrorCode::io, reply.error().message});
+  const Depth* const depth = reply->as<Depth>();
   if (depth == nullptr) return report({lockstep::ErrorCode::io, "the node's answer is no Depth"});
   fmt::print("{}", json ? json_of(*depth) + "\n" : text_of(*depth));
   return 0;

@@ -20,7 +20,7 @@ using Type = LobsterMessage::Type;
 struct Tally {
   std::uint64_t lines = 0;
   std::uint64_t sent = 0;
-  std::uint64_t refused = 0;
+  std::uint64_t rejected = 0;
 };
 
 struct Summary {
@@ -35,11 +35,11 @@ struct Summary {
 };
 
 /// Counts what a message came to.
-void count(const LobsterMessage& message, const Reports& answer, Summary& summary) {
+void count(const LobsterMessage& message, const Reports& reply, Summary& summary) {
   std::uint64_t trades = 0;
   std::uint64_t with_named = 0;
-  for (const ExecutionReport* report : *answer.reports()) {
-    if (report->event() == Event::Refused) summary.of(message.type).refused += 1;
+  for (const ExecutionReport* report : *reply.reports()) {
+    if (report->event() == Event::Rejected) summary.of(message.type).rejected += 1;
     if (report->event() != Event::Traded) continue;
     trades += 1;
     with_named += report->resting_account() == resting_account &&
@@ -91,9 +91,9 @@ class Importer {
     const Pending oldest = pending_.front();
     const std::size_t last_sent = pending_.back().message;
     pending_.pop_front();
-    const auto answer = client_.collect(oldest.request);
-    if (!answer) return failed(oldest.message, oldest.message, last_sent, answer.error());
-    const Reports* const reports = answer->as<Reports>();
+    const auto reply = client_.collect(oldest.request);
+    if (!reply) return failed(oldest.message, oldest.message, last_sent, reply.error());
+    const Reports* const reports = reply->as<Reports>();
     if (reports == nullptr)
       return lockstep::fail(lockstep::ErrorCode::io, fmt::format("line {}: not answered by reports; is this a matching "
                                                                  "engine of the same version?",
@@ -120,7 +120,7 @@ std::string text_of(const Summary& summary) {
   const auto line = [&](const char* name, Type type, const std::string& more) {
     const Tally& tally = summary.of(type);
     return fmt::format("{:<22}{:>10} lines {:>10} sent {:>10} refused{}\n", name, tally.lines, tally.sent,
-                       tally.refused, more);
+                       tally.rejected, more);
   };
   return line("1 new order", Type::new_order, fmt::format(", {} traded at once", summary.traded_at_entry)) +
          line("2 partial cancel", Type::partial_cancel, "") + line("3 deletion", Type::deletion, "") +
@@ -134,8 +134,8 @@ std::string text_of(const Summary& summary) {
 std::string json_of(const Summary& summary) {
   const auto object = [&](const char* name, Type type) {
     const Tally& tally = summary.of(type);
-    return fmt::format(R"("{}": {{"lines": {}, "sent": {}, "refused": {}}}, )", name, tally.lines, tally.sent,
-                       tally.refused);
+    return fmt::format(R"("{}": {{"lines": {}, "sent": {}, "rejected": {}}}, )", name, tally.lines, tally.sent,
+                       tally.rejected);
   };
   std::string json = R"({"schema": "matching.import/1", )";
   json += object("new_order", Type::new_order);

@@ -184,7 +184,7 @@ std::optional<LobsterMessage> of_report(const ExecutionReport& report) {
     case Event::Cancelled:
       if (report.reason() != Reason::None) return std::nullopt;  // never rested
       return line(Type::deletion, report.order(), report.side());
-    case Event::Refused:
+    case Event::Rejected:
       return std::nullopt;
     case Event::Halted:
     case Event::Resumed:

@@ -136,7 +136,7 @@ TEST_CASE("a book that was written as a LOBSTER file and read from it is the sam
       reports.clear();
       apply(*message, {1, i + 1, messages[i].time_ns}, book, reports);
       REQUIRE(reports.view().size() == 1);
-      REQUIRE(reports.view()[0].event() != Event::Refused);
+      REQUIRE(reports.view()[0].event() != Event::Rejected);
       if (messages[i].type == Type::execution) {
         REQUIRE(reports.view()[0].resting_order() == static_cast<std::uint64_t>(messages[i].order));
         REQUIRE(reports.view()[0].remaining() == 0);

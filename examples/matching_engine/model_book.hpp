@@ -89,7 +89,7 @@ class ModelBook {
     Reason why = fault_of(entry);
     if (why != Reason::None) {
       incoming.remaining = 0;
-      return report(incoming, entry.kind, Event::Refused, why, entry.price, entry.quantity);
+      return report(incoming, entry.kind, Event::Rejected, why, entry.price, entry.quantity);
     }
     std::uint32_t trades = 0;
     for (const Resting& met : of(opposite(entry.side))) {
@@ -123,8 +123,8 @@ class ModelBook {
   void take_off(const OrderKey& key, std::uint32_t by, std::uint32_t asked) {
     const auto at = std::ranges::find(resting_, key, &Resting::key);
     if (at == resting_.end())
-      return report({.key = key}, OrderKind::Limit, Event::Refused, Reason::UnknownOrder, 0, asked);
-    if (by == 0) return report(*at, OrderKind::Limit, Event::Refused, Reason::BadQuantity, at->price, 0);
+      return report({.key = key}, OrderKind::Limit, Event::Rejected, Reason::UnknownOrder, 0, asked);
+    if (by == 0) return report(*at, OrderKind::Limit, Event::Rejected, Reason::BadQuantity, at->price, 0);
     const std::uint64_t quantity = std::min<std::uint64_t>(by, at->remaining);
     at->remaining -= quantity;
     const Resting after = *at;

@@ -123,7 +123,7 @@ TEST_CASE("a book holds most_orders orders, each at a price of its own, and refu
   }
   limit(kit, most_orders, Side::Sell, most_orders + 1, 1);
   kit.expect<Reports>([](const Reports& m) {
-    CHECK(m.reports()->Get(0)->event() == Event::Refused);
+    CHECK(m.reports()->Get(0)->event() == Event::Rejected);
     CHECK(m.reports()->Get(0)->reason() == Reason::BookFull);
   });
   kit.send<NewOrder>(book, std::uint64_t{2}, std::uint64_t{1}, Side::Buy, OrderKind::Market, std::int64_t{0}, 1U);

@@ -18,13 +18,13 @@ int main(int argc, char** argv) {
     return 1;
   }
   const auto shelf = lockstep::ref<shelf::Shelf>(7);
-  const auto show = [](const char* what, const lockstep::ClientResult<lockstep::Answer>& answer) {
-    if (!answer) {
-      std::fprintf(stderr, "shelf_client: %s: %s\n", what, answer.error().message.c_str());
+  const auto show = [](const char* what, const lockstep::ClientResult<lockstep::Reply>& reply) {
+    if (!reply) {
+      std::fprintf(stderr, "shelf_client: %s: %s\n", what, reply.error().message.c_str());
       std::exit(1);
     }
-    if (const auto* stock = answer->as<shelf::Stock>()) std::printf("%s: %u there\n", what, stock->count());
-    if (const auto* few = answer->as<shelf::Short>()) std::printf("%s: refused, %u there\n", what, few->count());
+    if (const auto* stock = reply->as<shelf::Stock>()) std::printf("%s: %u there\n", what, stock->count());
+    if (const auto* few = reply->as<shelf::Short>()) std::printf("%s: refused, %u there\n", what, few->count());
   };
   show("add 5", client->request<shelf::Add>(shelf, 42U, 5U));
   show("take 2", client->request<shelf::Take>(shelf, 42U, 2U));

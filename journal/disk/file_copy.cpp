@@ -4,14 +4,14 @@
 #include <cstring>
 
 #include "base/aligned_buffer.hpp"
-#include "journal/disk/damaged_read.hpp"
+#include "journal/disk/corrupt_read.hpp"
 
 namespace lockstep {
 namespace {
 
 constexpr std::size_t copy_piece_bytes = std::size_t{128} << 10;
 
-enum class ReadErrors { refuse, pass };
+enum class ReadErrors { reject, pass };
 
 Result<void> copy(Disk& disk, const std::string& from, const std::string& directory, const std::string& name,
                   ReadErrors errors) {
@@ -46,10 +46,10 @@ Result<void> copy(Disk& disk, const std::string& from, const std::string& direct
 }  // namespace
 
 Result<void> copy_file(Disk& disk, const std::string& from, const std::string& directory, const std::string& name) {
-  return copy(disk, from, directory, name, ReadErrors::refuse);
+  return copy(disk, from, directory, name, ReadErrors::reject);
 }
 
-Result<void> copy_damaged_file(Disk& disk, const std::string& from, const std::string& directory,
+Result<void> copy_corrupt_file(Disk& disk, const std::string& from, const std::string& directory,
                                const std::string& name) {
   return copy(disk, from, directory, name, ReadErrors::pass);
 }

@@ -16,9 +16,9 @@ namespace lockstep {
 [[nodiscard]] Result<void> copy_file(Disk& disk, const std::string& from, const std::string& directory,
                                      const std::string& name);
 /// The same with a file of which a part cannot be read: that part is damaged in the copy, too.
-[[nodiscard]] Result<void> copy_damaged_file(Disk& disk, const std::string& from, const std::string& directory,
+[[nodiscard]] Result<void> copy_corrupt_file(Disk& disk, const std::string& from, const std::string& directory,
                                              const std::string& name);
-/// Whether two files hold the same bytes. What cannot be read is as copy_damaged_file() leaves it.
+/// Whether two files hold the same bytes. What cannot be read is as copy_corrupt_file() leaves it.
 [[nodiscard]] Result<bool> same_content(Disk& disk, const std::string& one, const std::string& other);
 
 }  // namespace lockstep

@@ -69,12 +69,12 @@ TEST_CASE("a writer holds a lock on each segment it may write to") {
 TEST_CASE("T64: a start waits for the writes a killed process left in flight") {
   Ended ended;
   Lingering in_flight(ended.data + "/" + segment_name(1));
-  std::thread disk_answers([&] {
+  std::thread disk_replies([&] {
     std::this_thread::sleep_for(std::chrono::milliseconds(70));
     in_flight.release();
   });
   const auto recovered = recover(ended.disk, {.directory = ended.data});
-  disk_answers.join();
+  disk_replies.join();
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   CHECK(recovered->position.index == 1);
 }
@@ -83,10 +83,10 @@ TEST_CASE("a start is refused while a killed process' write does not come to an 
   Ended ended;
   const Lingering in_flight(ended.data + "/" + segment_name(1));
   const auto before = look_at_hard_state(ended.disk, ended.data);
-  const auto refused = recover(ended.disk, {.directory = ended.data});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::busy);
-  CHECK(refused.error().message.find(segment_name(1)) != std::string::npos);
+  const auto rejected = recover(ended.disk, {.directory = ended.data});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::busy);
+  CHECK(rejected.error().message.find(segment_name(1)) != std::string::npos);
   CHECK(look_at_hard_state(ended.disk, ended.data)->incarnation == before->incarnation);
 }
 

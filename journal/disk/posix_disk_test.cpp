@@ -77,9 +77,9 @@ TEST_CASE("a directory is locked once, even within one process") {
   const auto holder = disk.open_directory(scratch.path());
   const auto other = disk.open_directory(scratch.path());
   REQUIRE(disk.lock(*holder));
-  const auto refused = disk.lock(*other);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::busy);
+  const auto rejected = disk.lock(*other);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::busy);
   disk.close(*holder);
   CHECK(disk.lock(*other));
 }

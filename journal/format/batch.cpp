@@ -24,11 +24,11 @@ Digest batch_chain(const BatchHeader& header) {
   return xxh3_128(object_bytes(input));
 }
 
-HistoryPosition position_after(const BatchHeader& batch) {
+JournalPosition position_after(const BatchHeader& batch) {
   return {batch.index, batch.first_seq + batch.record_count - 1, batch.last_time_ns, batch.chain};
 }
 
-BatchHeader seal_batch(const HistoryPosition& after, const BatchContent& content) {
+BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content) {
   BatchHeader header{.index = after.index + 1,
                      .first_seq = after.seq + 1,
                      .first_time_ns = content.first_time_ns,
@@ -43,7 +43,7 @@ BatchHeader seal_batch(const HistoryPosition& after, const BatchContent& content
   return header;
 }
 
-BatchHeader batch_at(const HistoryPosition& position) {
+BatchHeader batch_at(const JournalPosition& position) {
   BatchHeader header;
   header.index = position.index;
   header.first_seq = position.seq + 1;
@@ -69,7 +69,7 @@ std::optional<const char*> batch_defect(const BatchView& batch) {
     time_ns = record->header->timestamp_ns;
     ++count;
   }
-  if (cursor.damaged()) return "a record does not fit into the payload";
+  if (cursor.corrupt()) return "a record does not fit into the payload";
   if (count != header.record_count) return "record count differs from the batch header";
   return std::nullopt;
 }

@@ -48,19 +48,19 @@ static_assert(offsetof(BatchHeader, payload_digest) == 48 && offsetof(BatchHeade
 [[nodiscard]] Digest batch_chain(const BatchHeader& header);
 
 /// Where a piece of history ends: what the next batch must follow from.
-struct HistoryPosition {
+struct JournalPosition {
   std::uint64_t index = 0;   ///< of the last batch; 0 before the first
   std::uint64_t seq = 0;     ///< of the last record
   std::int64_t time_ns = 0;  ///< last stamp
   Digest chain;
 
-  friend bool operator==(const HistoryPosition&, const HistoryPosition&) = default;
+  friend bool operator==(const JournalPosition&, const JournalPosition&) = default;
 };
 
 /// The position behind a batch.
-[[nodiscard]] HistoryPosition position_after(const BatchHeader& batch);
+[[nodiscard]] JournalPosition position_after(const BatchHeader& batch);
 /// A batch without records at whose end a position is: what the next one follows from when the last is not at hand.
-[[nodiscard]] BatchHeader batch_at(const HistoryPosition& position);
+[[nodiscard]] BatchHeader batch_at(const JournalPosition& position);
 
 /// What goes into a batch: records that follow one another, stamped from `first_time_ns` to `last_time_ns`.
 struct BatchContent {
@@ -71,7 +71,7 @@ struct BatchContent {
   std::uint64_t schema_id = 0;
 };
 /// The header of the batch that follows `after`.
-[[nodiscard]] BatchHeader seal_batch(const HistoryPosition& after, const BatchContent& content);
+[[nodiscard]] BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content);
 
 /// A batch somewhere in memory; valid as long as its owner says (a slab until every cursor has passed it, a reader
 /// until its next call).
@@ -94,18 +94,18 @@ class RecordCursor {
     if (rest_.empty()) return std::nullopt;
     const auto* const header = reinterpret_cast<const RecordHeader*>(rest_.data());
     if (rest_.size() < sizeof(RecordHeader) || rest_.size() < record_bytes(header->length)) {
-      damaged_ = true;
+      corrupt_ = true;
       return std::nullopt;
     }
     const RecordView record{header, rest_.subspan(sizeof(RecordHeader), header->length)};
     rest_ = rest_.subspan(record_bytes(header->length));
     return record;
   }
-  [[nodiscard]] bool damaged() const { return damaged_; }
+  [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:
   std::span<const std::byte> rest_;
-  bool damaged_ = false;
+  bool corrupt_ = false;
 };
 
 /// Checks a batch against its own header: digest, chain, record count, seq without gaps, stamps in order and in range,

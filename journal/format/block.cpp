@@ -48,7 +48,7 @@ bool plausible_header_bytes(std::uint32_t bytes, const SegmentHeader& segment) {
          bytes <= block_header_bytes(segment.max_batch_bytes);
 }
 
-BlockExamination refuse(BlockVerdict verdict, std::uint64_t bad_offset, std::string_view cause) {
+BlockExamination reject(BlockVerdict verdict, std::uint64_t bad_offset, std::string_view cause) {
   BlockExamination result;
   result.verdict = verdict;
   result.bad_offset = bad_offset;
@@ -63,11 +63,11 @@ BlockExamination ask_for(std::size_t bytes) {
   return result;
 }
 
-BlockExamination refuse_header_bytes(std::span<const std::byte> header, std::uint64_t offset) {
+BlockExamination reject_header_bytes(std::span<const std::byte> header, std::uint64_t offset) {
   for (std::size_t at = 0; at < header.size(); at += disk_block_bytes)
     if (has_zero_piece(header.subspan(at, disk_block_bytes)))
-      return refuse(BlockVerdict::old_content, offset + at, "a piece of the block header was never written");
-  return refuse(BlockVerdict::garbage, offset, "the block header's checksum differs");
+      return reject(BlockVerdict::old_content, offset + at, "a piece of the block header was never written");
+  return reject(BlockVerdict::garbage, offset, "the block header's checksum differs");
 }
 
 /// Lengths of an intact header that cannot be true: a writer's bug or a forged checksum, never a reason to overrun.
@@ -84,20 +84,20 @@ BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t 
   if (image.size() < disk_block_bytes) return ask_for(disk_block_bytes);
   const auto* header = reinterpret_cast<const BlockHeader*>(image.data());
   if (header->magic != block_magic || !plausible_header_bytes(header->header_bytes, segment))
-    return refuse_header_bytes(image.first(disk_block_bytes), offset);
+    return reject_header_bytes(image.first(disk_block_bytes), offset);
   if (image.size() < header->header_bytes) return ask_for(header->header_bytes);
   const auto bytes = image.first(header->header_bytes);
-  if (header->checksum != xxh3_128(bytes.subspan(checksum_bytes))) return refuse_header_bytes(bytes, offset);
+  if (header->checksum != xxh3_128(bytes.subspan(checksum_bytes))) return reject_header_bytes(bytes, offset);
   if (header->version != journal_version || header->hash_algorithm != hash_xxh3 || !known_type(header->type) ||
       (header->flags & ~block_flag_inline) != 0 || header->zero0 != 0 ||
       !all_zero(std::as_bytes(std::span(header->zero))))
-    return refuse(BlockVerdict::newer, offset, "the block is of a version, type or flag this program does not know");
+    return reject(BlockVerdict::newer, offset, "the block is of a version, type or flag this program does not know");
   if (header->nonce != segment.nonce || header->segment_id != segment.segment_id)
-    return refuse(BlockVerdict::old_content, offset, "the block belongs to another segment");
+    return reject(BlockVerdict::old_content, offset, "the block belongs to another segment");
   if (header->file_offset != offset || header->cluster_id != segment.cluster_id)
-    return refuse(BlockVerdict::garbage, offset, "the block belongs to another place");
+    return reject(BlockVerdict::garbage, offset, "the block belongs to another place");
   if (!lengths_fit(*header, offset, segment))
-    return refuse(BlockVerdict::garbage, offset, "the block's lengths contradict one another");
+    return reject(BlockVerdict::garbage, offset, "the block's lengths contradict one another");
   BlockExamination result;
   result.verdict = BlockVerdict::valid;
   result.header = header;
@@ -105,10 +105,10 @@ BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t 
 }
 
 /// Says which sectors of a payload with a wrong digest or padding are bad, and how.
-BlockExamination refuse_payload(const BlockExamination& sound, std::span<const std::byte> block, std::uint64_t offset) {
-  const BlockHeader& header = *sound.header;
+BlockExamination reject_payload(const BlockExamination& intact, std::span<const std::byte> block, std::uint64_t offset) {
+  const BlockHeader& header = *intact.header;
   const auto sectors = block.subspan(header.header_bytes);
-  BlockExamination result = refuse(BlockVerdict::garbage, offset, "the payload's digest or padding differs");
+  BlockExamination result = reject(BlockVerdict::garbage, offset, "the payload's digest or padding differs");
   bool found = false;
   bool all_old = true;
   for (std::size_t i = 0; i < sectors.size() / disk_block_bytes; ++i) {
@@ -236,7 +236,7 @@ BlockExamination examine_block(std::span<const std::byte> image, std::uint64_t o
       is_inline ? header.header_bytes : sizeof(BlockHeader) + area.size() / disk_block_bytes * sizeof(std::uint32_t);
   if (header.payload_digest != xxh3_128(payload) || !is_padding(area.subspan(header.payload_bytes)) ||
       !is_padding(block.subspan(table_end, header.header_bytes - table_end)))
-    return refuse_payload(result, block, offset);
+    return reject_payload(result, block, offset);
   result.payload = payload;
   return result;
 }
@@ -246,7 +246,7 @@ const BlockHeader* find_block_header(std::span<const std::byte> image, std::uint
   return examine_header(image, offset, segment).header;
 }
 
-std::optional<std::string_view> continuity_defect(const HistoryPosition& position, const BlockHeader& block) {
+std::optional<std::string_view> continuity_defect(const JournalPosition& position, const BlockHeader& block) {
   const bool is_batch = block.type == BlockType::batch;
   if (block.index != position.index + (is_batch ? 1 : 0)) return "batch indexes have a gap";
   if (block.first_seq != position.seq + 1) return "sequence numbers have a gap";
@@ -266,17 +266,17 @@ std::optional<SealView> parse_seal(std::span<const std::byte> payload) {
   return SealView{summary, {reinterpret_cast<const SealEntry*>(entries.data()), summary->entry_count}};
 }
 
-std::optional<HistoryPosition> parse_truncate(std::span<const std::byte> payload) {
+std::optional<JournalPosition> parse_truncate(std::span<const std::byte> payload) {
   if (payload.size() != sizeof(TruncateTarget)) return std::nullopt;
   const auto* target = reinterpret_cast<const TruncateTarget*>(payload.data());
-  return HistoryPosition{target->last_index, target->last_seq, target->last_time_ns, target->last_chain};
+  return JournalPosition{target->last_index, target->last_seq, target->last_time_ns, target->last_chain};
 }
 
-TruncateTarget truncate_target(const HistoryPosition& position) {
+TruncateTarget truncate_target(const JournalPosition& position) {
   return {position.index, position.seq, position.time_ns, 0, position.chain};
 }
 
-HistoryPosition position_behind(const HistoryPosition& position, const BlockExamination& block) {
+JournalPosition position_following(const JournalPosition& position, const BlockExamination& block) {
   if (block.header->type == BlockType::batch) return position_after(batch_header_of(*block.header));
   if (block.header->type == BlockType::truncate) return parse_truncate(block.payload).value_or(position);
   return position;

@@ -67,7 +67,7 @@ struct BlockExamination {
                                                    const SegmentHeader& segment);
 
 /// What keeps a block from following `position`: index, seq, time or chain. Nothing when it follows.
-[[nodiscard]] std::optional<std::string_view> continuity_defect(const HistoryPosition& position,
+[[nodiscard]] std::optional<std::string_view> continuity_defect(const JournalPosition& position,
                                                                 const BlockHeader& block);
 
 /// True when all bytes are zero.
@@ -81,10 +81,10 @@ struct SealView {
 [[nodiscard]] std::optional<SealView> parse_seal(std::span<const std::byte> payload);
 
 /// Where a TRUNCATE's payload says the history ends, or nothing when its length does not fit.
-[[nodiscard]] std::optional<HistoryPosition> parse_truncate(std::span<const std::byte> payload);
-[[nodiscard]] TruncateTarget truncate_target(const HistoryPosition& position);
+[[nodiscard]] std::optional<JournalPosition> parse_truncate(std::span<const std::byte> payload);
+[[nodiscard]] TruncateTarget truncate_target(const JournalPosition& position);
 
 /// Where the history ends behind a valid block that follows `position`.
-[[nodiscard]] HistoryPosition position_behind(const HistoryPosition& position, const BlockExamination& block);
+[[nodiscard]] JournalPosition position_following(const JournalPosition& position, const BlockExamination& block);
 
 }  // namespace lockstep

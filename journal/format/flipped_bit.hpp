@@ -15,9 +15,9 @@
 namespace lockstep {
 
 /// Whether a checksum that should be `right` was, and is a damaged one. By chance, one in 10^25 differs in so few bits.
-[[nodiscard]] inline bool is_damaged_checksum(const Digest& found, const Digest& right) {
-  constexpr int damaged_bits = 8;
-  return std::popcount(found.low ^ right.low) + std::popcount(found.high ^ right.high) <= damaged_bits;
+[[nodiscard]] inline bool is_corrupt_checksum(const Digest& found, const Digest& right) {
+  constexpr int corrupt_bits = 8;
+  return std::popcount(found.low ^ right.low) + std::popcount(found.high ^ right.high) <= corrupt_bits;
 }
 
 /// `header` with the one bit of its bytes [from, to) turned over with which `proves(header)` holds.

@@ -6,7 +6,7 @@
 ///     hardstate                     what must survive beside the log (journal/format/hard_state.hpp)
 ///     seg-0000000000000001.jnl ...  segments, ids without gaps
 ///     snap-000000000000002a.snp ... the state at the end of a batch (journal/format/snapshot_format.hpp)
-///     breadcrumbs                   what a process was executing when it died (runtime/executor/breadcrumbs.hpp); no part of
+///     breadcrumbs                   what a process was executing when it died (runtime/executor/crash_markers.hpp); no part of
 ///                                   the history
 ///     hashlog                       state roots and effect chains by batch (journal/format/hash_log.hpp)
 ///     *.tmp                         half-made files: ignored, removed at start
@@ -36,7 +36,7 @@
 ///     +--------+---------------------+----+--------------------+------------+
 ///
 /// Padding is 0xA5 and is verified, so that no 512-byte piece of a written block is all zero except inside a payload:
-/// a zero piece means "never written", anything else that does not verify means "damaged". A block is accepted by its
+/// a zero piece means "never written", anything else that does not verify means "corrupt". A block is accepted by its
 /// header's checksum, its payload's digest, its padding, and by following from the block and the batch before it; the
 /// sector hashes only tell where and how a refused block is bad.
 ///

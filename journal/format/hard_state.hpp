@@ -43,12 +43,12 @@ inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | h
 /// the leader has proved that it holds all it may have acknowledged. Kept over starts.
 enum class RecoveryState : std::uint8_t {
   normal = 0,
-  limbo = 1,      ///< a tail was cut, or the member is new: what it acknowledged, up to limbo_index, may be missing
+  recovering = 1,      ///< a tail was cut, or the member is new: what it acknowledged, up to recovery_target_index, may be missing
   repairing = 2,  ///< acknowledged batches are missing, to be had from other replicas
 };
 
 /// The limbo index of a member that comes to a cluster: it cannot tell what one of its number acknowledged before.
-inline constexpr std::uint64_t unknown_limbo_index = UINT64_MAX;
+inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 struct HardState {
   Digest checksum;  ///< XXH3-128 of [16, 4096) with copy = 0
@@ -74,7 +74,7 @@ struct HardState {
   Digest durable_chain;
   RecoveryState recovery_state = RecoveryState::normal;
   std::uint8_t zero0[7] = {};
-  std::uint64_t limbo_index = 0;  ///< the highest batch that may have been acknowledged here and is not there
+  std::uint64_t recovery_target_index = 0;  ///< the highest batch that may have been acknowledged here and is not there
   std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
@@ -92,7 +92,7 @@ static_assert(offsetof(HardState, newest_segment_id) == 112 && offsetof(HardStat
 static_assert(offsetof(HardState, snapshot_term) == 128 && offsetof(HardState, snapshot_chain) == 136);
 static_assert(offsetof(HardState, snapshot_digest) == 152 && offsetof(HardState, previous_snapshot_index) == 168);
 static_assert(offsetof(HardState, durable_index) == 176 && offsetof(HardState, durable_chain) == 184);
-static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, limbo_index) == 208);
+static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, recovery_target_index) == 208);
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, zero2) == 2280);
 

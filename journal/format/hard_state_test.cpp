@@ -109,12 +109,12 @@ TEST_CASE("T42: any number of stores cut short, one after the other, leaves a ha
 }
 
 TEST_CASE("T42: a damaged copy is written before the good one, so a crash then never leaves two bad ones") {
-  for (std::uint64_t damaged = 0; damaged < 2; ++damaged) {
+  for (std::uint64_t corrupt = 0; corrupt < 2; ++corrupt) {
     for (std::uint64_t nth = 1; nth <= 7; ++nth) {
       for (std::uint64_t seed = 0; seed < 10; ++seed) {
         MemoryDisk disk = new_disk();
         store_term(disk, 2);
-        disk.overwrite(path, damaged * hard_state_second_copy + 100, std::vector(1, std::byte{0x55}));
+        disk.overwrite(path, corrupt * hard_state_second_copy + 100, std::vector(1, std::byte{0x55}));
         disk.fail_at(nth, MemoryDisk::Fault::power_cut, 0);
         {
           auto file = HardStateFile::open(disk, "data");
@@ -134,29 +134,29 @@ TEST_CASE("T42: a damaged copy is written before the good one, so a crash then n
 }
 
 TEST_CASE("T43: two bad copies, contradicting copies, a gap and a wrong size are refused as corrupt") {
-  const auto refused = [](MemoryDisk& disk) {
+  const auto rejected = [](MemoryDisk& disk) {
     const auto file = HardStateFile::open(disk, "data");
     return !file && file.error().code == ErrorCode::corrupt;
   };
   MemoryDisk both_bad = new_disk();
   both_bad.overwrite(path, 200, std::vector(1, std::byte{1}));
   both_bad.overwrite(path, hard_state_second_copy + 200, std::vector(1, std::byte{1}));
-  CHECK(refused(both_bad));
+  CHECK(rejected(both_bad));
 
   MemoryDisk fork = new_disk();
   rewrite(fork, [](HardState& state) { state.term = 99; }, false);
-  CHECK(refused(fork));
+  CHECK(rejected(fork));
 
   MemoryDisk gap = new_disk();
   const auto old_copy = copy_at(gap, hard_state_second_copy);
   store_term(gap, 2);
   store_term(gap, 3);
   gap.overwrite(path, hard_state_second_copy, old_copy);
-  CHECK(refused(gap));
+  CHECK(rejected(gap));
 
   MemoryDisk longer = new_disk();
   longer.put(path, std::vector<std::byte>(hard_state_file_bytes + 1));
-  CHECK(refused(longer));
+  CHECK(rejected(longer));
 }
 
 TEST_CASE("a newer version and bytes this version keeps zero are refused as incompatible") {

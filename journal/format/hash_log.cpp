@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "journal/format/block.hpp"
-#include "journal/disk/damaged_read.hpp"
+#include "journal/disk/corrupt_read.hpp"
 #include "journal/format/flipped_bit.hpp"
 
 namespace lockstep {
@@ -39,13 +39,13 @@ Result<void> check_header(const HashLogHeader& header, const std::string& path) 
 }
 
 /// What a damaged header was, when its checksum proves it: all but the cluster and the replica is the same in each.
-std::optional<HashLogHeader> restored(const HashLogHeader& damaged) {
+std::optional<HashLogHeader> restored(const HashLogHeader& corrupt) {
   HashLogHeader header;
-  header.cluster_id = damaged.cluster_id;
-  header.replica_id = damaged.replica_id;
+  header.cluster_id = corrupt.cluster_id;
+  header.replica_id = corrupt.replica_id;
   header.checksum = checksum_of(header);
-  if (is_damaged_checksum(damaged.checksum, header.checksum)) return header;
-  header.checksum = damaged.checksum;
+  if (is_corrupt_checksum(corrupt.checksum, header.checksum)) return header;
+  header.checksum = corrupt.checksum;
   return without_flipped_bit(header, offsetof(HashLogHeader, cluster_id), offsetof(HashLogHeader, zero),
                              [](const HashLogHeader& tried) { return tried.checksum == checksum_of(tried); });
 }

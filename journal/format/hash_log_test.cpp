@@ -101,7 +101,7 @@ TEST_CASE("entries of a history that was cut do not come back behind those of th
       for (std::uint64_t n = 1; n <= 40; ++n) REQUIRE(log->append(entry_at(n)));
       REQUIRE(log->sync());
     }
-    const auto other_history = [](std::uint64_t n) {
+    const auto other_journal = [](std::uint64_t n) {
       HashEntry entry = entry_at(n);
       entry.chain = {n, 77};
       return entry;
@@ -109,13 +109,13 @@ TEST_CASE("entries of a history that was cut do not come back behind those of th
     {
       auto log = open_log(disk, 20);
       REQUIRE_MESSAGE(log, log.error().message);
-      for (std::uint64_t n = 21; n <= 30; ++n) REQUIRE(log->append(other_history(n)));
+      for (std::uint64_t n = 21; n <= 30; ++n) REQUIRE(log->append(other_journal(n)));
     }
     MemoryDisk after = disk.after_power_cut(seed);
     auto log = open_log(after, 30);
     REQUIRE_MESSAGE(log, log.error().message);
     for (std::uint64_t n = 21; n <= 30; ++n) {
-      const auto appended = log->append(other_history(n));
+      const auto appended = log->append(other_journal(n));
       REQUIRE_MESSAGE(appended, "seed " << seed << ": " << appended.error().message);
     }
   }
@@ -188,10 +188,10 @@ TEST_CASE("only a file that holds nothing is made anew: with an entry behind it,
   }
   disk.overwrite(path, 0, std::vector<std::byte>(sizeof(HashLogHeader)));
   CHECK(read_hash_log(disk, "data").error().code == ErrorCode::corrupt);
-  const auto refused = open_log(disk);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
-  CHECK(refused.error().message.find("batch 7") != std::string::npos);
+  const auto rejected = open_log(disk);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
+  CHECK(rejected.error().message.find("batch 7") != std::string::npos);
 }
 
 TEST_CASE("the last durable root is found past damage, and neither in another's log nor among those without the flag") {

@@ -45,12 +45,12 @@ Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64
   }
   // A crash must leave no part of a copy under the name of a whole one.
   const std::string temporary = name + ".bad.tmp";
-  if (auto copied = copy_damaged_file(disk, path, directory, temporary); !copied) return copied;
+  if (auto copied = copy_corrupt_file(disk, path, directory, temporary); !copied) return copied;
   if (auto renamed = disk.rename(directory + "/" + temporary, directory + "/" + kept); !renamed) return renamed;
   return disk.sync_directory(directory);
 }
 
-void SealBuilder::start(const SegmentHeader& segment, const HistoryPosition& before) {
+void SealBuilder::start(const SegmentHeader& segment, const JournalPosition& before) {
   summary_ = {};
   summary_.first_index = before.index + 1;
   summary_.last_index = before.index;
@@ -62,7 +62,7 @@ void SealBuilder::start(const SegmentHeader& segment, const HistoryPosition& bef
 }
 
 void SealBuilder::add_batch(const BatchHeader& batch, std::uint64_t offset) {
-  const HistoryPosition after = position_after(batch);
+  const JournalPosition after = position_after(batch);
   ++summary_.batches;
   summary_.last_index = after.index;
   summary_.last_seq = after.seq;
@@ -75,7 +75,7 @@ void SealBuilder::add_batch(const BatchHeader& batch, std::uint64_t offset) {
   ++entries_[summary_.entry_count - 1].count;
 }
 
-void SealBuilder::go_back(const HistoryPosition& position) {
+void SealBuilder::rewind_to(const JournalPosition& position) {
   summary_.last_index = position.index;
   summary_.last_seq = position.seq;
   summary_.last_time_ns = position.time_ns;
@@ -89,7 +89,7 @@ std::span<const std::byte> SealBuilder::payload() {
   return {bytes_, sizeof summary_ + entry_bytes};
 }
 
-BlockHeader control_header(BlockType type, const SegmentHeader& segment, const HistoryPosition& position) {
+BlockHeader control_header(BlockType type, const SegmentHeader& segment, const JournalPosition& position) {
   BlockHeader header;
   header.type = type;
   header.cluster_id = segment.cluster_id;

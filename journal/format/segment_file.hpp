@@ -23,10 +23,10 @@ namespace lockstep {
 /// Gathers what a SEAL says while a segment grows.
 class SealBuilder {
  public:
-  void start(const SegmentHeader& segment, const HistoryPosition& before);
+  void start(const SegmentHeader& segment, const JournalPosition& before);
   void add_batch(const BatchHeader& batch, std::uint64_t offset);
   /// The history ends at `position` again: batches behind it are taken back.
-  void go_back(const HistoryPosition& position);
+  void rewind_to(const JournalPosition& position);
   [[nodiscard]] std::uint64_t batches() const { return summary_.batches; }
   /// The SEAL's payload; valid until the next call.
   [[nodiscard]] std::span<const std::byte> payload();
@@ -40,6 +40,6 @@ class SealBuilder {
 };
 
 /// Fields of a block that is no batch: the position reached, and where it lies.
-[[nodiscard]] BlockHeader control_header(BlockType type, const SegmentHeader& segment, const HistoryPosition& position);
+[[nodiscard]] BlockHeader control_header(BlockType type, const SegmentHeader& segment, const JournalPosition& position);
 
 }  // namespace lockstep

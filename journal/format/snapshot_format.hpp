@@ -118,7 +118,7 @@ template <class Page>
   return xxh3_128(object_bytes(page).subspan(sizeof(Digest)));
 }
 
-[[nodiscard]] inline HistoryPosition position_of(const SnapshotHeader& header) {
+[[nodiscard]] inline JournalPosition position_of(const SnapshotHeader& header) {
   return {header.index, header.seq, header.time_ns, header.chain};
 }
 

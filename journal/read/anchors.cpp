@@ -13,7 +13,7 @@ Known known_of(const HardState& state, const std::optional<HashEntry>& durable_r
                           Anchor{state.durable_index, state.durable_chain, "the hard state's durable mark"},
                           Anchor{0, {}, "the hash log's last root of a durable batch"}}};
   // In limbo what was committed has taken, or will take, the place of what this member had.
-  known.anchors[1].may_be_replaced = state.recovery_state == RecoveryState::limbo;
+  known.anchors[1].may_be_replaced = state.recovery_state == RecoveryState::recovering;
   if (!durable_root) return known;
   known.anchors[2].index = durable_root->index;
   known.anchors[2].chain = durable_root->chain;
@@ -34,13 +34,13 @@ std::uint64_t known_durable(const HardState& state) {
   return std::max(state.durable_index, state.snapshot_index);
 }
 
-void meet(std::span<Anchor> anchors, const HistoryPosition& position) {
+void meet(std::span<Anchor> anchors, const JournalPosition& position) {
   for (Anchor& anchor : anchors)
     if (anchor.index == position.index) anchor.met = position.chain;
 }
 
 std::vector<Finding> contradictions(std::span<const Anchor> anchors, const HardState& state, std::uint64_t first_index,
-                                    const HistoryPosition& last, const std::string& directory) {
+                                    const JournalPosition& last, const std::string& directory) {
   std::vector<Finding> found;
   const auto add = [&](std::uint64_t index, std::string evidence) {
     found.push_back({directory, 0, 0, index, TailClass::corrupt, std::move(evidence)});

@@ -46,12 +46,12 @@ struct Known {
 [[nodiscard]] std::uint64_t known_durable(const HardState& state);
 
 /// Notes the chain at a position the log passes.
-void meet(std::span<Anchor> anchors, const HistoryPosition& position);
+void meet(std::span<Anchor> anchors, const JournalPosition& position);
 
 /// What contradicts a log that holds the batches from `first_index` to `last`, all of it sound in itself and passed
 /// with meet(); also a beginning that no snapshot reaches.
 [[nodiscard]] std::vector<Finding> contradictions(std::span<const Anchor> anchors, const HardState& state,
-                                                  std::uint64_t first_index, const HistoryPosition& last,
+                                                  std::uint64_t first_index, const JournalPosition& last,
                                                   const std::string& directory);
 
 }  // namespace lockstep

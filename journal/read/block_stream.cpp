@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "base/assert.hpp"
-#include "journal/read/damaged_header.hpp"
-#include "journal/disk/damaged_read.hpp"
+#include "journal/read/corrupt_header.hpp"
+#include "journal/disk/corrupt_read.hpp"
 
 namespace lockstep {
 
@@ -66,7 +66,7 @@ void BlockStream::read_header() {
   header_defect_ = segment_header_defect(found);
   if (!header_defect_ || header_defect_->incompatible) {
     header_ = found;
-    if (!header_defect_) known_ = Known::sound;
+    if (!header_defect_) known_ = Known::intact;
     return;
   }
   Digest stated;
@@ -139,7 +139,7 @@ void BlockStream::accept(const BlockExamination& block) {
   offset_ += block.header->total_bytes;
 }
 
-BlockStream::Remainder BlockStream::look_behind() {
+BlockStream::Remainder BlockStream::scan_after() {
   Remainder result;
   const std::size_t header_bytes = block_header_bytes(header_.max_batch_bytes);
   for (std::uint64_t at = offset_;; at += disk_block_bytes) {
@@ -154,7 +154,7 @@ BlockStream::Remainder BlockStream::look_behind() {
   }
 }
 
-bool BlockStream::resume_behind() {
+bool BlockStream::resume_after() {
   const std::size_t header_bytes = block_header_bytes(header_.max_batch_bytes);
   for (std::uint64_t at = offset_ + disk_block_bytes;; at += disk_block_bytes) {
     const auto image = window(at, header_bytes);

@@ -58,15 +58,15 @@ class BlockStream {
     std::uint64_t highest_durable = 0;  ///< the highest durable_block such headers state
     std::uint64_t highest_index = 0;
   };
-  [[nodiscard]] Remainder look_behind();
+  [[nodiscard]] Remainder scan_after();
   /// The nonce in the first block of the file that verifies as one of this segment and cluster, the header unseen.
   [[nodiscard]] std::optional<std::uint64_t> nonce_of_blocks(std::uint64_t segment_id, const ClusterId& cluster_id);
   /// Goes past a refused block to the next one whose header verifies, as if that followed; false when there is none.
-  [[nodiscard]] bool resume_behind();
+  [[nodiscard]] bool resume_after();
 
  private:
   static constexpr std::size_t read_ahead_bytes = std::size_t{1} << 20;
-  enum class Known { no, sound, restored, assumed };
+  enum class Known { no, intact, restored, assumed };
 
   void read_header();
 

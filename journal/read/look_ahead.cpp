@@ -13,9 +13,9 @@ bool LookAhead::takes_back(BlockPlace batch, std::uint64_t index) {
   while (commit_index_ < index && step()) {
   }
   std::erase_if(truncates_, [&](const Truncate& truncate) { return truncate.at < batch; });
-  std::erase_if(damages_, [&](const Damage& damage) { return damage.at < batch; });
-  const bool is_doubted = !damages_.empty() && damages_.front().commit_index < index;
-  doubt_ = is_doubted ? std::optional(damages_.front().error) : std::nullopt;
+  std::erase_if(corruptions_, [&](const Corruption& corruption) { return corruption.at < batch; });
+  const bool is_doubted = !corruptions_.empty() && corruptions_.front().commit_index < index;
+  doubt_ = is_doubted ? std::optional(corruptions_.front().error) : std::nullopt;
   return std::ranges::any_of(truncates_, [&](const Truncate& truncate) { return truncate.last_index < index; });
 }
 
@@ -65,8 +65,8 @@ bool LookAhead::pass(const BlockExamination& bad) {
     end_ = here;
     return false;
   }
-  damages_.push_back({here, commit_index_, {ErrorCode::corrupt, describe(*end.finding)}});
-  is_passed_ = !segment_.resume_behind();
+  corruptions_.push_back({here, commit_index_, {ErrorCode::corrupt, describe(*end.finding)}});
+  is_passed_ = !segment_.resume_after();
   return true;
 }
 

@@ -35,7 +35,7 @@ class LookAhead {
     BlockPlace at;
     std::uint64_t last_index = 0;  ///< what is before it, with a higher index, is taken back
   };
-  struct Damage {
+  struct Corruption {
     BlockPlace at;
     std::uint64_t commit_index = 0;  ///< as it was known before
     Error error;
@@ -54,7 +54,7 @@ class LookAhead {
   BlockPlace end_;         ///< where the journal was last found to end: judging reads the rest of the segment
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;
-  std::vector<Damage> damages_;
+  std::vector<Corruption> corruptions_;
   std::optional<Error> doubt_;
 };
 

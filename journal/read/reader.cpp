@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "journal/read/damaged_header.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/read/segment_scan.hpp"
 
@@ -29,7 +29,7 @@ Result<JournalReader> JournalReader::begin(Disk& disk, const std::string& direct
   return reader;
 }
 
-Result<std::optional<HistoryPosition>> JournalReader::start_of(std::uint64_t id) {
+Result<std::optional<JournalPosition>> JournalReader::start_of(std::uint64_t id) {
   if (auto opened = segment_.open(directory_ + "/" + segment_name(id)); !opened) return std::unexpected(opened.error());
   if (!segment_.header_known()) return std::nullopt;
   const BlockExamination first = segment_.examine();
@@ -72,7 +72,7 @@ Result<void> JournalReader::find_start() {
     return fail(ErrorCode::incomplete, fmt::format("{} begins at batch {}: what is before it was pruned; start from "
                                                    "there, or from a snapshot",
                                                    directory_, position_.index + 1));
-  begins_history_ = start > 1 && start == hard_state_.oldest_segment_id;
+  begins_journal_ = start > 1 && start == hard_state_.oldest_segment_id;
   segment_ = BlockStream(*disk_);
   segment_id_ = start - 1;
   return {};
@@ -123,14 +123,14 @@ Result<bool> JournalReader::next_segment() {
   const std::uint64_t next = segment_id_ + 1;
   const bool blank = peeked.open(directory_ + "/" + segment_name(next)) && peeked.header_known() &&
                      peeked.header().segment_id == next && !peeked.cut_short() && is_blank(peeked);
-  const bool was_used = known_durable(hard_state_) > position_.index || begins_history_;
+  const bool was_used = known_durable(hard_state_) > position_.index || begins_journal_;
   if (blank && !was_used) return false;
   auto opened = open_segment(next);
   if (!opened || !*opened) return opened;
   segment_id_ = next;
   sealed_ = false;
   judged_offset_ = 0;
-  begins_history_ = next > 1 && next == hard_state_.oldest_segment_id;
+  begins_journal_ = next > 1 && next == hard_state_.oldest_segment_id;
   return true;
 }
 
@@ -163,7 +163,7 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
     if (!is_ignorable(header.type))
       if (const auto defect = continuity_defect(position_, header)) {
         gap_ = true;
-        return std::unexpected(damage(*defect));
+        return std::unexpected(corruption(*defect));
       }
     if (header.type == BlockType::schema) keep_schema(block);
     if (header.type == BlockType::seal) sealed_ = true;
@@ -171,7 +171,7 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
     if (is_batch) batch_ = batch_header_of(header), term_ = header.term;
     if (!is_ignorable(header.type)) commit_index_ = std::max(commit_index_, header.commit_index);
     const bool taken_back = is_batch && ahead_ && ahead_->takes_back({segment_id_, segment_.offset()}, header.index);
-    if (!is_ignorable(header.type)) position_ = position_behind(position_, block);
+    if (!is_ignorable(header.type)) position_ = position_following(position_, block);
     segment_.accept(block);
     tail_.reset();
     if (!is_batch || taken_back) continue;
@@ -179,7 +179,7 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
   }
 }
 
-Result<bool> JournalReader::pass_damage() {
+Result<bool> JournalReader::skip_corruption() {
   met_.reset();
   tail_.reset();
   judged_offset_ = 0;
@@ -190,9 +190,9 @@ Result<bool> JournalReader::pass_damage() {
     return true;
   }
   position_known_ = false;
-  begins_history_ = false;
+  begins_journal_ = false;
   if (std::exchange(gap_, false)) return true;  // the block itself is sound
-  if (!sealed_ && segment_.resume_behind()) return true;
+  if (!sealed_ && segment_.resume_after()) return true;
   if (sealed_) ++segment_id_;  // the next one could not be opened
   sealed_ = true;
   auto files = list_journal(*disk_, directory_);
@@ -203,7 +203,7 @@ Result<bool> JournalReader::pass_damage() {
 Result<bool> JournalReader::at_end(const BlockExamination& bad) {
   ScanContext context;
   context.durable_index = known_durable(hard_state_);
-  context.begins_history = begins_history_;
+  context.begins_journal = begins_journal_;
   const bool judged_before = std::exchange(judged_offset_, segment_.offset()) == segment_.offset();
   EndJudgement end;
   if (!judged_before) {
@@ -236,7 +236,7 @@ Result<bool> JournalReader::later_segment_has_blocks() const {
   return false;
 }
 
-Error JournalReader::damage(std::string_view cause) const {
+Error JournalReader::corruption(std::string_view cause) const {
   return {ErrorCode::corrupt, fmt::format("{}: offset {}, block {}, batch {}: {}", segment_.path(), segment_.offset(),
                                           segment_.next_block_no(), position_.index + 1, cause)};
 }

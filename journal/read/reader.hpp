@@ -40,12 +40,12 @@ class JournalReader {
   /// taken from itself; false when nothing is behind it. Behind a damaged header that is the segment's first block, and
   /// no batch is lost. For tools that show what is left: between position() at the Error and the next batch, whatever
   /// indexes lack are the damaged range.
-  [[nodiscard]] Result<bool> pass_damage();
+  [[nodiscard]] Result<bool> skip_corruption();
 
   /// Of the batch that next() returns, if that comes.
   [[nodiscard]] std::uint64_t next_index() const { return std::max(position_.index + 1, from_index_); }
   /// Where the last batch returned ends, or the one before the first to come.
-  [[nodiscard]] const HistoryPosition& position() const { return position_; }
+  [[nodiscard]] const JournalPosition& position() const { return position_; }
   /// Consensus' term of the last batch returned; 0 in a stand-alone journal.
   [[nodiscard]] std::uint64_t term() const { return term_; }
   /// The highest batch that a block passed so far calls committed; 0 in a stand-alone journal.
@@ -73,13 +73,13 @@ class JournalReader {
 
   [[nodiscard]] Result<void> find_start();
   /// What a segment's first block follows from; nothing when there is none that tells.
-  [[nodiscard]] Result<std::optional<HistoryPosition>> start_of(std::uint64_t id);
+  [[nodiscard]] Result<std::optional<JournalPosition>> start_of(std::uint64_t id);
   [[nodiscard]] Result<std::optional<BatchView>> next_batch();
   [[nodiscard]] Result<bool> open_segment(std::uint64_t id);
   [[nodiscard]] Result<bool> next_segment();
   [[nodiscard]] Result<bool> at_end(const BlockExamination& bad);
   [[nodiscard]] Result<bool> later_segment_has_blocks() const;
-  [[nodiscard]] Error damage(std::string_view cause) const;
+  [[nodiscard]] Error corruption(std::string_view cause) const;
   void keep_schema(const BlockExamination& block);
 
   Disk* disk_;
@@ -90,12 +90,12 @@ class JournalReader {
   std::uint64_t segment_id_ = 0;
   bool sealed_ = true;               ///< the open segment's SEAL has been passed; or none is open yet
   std::uint64_t judged_offset_ = 0;  ///< where the end was last judged: judging reads the rest of the segment
-  bool begins_history_ = false;      ///< the open segment, or the next, is the oldest of a pruned journal
+  bool begins_journal_ = false;      ///< the open segment, or the next, is the oldest of a pruned journal
   std::uint64_t excused_id_ = 0;     ///< the segment whose damaged header has been told of
   std::optional<Error> met_;         ///< on the way to where reading starts: next() tells of it
   bool gap_ = false;                 ///< the last error was of a sound block that does not follow
   bool position_known_ = false;
-  HistoryPosition position_;
+  JournalPosition position_;
   BatchHeader batch_;
   std::uint64_t term_ = 0;
   std::uint64_t commit_index_ = 0;

@@ -43,7 +43,7 @@ TEST_CASE("T65: a reader follows a live journal over rolls, and reads each batch
     CHECK_FALSE(reader->next().value());
     const auto info = inspect_journal(readers_disk, data, InspectDepth::records);
     REQUIRE_MESSAGE(info, info.error().message);
-    CHECK(info->sound());
+    CHECK(info->valid());
     CHECK(info->last.index == history.size());
   }
 }
@@ -81,7 +81,7 @@ TEST_CASE("reading may start at any batch") {
   for (std::uint64_t from = 1; from <= 41; ++from) {
     auto reader = JournalReader::open(disk, directory, from);
     REQUIRE_MESSAGE(reader, reader.error().message);
-    const HistoryPosition position_before_next = reader->position();
+    const JournalPosition position_before_next = reader->position();
     const auto batch = reader->next();
     REQUIRE(batch);
     if (from <= 40) CHECK((*batch)->header->index == from);
@@ -89,9 +89,9 @@ TEST_CASE("reading may start at any batch") {
     // What lies before it may be passed little by little.
     auto patient = JournalReader::begin(disk, directory, from);
     REQUIRE(patient);
-    std::uint64_t turns = 1;
-    for (; !patient->pass(1).value(); ++turns) CHECK(patient->next_index() == from);
-    CHECK(turns <= from);
+    std::uint64_t iterations = 1;
+    for (; !patient->pass(1).value(); ++iterations) CHECK(patient->next_index() == from);
+    CHECK(iterations <= from);
     CHECK(patient->position() == position_before_next);
   }
 }
@@ -121,10 +121,10 @@ TEST_CASE("a torn tail is an end, with a note; damage before the end is an error
 
   disk.put(path, original);
   disk.overwrite(path, sizeof(SegmentHeader) + 5000, std::vector<std::byte>(512));
-  const auto damaged = read_and_compare(disk, directory, history);
-  REQUIRE_FALSE(damaged);
-  CHECK(damaged.error().code == ErrorCode::corrupt);
-  CHECK(damaged.error().message.find("block 1, batch 1: corrupt") != std::string::npos);
+  const auto corrupt = read_and_compare(disk, directory, history);
+  REQUIRE_FALSE(corrupt);
+  CHECK(corrupt.error().code == ErrorCode::corrupt);
+  CHECK(corrupt.error().message.find("block 1, batch 1: corrupt") != std::string::npos);
 }
 
 TEST_CASE("T65: an inspection goes past damage and lists all of it") {
@@ -136,7 +136,7 @@ TEST_CASE("T65: an inspection goes past damage and lists all of it") {
   REQUIRE((*run)->settle());
   const auto info = inspect_journal(disk, directory, InspectDepth::records);
   REQUIRE_MESSAGE(info, info.error().message);
-  CHECK(info->sound());
+  CHECK(info->valid());
   CHECK(info->last.index == 60);
   std::uint64_t batches = 0;
   for (const SegmentInfo& segment : info->segments) batches += segment.batches;
@@ -148,16 +148,16 @@ TEST_CASE("T65: an inspection goes past damage and lists all of it") {
   disk.overwrite(first, sizeof(SegmentHeader) + batch_bytes + 6000, std::vector(1, std::byte{0xee}));
   disk.overwrite(first, sizeof(SegmentHeader) + 3 * batch_bytes + 100, std::vector(1, std::byte{0xee}));
   disk.overwrite(second, sizeof(SegmentHeader) + 2 * batch_bytes + 6000, std::vector(1, std::byte{0xee}));
-  const auto damaged = inspect_journal(disk, directory, InspectDepth::records);
-  REQUIRE_MESSAGE(damaged, damaged.error().message);
-  CHECK_FALSE(damaged->sound());
-  REQUIRE(damaged->findings.size() == 3);
-  CHECK((damaged->findings[0].file == first && damaged->findings[0].block == 2));
-  CHECK((damaged->findings[1].file == first && damaged->findings[1].block == 4));
-  CHECK((damaged->findings[2].file == second && damaged->findings[2].block == 3));
-  CHECK(damaged->last.index == 1);
+  const auto corrupt = inspect_journal(disk, directory, InspectDepth::records);
+  REQUIRE_MESSAGE(corrupt, corrupt.error().message);
+  CHECK_FALSE(corrupt->valid());
+  REQUIRE(corrupt->findings.size() == 3);
+  CHECK((corrupt->findings[0].file == first && corrupt->findings[0].block == 2));
+  CHECK((corrupt->findings[1].file == first && corrupt->findings[1].block == 4));
+  CHECK((corrupt->findings[2].file == second && corrupt->findings[2].block == 3));
+  CHECK(corrupt->last.index == 1);
   std::uint64_t readable = 0;
-  for (const SegmentInfo& segment : damaged->segments) readable += segment.batches;
+  for (const SegmentInfo& segment : corrupt->segments) readable += segment.batches;
   CHECK(readable == 57);
 }
 
@@ -188,7 +188,7 @@ TEST_CASE(
   REQUIRE((!batch || reader->tail()));
   CHECK((batch ? reader->tail()->evidence : batch.error().message).find("shorter than it was made") !=
         std::string::npos);
-  CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::records)->sound());
+  CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::records)->valid());
   CHECK_FALSE(JournalRun::start(disk, directory, history, 2));
 }
 
@@ -212,7 +212,7 @@ TEST_CASE("T25: a reader misses the oldest segment, and is not content with an e
     }
   }
   SUBCASE("a spare one took the last used one's name") {
-    const std::uint64_t last_used = ids[ids.size() - 1 - small_journal.spare_segments];
+    const std::uint64_t last_used = ids[ids.size() - 1 - small_journal.preallocated_segments];
     REQUIRE(disk.rename(directory + "/" + segment_name(ids.back()), directory + "/" + segment_name(last_used)));
     const auto read = read_and_compare(disk, directory, history);
     REQUIRE_FALSE(read);

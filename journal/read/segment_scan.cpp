@@ -21,15 +21,15 @@ std::optional<std::string_view> seal_defect(const SegmentScan& scan, std::span<c
 }
 
 /// What speaks against a block that is sound in itself.
-std::optional<std::string_view> defect_in_history(const SegmentScan& scan, const BlockExamination& block,
+std::optional<std::string_view> defect_in_sequence(const SegmentScan& scan, const BlockExamination& block,
                                                   const ScanContext& context) {
   const BlockHeader& header = *block.header;
   if (is_ignorable(header.type)) return std::nullopt;
   if (const auto defect = continuity_defect(scan.position, header)) return defect;
   if (header.type == BlockType::seal) return seal_defect(scan, block.payload, context.from_middle);
-  if (header.type == BlockType::truncate && context.trail != nullptr) {
+  if (header.type == BlockType::truncate && context.uncommitted != nullptr) {
     const auto target = parse_truncate(block.payload);
-    return target ? context.trail->defect_of(*target) : std::optional<std::string_view>("its length does not fit");
+    return target ? context.uncommitted->defect_of(*target) : std::optional<std::string_view>("its length does not fit");
   }
   if (header.type != BlockType::batch || !context.check_records) return std::nullopt;
   const BatchHeader batch = batch_header_of(header);
@@ -38,22 +38,22 @@ std::optional<std::string_view> defect_in_history(const SegmentScan& scan, const
   return *defect;
 }
 
-void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset, Trail* trail) {
+void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset, UncommittedPositions* uncommitted) {
   const BlockHeader& header = *block.header;
   ++scan.blocks;
   if (header.type == BlockType::seal) scan.sealed = true;
   if (header.type == BlockType::schema) scan.schema_ids.push_back(header.schema_id);
   if (header.type == BlockType::truncate) {
-    scan.position = position_behind(scan.position, block);
-    scan.seal.go_back(scan.position);
-    if (trail != nullptr) trail->go_back(scan.position);
+    scan.position = position_following(scan.position, block);
+    scan.seal.rewind_to(scan.position);
+    if (uncommitted != nullptr) uncommitted->rewind_to(scan.position);
   }
   if (header.type != BlockType::batch) return;
   const BatchHeader batch = batch_header_of(header);
   scan.seal.add_batch(batch, offset);
   scan.position = position_after(batch);
   scan.has_skips = scan.has_skips || is_skip({&batch, block.payload});
-  if (trail != nullptr) trail->pass(scan.position, header.commit_index);
+  if (uncommitted != nullptr) uncommitted->pass(scan.position, header.commit_index);
   if (scan.batches++ == 0) scan.first_index = batch.index;
   scan.records += batch.record_count;
   scan.payload_bytes += batch.payload_bytes;
@@ -73,10 +73,10 @@ std::string evidence_text(const TailEvidence& evidence, std::string_view cause, 
 }
 
 /// The block at the segment's offset, its meaning checked too; garbage with a cause when it does not fit.
-BlockExamination examine_in_history(BlockStream& segment, const SegmentScan& scan, const ScanContext& context) {
+BlockExamination examine_in_sequence(BlockStream& segment, const SegmentScan& scan, const ScanContext& context) {
   BlockExamination block = segment.examine();
   if (block.verdict != BlockVerdict::valid) return block;
-  const auto defect = defect_in_history(scan, block, context);
+  const auto defect = defect_in_sequence(scan, block, context);
   if (!defect) return block;
   block.verdict = BlockVerdict::garbage;
   block.bad_offset = segment.offset();
@@ -84,14 +84,14 @@ BlockExamination examine_in_history(BlockStream& segment, const SegmentScan& sca
   return block;
 }
 
-void start_history(SegmentScan& scan, BlockStream& segment, const ScanContext& context) {
+void start_journal(SegmentScan& scan, BlockStream& segment, const ScanContext& context) {
   if (context.before) {
     scan.position = *context.before;
   } else if (const BlockExamination first = segment.examine(); first.verdict == BlockVerdict::valid) {
     scan.position = position_before(*first.header);
   }
   scan.before = scan.position;
-  if (context.trail != nullptr && !context.before) context.trail->start(scan.position);
+  if (context.uncommitted != nullptr && !context.before) context.uncommitted->start(scan.position);
   meet(context.anchors, scan.position);
   scan.seal.start(segment.header(), scan.position);
 }
@@ -102,9 +102,9 @@ bool is_ignorable(BlockType type) {
   return (static_cast<std::uint8_t>(type) & ignorable_block_bit) != 0;
 }
 
-EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const HistoryPosition& position,
+EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
                        const ScanContext& context) {
-  const BlockStream::Remainder behind = segment.look_behind();
+  const BlockStream::Remainder behind = segment.scan_after();
   TailEvidence evidence;
   evidence.bad_block = segment.next_block_no();
   evidence.max_inflight = segment.header().max_inflight;
@@ -112,10 +112,10 @@ EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const 
   evidence.highest_block = behind.highest_block;
   evidence.later_segment_has_blocks = context.later_segment_has_blocks;
   evidence.hard_state_covers =
-      context.durable_index > position.index || (context.begins_history && segment.next_block_no() == 1);
+      context.durable_index > position.index || (context.begins_journal && segment.next_block_no() == 1);
   evidence.garbage = bad.verdict == BlockVerdict::garbage;
   evidence.short_file = segment.file_bytes() < segment.header().segment_bytes;
-  evidence.something_behind = !behind.blank;
+  evidence.data_follows = !behind.blank;
   EndJudgement result;
   result.tail = judge_tail(evidence);
   result.blank = behind.blank;
@@ -127,7 +127,7 @@ EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const 
   return result;
 }
 
-HistoryPosition position_before(const BlockHeader& block) {
+JournalPosition position_before(const BlockHeader& block) {
   const bool is_batch = block.type == BlockType::batch;
   return {block.index - (is_batch ? 1 : 0), block.first_seq - 1, block.first_time_ns, block.prev_chain};
 }
@@ -145,12 +145,12 @@ std::optional<Error> unusable(const BlockStream& segment, const BlockExamination
 }
 
 bool is_blank(BlockStream& segment) {
-  return segment.examine().verdict != BlockVerdict::valid && segment.look_behind().blank;
+  return segment.examine().verdict != BlockVerdict::valid && segment.scan_after().blank;
 }
 
 bool holds_block(BlockStream& segment) {
   const BlockVerdict first = segment.examine().verdict;
-  return first == BlockVerdict::valid || first == BlockVerdict::newer || segment.look_behind().highest_block > 0;
+  return first == BlockVerdict::valid || first == BlockVerdict::newer || segment.scan_after().highest_block > 0;
 }
 
 std::optional<Error> foreign(const BlockStream& segment, const HardState& state) {
@@ -169,20 +169,20 @@ std::optional<Error> foreign(const BlockStream& segment, const HardState& state)
 
 Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& context) {
   SegmentScan scan;
-  start_history(scan, segment, context);
+  start_journal(scan, segment, context);
   EndJudgement end;
   while (!scan.sealed) {
-    BlockExamination block = examine_in_history(segment, scan, context);
+    BlockExamination block = examine_in_sequence(segment, scan, context);
     if (block.verdict == BlockVerdict::old_content || block.verdict == BlockVerdict::garbage) {
       end = judge_end(segment, block, scan.position, context);
       // A writer may have gone on between the looks at this block and at those behind it.
       segment.refresh();
-      block = examine_in_history(segment, scan, context);
+      block = examine_in_sequence(segment, scan, context);
     }
-    if (auto error = unusable(segment, block, context.trail != nullptr)) return std::unexpected(std::move(*error));
+    if (auto error = unusable(segment, block, context.uncommitted != nullptr)) return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) break;
     end = {};
-    take(scan, block, segment.offset(), context.trail);
+    take(scan, block, segment.offset(), context.uncommitted);
     meet(context.anchors, scan.position);
     segment.accept(block);
   }

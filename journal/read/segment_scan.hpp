@@ -11,7 +11,7 @@
 #include "journal/read/anchors.hpp"
 #include "journal/read/block_stream.hpp"
 #include "journal/format/segment_file.hpp"
-#include "journal/read/trail.hpp"
+#include "journal/read/uncommitted_positions.hpp"
 #include "journal/read/verdict.hpp"
 
 namespace lockstep {
@@ -19,14 +19,14 @@ namespace lockstep {
 struct ScanContext {
   /// Where the segment before ended; taken from the first block when it is not known, and then that block must be
   /// there.
-  std::optional<HistoryPosition> before;
+  std::optional<JournalPosition> before;
   std::uint64_t durable_index = 0;  ///< known_durable() of what is known
   std::string_view durable_source = "the hard state";
-  bool begins_history = false;  ///< the oldest segment of a pruned journal, which always holds a durable block
+  bool begins_journal = false;  ///< the oldest segment of a pruned journal, which always holds a durable block
   bool later_segment_has_blocks = false;
   bool from_middle = false;    ///< the scan begins behind damage, and so does what is counted
   bool check_records = false;  ///< each record by its own check too, not only each batch
-  Trail* trail = nullptr;      ///< where TRUNCATE blocks may occur: kept over the segments of a history
+  UncommittedPositions* uncommitted = nullptr;      ///< where TRUNCATE blocks may occur: kept over the segments of a history
   std::span<Anchor> anchors;   ///< those passed are met
 };
 
@@ -42,8 +42,8 @@ struct SegmentScan {
   std::uint64_t end_offset = 0;  ///< behind the last good block
   std::uint32_t next_block_no = 1;
   Digest last_checksum;  ///< of the last good block, or of the segment header
-  HistoryPosition before;
-  HistoryPosition position;
+  JournalPosition before;
+  JournalPosition position;
   SealBuilder seal;  ///< what a SEAL at end_offset would say
   std::vector<std::uint64_t> schema_ids;
   TailClass tail = TailClass::clean;
@@ -59,11 +59,11 @@ struct EndJudgement {
   bool blank = false;              ///< nothing but zeros from there on
   std::optional<Finding> finding;  ///< when the tail is not clean
 };
-[[nodiscard]] EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const HistoryPosition& position,
+[[nodiscard]] EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
                                      const ScanContext& context);
 
 /// True when there is neither a block nor a trace of one behind the header, as in a segment made ahead. Whether one was
-/// lost, of a file whose header is damaged or which is shorter than it was made, journal/read/spares.hpp judges.
+/// lost, of a file whose header is damaged or which is shorter than it was made, journal/read/preallocated.hpp judges.
 [[nodiscard]] bool is_blank(BlockStream& segment);
 /// True when some block of it verifies, be it behind damage.
 [[nodiscard]] bool holds_block(BlockStream& segment);
@@ -79,6 +79,6 @@ struct EndJudgement {
 [[nodiscard]] bool is_ignorable(BlockType type);
 
 /// The position a segment's first block follows from, as that block states it.
-[[nodiscard]] HistoryPosition position_before(const BlockHeader& block);
+[[nodiscard]] JournalPosition position_before(const BlockHeader& block);
 
 }  // namespace lockstep

@@ -25,7 +25,7 @@ TailClass judge_tail(const TailEvidence& evidence) {
                            evidence.later_segment_has_blocks || evidence.hard_state_covers;
   if (was_durable) return TailClass::corrupt;
   if (evidence.garbage || evidence.short_file) return TailClass::ambiguous;
-  return evidence.something_behind ? TailClass::torn : TailClass::clean;
+  return evidence.data_follows ? TailClass::torn : TailClass::clean;
 }
 
 std::string describe(const Finding& finding) {

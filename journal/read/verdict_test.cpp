@@ -12,14 +12,14 @@ constexpr TailEvidence unacknowledged{.bad_block = 5, .max_inflight = 4, .highes
 TEST_CASE("each row of the decision table") {
   TailEvidence row = unacknowledged;
   CHECK(judge_tail(row) == TailClass::clean);
-  row.something_behind = true;
+  row.data_follows = true;
   CHECK(judge_tail(row) == TailClass::torn);
   row.garbage = true;
   CHECK(judge_tail(row) == TailClass::ambiguous);
   row.garbage = false;
   row.short_file = true;
   CHECK(judge_tail(row) == TailClass::ambiguous);
-  row.something_behind = false;
+  row.data_follows = false;
   CHECK(judge_tail(row) == TailClass::ambiguous);
 }
 
@@ -29,7 +29,7 @@ TEST_CASE("any one proof that the bad block was durable makes it corrupt, whatev
       TailEvidence row = unacknowledged;
       row.garbage = (looks & 1) != 0;
       row.short_file = (looks & 2) != 0;
-      row.something_behind = (looks & 4) != 0;
+      row.data_follows = (looks & 4) != 0;
       if (proof == 0) row.highest_durable = 5;
       if (proof == 1) row.highest_block = 9;
       if (proof == 2) row.later_segment_has_blocks = true;

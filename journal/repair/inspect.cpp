@@ -8,11 +8,11 @@
 #include <optional>
 #include <utility>
 
-#include "journal/read/damaged_header.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/read/segment_scan.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "journal/read/spares.hpp"
+#include "journal/read/preallocated.hpp"
 
 namespace lockstep {
 namespace {
@@ -34,11 +34,11 @@ class Inspection {
   Result<void> list_segments();
   Result<void> scan(std::size_t at);
   Result<void> scan_used(BlockStream& segment, SegmentInfo& info, std::size_t at);
-  Result<void> scan_behind_damage(BlockStream& segment, SegmentInfo& info, ScanContext context);
+  Result<void> scan_after_corruption(BlockStream& segment, SegmentInfo& info, ScanContext context);
   void add(SegmentInfo& info, const SegmentScan& scan);
   void check_flags();
   Result<void> check_snapshots();
-  void damaged(const std::string& path, std::string evidence) {
+  void corrupt(const std::string& path, std::string evidence) {
     info_.findings.push_back({path, 0, 0, info_.last.index + 1, TailClass::corrupt, std::move(evidence)});
   }
 
@@ -55,15 +55,15 @@ class Inspection {
   JournalInfo info_;
   std::vector<std::uint64_t> ids_;
   std::size_t used_ = 0;  ///< of ids_, up to the last with blocks
-  std::optional<HistoryPosition> before_;
+  std::optional<JournalPosition> before_;
   bool undamaged_ = true;
   bool unsealed_ = false;  ///< the last used segment ends without a SEAL
-  std::vector<SpareFlaw> flaws_;
+  std::vector<PreallocationDefect> flaws_;
   bool has_skips_ = false;
   Known known_;
   std::vector<Finding> of_hash_log_;
   std::uint64_t recorded_index_ = 0;  ///< the last batch the hash log has a root of
-  Trail trail_;
+  UncommittedPositions uncommitted_;
 };
 
 /// Before the segments: what a live node records meanwhile may be of batches that were not there when those were read.
@@ -94,8 +94,8 @@ Result<void> Inspection::look_at_hash_log() {
 
 /// What it holds beyond the end was never known to be durable: else the history's end is damage.
 void Inspection::judge_hash_log() {
-  const auto damaged = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
-  if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, damaged))
+  const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
+  if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
     of_hash_log_.push_back({directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
                             fmt::format("it has roots up to batch {}, and the history ends at {}; they do not say that "
                                         "those batches were durable, so the next start cuts them",
@@ -119,11 +119,11 @@ Result<void> Inspection::list_segments() {
   for (std::uint64_t id = info_.hard_state.oldest_segment_id;
        id <= std::max(last_used, info_.hard_state.newest_segment_id); ++id) {
     if (std::ranges::binary_search(ids_, id)) continue;
-    const SpareFlaw missing = missing_spare(directory_, id, info_.hard_state);
+    const PreallocationDefect missing = missing_preallocated(directory_, id, info_.hard_state);
     if (id > last_used)
       flaws_.push_back(missing);
     else
-      damaged(missing.file, missing.cause);
+      corrupt(missing.file, missing.cause);
   }
   return {};
 }
@@ -144,10 +144,10 @@ void Inspection::add(SegmentInfo& info, const SegmentScan& scan) {
   if (scan.finding) undamaged_ = false;
 }
 
-Result<void> Inspection::scan_behind_damage(BlockStream& segment, SegmentInfo& info, ScanContext context) {
+Result<void> Inspection::scan_after_corruption(BlockStream& segment, SegmentInfo& info, ScanContext context) {
   context.before.reset();
   context.from_middle = true;
-  while (!info.sealed && segment.resume_behind()) {
+  while (!info.sealed && segment.resume_after()) {
     auto scan = scan_segment(segment, context);
     if (!scan) return std::unexpected(scan.error());
     add(info, *scan);
@@ -163,9 +163,9 @@ Result<void> Inspection::scan_used(BlockStream& segment, SegmentInfo& info, std:
   context.durable_source = known_.durable_source;
   context.later_segment_has_blocks = at + 1 < used_;
   context.anchors = known_.anchors;
-  if ((info_.hard_state.flags & hard_state_has_truncates) != 0) context.trail = &trail_;
+  if ((info_.hard_state.flags & hard_state_has_truncates) != 0) context.uncommitted = &uncommitted_;
   context.check_records = depth_ != InspectDepth::blocks;
-  context.begins_history = at == 0 && info_.hard_state.oldest_segment_id > 1;
+  context.begins_journal = at == 0 && info_.hard_state.oldest_segment_id > 1;
   auto first = scan_segment(segment, context);
   if (!first) return std::unexpected(first.error());
   if (info_.segments.empty()) info_.first_index = first->before.index + 1, info_.first_seq = first->before.seq + 1;
@@ -174,7 +174,7 @@ Result<void> Inspection::scan_used(BlockStream& segment, SegmentInfo& info, std:
   unsealed_ = !first->sealed && (first->tail == TailClass::clean || first->tail == TailClass::torn);
   if (first->tail != TailClass::corrupt) return {};
   before_.reset();
-  return scan_behind_damage(segment, info, context);
+  return scan_after_corruption(segment, info, context);
 }
 
 Result<void> Inspection::scan(std::size_t at) {
@@ -195,18 +195,18 @@ Result<void> Inspection::scan(std::size_t at) {
   if (auto error = foreign(segment, info_.hard_state)) return std::unexpected(std::move(*error));
   if (at > 0 && ids_[at] != ids_[at - 1] + 1 && !info.spare) lose_position();
   if (info.spare) {
-    const auto flaw = flaw_of_spare(segment, ids_[at], info_.hard_state);
+    const auto flaw = preallocation_defect(segment, ids_[at], info_.hard_state);
     segment.refresh();  // a live node may have begun to use it since the used ones were counted
     if (flaw && !holds_block(segment)) flaws_.push_back(*flaw);
   } else if (!segment.header_known()) {
-    damaged(segment.path(), std::string(defect->cause) + "; nothing in it can be read");
+    corrupt(segment.path(), std::string(defect->cause) + "; nothing in it can be read");
     lose_position();
   } else if (header.segment_id != ids_[at]) {
-    damaged(segment.path(), fmt::format("its header says segment {}", header.segment_id));
+    corrupt(segment.path(), fmt::format("its header says segment {}", header.segment_id));
     lose_position();
   } else {
     if (defect)
-      damaged(segment.path(), fmt::format("{}; 'lockstep journal repair {}' writes it anew, and its blocks are judged "
+      corrupt(segment.path(), fmt::format("{}; 'lockstep journal repair {}' writes it anew, and its blocks are judged "
                                           "by themselves",
                                           defect->cause, directory_));
     if (auto scanned = scan_used(segment, info, at); !scanned) return scanned;
@@ -227,7 +227,7 @@ Result<void> Inspection::check_snapshots() {
   const auto choice = choose_snapshot(disk_, directory_);
   if (choice) return {};
   if (choice.error().code != ErrorCode::corrupt) return std::unexpected(choice.error());
-  damaged(directory_, choice.error().message);
+  corrupt(directory_, choice.error().message);
   return {};
 }
 
@@ -237,18 +237,18 @@ Result<JournalInfo> Inspection::run() {
   info_.hard_state = *hard_state;
   if (auto looked = look_at_hash_log(); !looked) return std::unexpected(looked.error());
   if (auto listed = list_segments(); !listed) return std::unexpected(listed.error());
-  if (info_.hard_state.oldest_segment_id == 1) before_ = HistoryPosition{};
-  trail_.start({});
+  if (info_.hard_state.oldest_segment_id == 1) before_ = JournalPosition{};
+  uncommitted_.start({});
   for (std::size_t i = 0; i < ids_.size(); ++i)
     if (auto scanned = scan(i); !scanned) return std::unexpected(scanned.error());
-  std::ranges::move(judge_spares(std::move(flaws_), known_.state, {last_used_id(), info_.last, unsealed_}),
+  std::ranges::move(check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), info_.last, unsealed_}),
                     std::back_inserter(info_.findings));
   if (std::ranges::find(info_.findings, TailClass::corrupt, &Finding::tail) == info_.findings.end())
     std::ranges::copy(contradictions(known_.anchors, *hard_state, info_.first_index, info_.last, directory_),
                       std::back_inserter(info_.findings));
   judge_hash_log();
   check_flags();
-  if (depth_ == InspectDepth::state && info_.sound())
+  if (depth_ == InspectDepth::state && info_.valid())
     if (auto checked = check_snapshots(); !checked) return std::unexpected(checked.error());
   std::ranges::sort(info_.schema_ids);
   const auto repeated = std::ranges::unique(info_.schema_ids);
@@ -258,7 +258,7 @@ Result<JournalInfo> Inspection::run() {
 
 }  // namespace
 
-bool JournalInfo::sound() const {
+bool JournalInfo::valid() const {
   return std::ranges::all_of(findings, [](const Finding& finding) { return finding.tail == TailClass::torn; });
 }
 

@@ -34,11 +34,11 @@ struct JournalInfo {
   std::vector<SegmentInfo> segments;
   std::uint64_t first_index = 1;  ///< of the first batch there is: more than 1 when what was before it was pruned
   std::uint64_t first_seq = 1;
-  HistoryPosition last;  ///< where the undamaged history ends
+  JournalPosition last;  ///< where the undamaged history ends
   std::vector<std::uint64_t> schema_ids;
   std::vector<Finding> findings;
   /// No finding, or none but what a start would cut or make anew: a torn tail, of the hash log too.
-  [[nodiscard]] bool sound() const;
+  [[nodiscard]] bool valid() const;
 };
 
 enum class InspectDepth {

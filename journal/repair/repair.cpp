@@ -9,7 +9,7 @@
 #include <ranges>
 
 #include "base/assert.hpp"
-#include "journal/read/damaged_header.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/disk/file_copy.hpp"
 #include "journal/repair/inspect.hpp"
@@ -49,7 +49,7 @@ Result<void> replace_segment(Disk& disk, const std::string& directory, std::uint
 /// The segment as it is, but for its header.
 Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_t id, const SegmentHeader& header) {
   const std::string name = segment_name(id) + ".tmp";
-  if (auto copied = copy_damaged_file(disk, path_of(directory, id), directory, name); !copied) return copied;
+  if (auto copied = copy_corrupt_file(disk, path_of(directory, id), directory, name); !copied) return copied;
   auto file = disk.open(directory + "/" + name, OpenMode::write_direct);
   if (!file) return std::unexpected(file.error());
   AlignedBuffer sector(sizeof header);
@@ -64,8 +64,8 @@ Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_
 
 class Filling {
  public:
-  Filling(Disk& disk, const std::string& directory, const Hole& hole, std::span<const StoredBatch> batches)
-      : disk_(disk), directory_(directory), hole_(hole), batches_(batches) {}
+  Filling(Disk& disk, const std::string& directory, const Gap& gap, std::span<const StoredBatch> batches)
+      : disk_(disk), directory_(directory), gap_(gap), batches_(batches) {}
   Result<std::size_t> run();
 
  private:
@@ -73,68 +73,68 @@ class Filling {
   struct Kept {
     std::uint64_t offset = 0;
     BlockHeader header;
-    HistoryPosition after;
+    JournalPosition after;
     bool is_behind = false;  ///< the hole
   };
   Result<void> check_batches() const;
   Result<void> gather();
-  [[nodiscard]] std::size_t find_hole() const;
+  [[nodiscard]] std::size_t find_gap() const;
   Result<void> write_file(SegmentBuilder& file, std::size_t& filled);
   Result<void> add_kept(SegmentBuilder& file, const Kept& kept);
   Result<void> add_schema(SegmentBuilder& file);
 
   Disk& disk_;
   const std::string& directory_;
-  const Hole& hole_;
+  const Gap& gap_;
   std::span<const StoredBatch> batches_;
   HardState state_;
-  HistoryPosition before_;  ///< what the segment's first block follows from
+  JournalPosition before_;  ///< what the segment's first block follows from
   std::vector<Kept> kept_;
   std::uint64_t bytes_behind_ = 0;
 };
 
 Result<void> Filling::check_batches() const {
-  HistoryPosition position = hole_.before;
+  JournalPosition position = gap_.before;
   for (const auto& [batch, term, is_committed] : batches_) {
     const BatchHeader& header = *batch.header;
-    const auto refuse = [&](std::string_view why) {
+    const auto reject = [&](std::string_view why) {
       return fail(ErrorCode::diverged,
                   fmt::format("batch {} does not fill the hole behind batch {} of {}/{}: {}", header.index,
-                              position.index, directory_, segment_name(hole_.segment_id), why));
+                              position.index, directory_, segment_name(gap_.segment_id), why));
     };
-    if (header.index != position.index + 1) return refuse("its index does not follow");
-    if (header.first_seq != position.seq + 1) return refuse("its sequence numbers do not follow");
-    if (header.prev_chain != position.chain) return refuse("its chain does not follow");
-    if (const auto defect = batch_defect(batch)) return refuse(*defect);
+    if (header.index != position.index + 1) return reject("its index does not follow");
+    if (header.first_seq != position.seq + 1) return reject("its sequence numbers do not follow");
+    if (header.prev_chain != position.chain) return reject("its chain does not follow");
+    if (const auto defect = batch_defect(batch)) return reject(*defect);
     position = position_after(header);
-    if (hole_.chain && header.index > hole_.last_index) return refuse("the hole ends before it");
-    if (hole_.chain && header.index == hole_.last_index && header.chain != *hole_.chain)
-      return refuse("its chain differs from what follows the hole");
-    if (hole_.term_behind != 0 && term > hole_.term_behind)
-      return refuse("what follows the hole is of an earlier term");
+    if (gap_.chain && header.index > gap_.last_index) return reject("the hole ends before it");
+    if (gap_.chain && header.index == gap_.last_index && header.chain != *gap_.chain)
+      return reject("its chain differs from what follows the hole");
+    if (gap_.term_after != 0 && term > gap_.term_after)
+      return reject("what follows the hole is of an earlier term");
   }
   return {};
 }
 
 Result<void> Filling::gather() {
-  before_ = hole_.before;
+  before_ = gap_.before;
   BlockStream segment(disk_);
-  if (!open_past_header(segment, disk_, directory_, hole_.segment_id, state_) || !segment.header_known()) return {};
+  if (!open_past_header(segment, disk_, directory_, gap_.segment_id, state_) || !segment.header_known()) return {};
   do {
     for (;;) {
       const BlockExamination block = segment.examine();
       if (auto error = unusable(segment, block, true)) return std::unexpected(std::move(*error));
       if (block.verdict != BlockVerdict::valid) break;
-      const HistoryPosition before =
+      const JournalPosition before =
           is_ignorable(block.header->type) && !kept_.empty() ? kept_.back().after : position_before(*block.header);
-      kept_.push_back({segment.offset(), *block.header, position_behind(before, block)});
+      kept_.push_back({segment.offset(), *block.header, position_following(before, block)});
       segment.accept(block);
     }
-  } while (segment.resume_behind());
-  const auto behind = kept_.begin() + static_cast<std::ptrdiff_t>(find_hole());
+  } while (segment.resume_after());
+  const auto behind = kept_.begin() + static_cast<std::ptrdiff_t>(find_gap());
   if (behind != kept_.begin()) before_ = position_before(kept_.front().header);
   // Where the history's end is gone, what is still there belongs to none.
-  if (!hole_.chain)
+  if (!gap_.chain)
     kept_.erase(behind, kept_.end());
   else
     for (Kept& kept : std::ranges::subrange(behind, kept_.end())) kept.is_behind = true;
@@ -148,14 +148,14 @@ Result<void> Filling::gather() {
 /// How many of the blocks stand before the hole: it is where they cease to follow one another, at the batch before it.
 /// An index alone does not tell, since it runs back where batches were taken back. A history without an end goes on
 /// behind that batch, whatever else followed.
-std::size_t Filling::find_hole() const {
-  if (hole_.header != Hole::Header::sound || (hole_.chain && !hole_.lacks_batches())) return kept_.size();
+std::size_t Filling::find_gap() const {
+  if (gap_.header != Gap::Header::intact || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
-    if (kept_[i - 1].after == hole_.before &&
-        (!hole_.chain ||
-         (!is_ignorable(kept_[i].header.type) && continuity_defect(hole_.before, kept_[i].header).has_value())))
+    if (kept_[i - 1].after == gap_.before &&
+        (!gap_.chain ||
+         (!is_ignorable(kept_[i].header.type) && continuity_defect(gap_.before, kept_[i].header).has_value())))
       return i;
-  return !kept_.empty() && kept_.back().after == hole_.before ? kept_.size() : 0;
+  return !kept_.empty() && kept_.back().after == gap_.before ? kept_.size() : 0;
 }
 
 /// Batches explain themselves by the schema before them; another segment has it too.
@@ -182,7 +182,7 @@ Result<void> Filling::add_schema(SegmentBuilder& file) {
 }
 
 Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
-  auto source = disk_.open(path_of(directory_, hole_.segment_id), OpenMode::read);
+  auto source = disk_.open(path_of(directory_, gap_.segment_id), OpenMode::read);
   if (!source) return std::unexpected(source.error());
   AlignedBuffer block(kept.header.total_bytes);
   const auto got = disk_.read(*source, kept.offset, block.span());
@@ -192,7 +192,7 @@ Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
   if (*got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
     return fail(ErrorCode::io,
-                fmt::format("{} reads differently each time; check its disk", path_of(directory_, hole_.segment_id)));
+                fmt::format("{} reads differently each time; check its disk", path_of(directory_, gap_.segment_id)));
   return file.add(kept.header, payload.first(kept.header.payload_bytes));
 }
 
@@ -221,102 +221,102 @@ Result<std::size_t> Filling::run() {
   const auto state = look_at_hard_state(disk_, directory_);
   if (!state) return std::unexpected(state.error());
   state_ = *state;
-  const auto header = header_for(disk_, directory_, hole_.segment_id, state_);
+  const auto header = header_for(disk_, directory_, gap_.segment_id, state_);
   if (!header) return std::unexpected(header.error());
-  if (hole_.header == Hole::Header::restored) {
-    if (auto written = write_header(disk_, directory_, hole_.segment_id, *header); !written)
+  if (gap_.header == Gap::Header::restored) {
+    if (auto written = write_header(disk_, directory_, gap_.segment_id, *header); !written)
       return std::unexpected(written.error());
     return 0;
   }
   if (auto gathered = gather(); !gathered) return std::unexpected(gathered.error());
 
-  const std::string temporary = path_of(directory_, hole_.segment_id) + ".tmp";
+  const std::string temporary = path_of(directory_, gap_.segment_id) + ".tmp";
   std::size_t filled = 0;
   Result<void> result;
   {
     SegmentBuilder file(disk_, temporary, *header, before_);
     result = write_file(file, filled);
   }
-  if (result) result = replace_segment(disk_, directory_, hole_.segment_id, temporary);
+  if (result) result = replace_segment(disk_, directory_, gap_.segment_id, temporary);
   if (result) return filled;
   static_cast<void>(disk_.remove(temporary));
   return std::unexpected(result.error());
 }
 
-std::string range_text(const Hole& hole) {
-  return hole.chain ? fmt::format("batches {} to {}", hole.before.index + 1, hole.last_index)
-                    : fmt::format("batches {} to {} at least", hole.before.index + 1, hole.last_index);
+std::string range_text(const Gap& gap) {
+  return gap.chain ? fmt::format("batches {} to {}", gap.before.index + 1, gap.last_index)
+                    : fmt::format("batches {} to {} at least", gap.before.index + 1, gap.last_index);
 }
 
 /// What a hole's repair did, in a line.
-std::string done_text(const Hole& hole) {
-  const std::string name = segment_name(hole.segment_id);
-  return hole.header == Hole::Header::restored
+std::string done_text(const Gap& gap) {
+  const std::string name = segment_name(gap.segment_id);
+  return gap.header == Gap::Header::restored
              ? fmt::format(
                    "{}: its header is what it was again ({}); the damaged file is kept, with .bad behind its name",
-                   name, hole.cause)
+                   name, gap.cause)
              : fmt::format(
                    "{}: written anew from its sound blocks ({}); the damaged file is kept, with .bad behind its name",
-                   name, hole.cause);
+                   name, gap.cause);
 }
 
 /// Writing a segment anew ends it where its sound blocks end: not to be done over what only an operator gives up, nor
 /// over an end that is known to have been there.
-bool may_be_written(std::span<const Hole> holes, const Hole& hole, bool accept_tail) {
-  if (hole.lacks_batches()) return false;
-  if (hole.header == Hole::Header::restored) return true;
-  return std::ranges::none_of(holes, [&](const Hole& other) {
-    if (other.segment_id != hole.segment_id || !other.lacks_batches()) return false;
-    return other.is_doubted ? !accept_tail : !other.chain || hole.header == Hole::Header::derived;
+bool may_be_written(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
+  if (gap.lacks_batches()) return false;
+  if (gap.header == Gap::Header::restored) return true;
+  return std::ranges::none_of(gaps, [&](const Gap& other) {
+    if (other.segment_id != gap.segment_id || !other.lacks_batches()) return false;
+    return other.is_doubted ? !accept_tail : !other.chain || gap.header == Gap::Header::derived;
   });
 }
 
 /// Which hole needs no other data, the first of them; holes.size() when none does.
-std::size_t find_derivable(std::span<const Hole> holes, bool accept_tail) {
+std::size_t find_derivable(std::span<const Gap> gaps, bool accept_tail) {
   const auto found =
-      std::ranges::find_if(holes, [&](const Hole& hole) { return may_be_written(holes, hole, accept_tail); });
-  return static_cast<std::size_t>(found - holes.begin());
+      std::ranges::find_if(gaps, [&](const Gap& gap) { return may_be_written(gaps, gap, accept_tail); });
+  return static_cast<std::size_t>(found - gaps.begin());
 }
 
 }  // namespace
 
-std::string describe(const Hole& hole) {
-  return fmt::format("{}: {}: {}", segment_name(hole.segment_id),
-                     hole.lacks_batches() ? range_text(hole) + " are missing" : "no batch is missing", hole.cause);
+std::string describe(const Gap& gap) {
+  return fmt::format("{}: {}: {}", segment_name(gap.segment_id),
+                     gap.lacks_batches() ? range_text(gap) + " are missing" : "no batch is missing", gap.cause);
 }
 
-Result<std::size_t> fill_hole(Disk& disk, const std::string& directory, const Hole& hole,
+Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                               std::span<const StoredBatch> batches) {
-  return Filling(disk, directory, hole, batches).run();
+  return Filling(disk, directory, gap, batches).run();
 }
 
-Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Hole& hole) {
+Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap) {
   const auto state = look_at_hard_state(disk, directory);
   if (!state) return std::unexpected(state.error());
-  const auto header = header_for(disk, directory, hole.segment_id, *state);
+  const auto header = header_for(disk, directory, gap.segment_id, *state);
   return header ? Result<std::uint64_t>(header->segment_bytes) : std::unexpected(header.error());
 }
 
 /// The state that says so comes first, then the segments behind from the last one on: a crash at any step leaves the
 /// hole, or the journal that ends before it.
-Result<void> end_before_hole(Disk& disk, const std::string& directory, HardStateFile& state, const Hole& hole) {
+Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state, const Gap& gap) {
   HardState next = state.value();
-  LOCKSTEP_ASSERT(hole.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::limbo,
+  LOCKSTEP_ASSERT(gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
                   "a journal would end before what is known to be there");
-  next.newest_segment_id = hole.segment_id;
+  next.newest_segment_id = gap.segment_id;
   if (auto stored = state.store(next); !stored) return stored;
   const auto files = list_journal(disk, directory);
   if (!files) return std::unexpected(files.error());
   for (const std::uint64_t id : std::ranges::reverse_view(files->segments)) {
-    if (id <= hole.segment_id) break;
+    if (id <= gap.segment_id) break;
     if (auto kept = keep_bad_copy(disk, directory, id); !kept) return kept;
     if (auto removed = disk.remove(path_of(directory, id)); !removed) return removed;
     if (auto synced = disk.sync_directory(directory); !synced) return synced;
   }
-  Hole end = hole;
+  Gap end = gap;
   end.chain.reset();
-  end.header = Hole::Header::sound;
-  const auto written = fill_hole(disk, directory, end, {});
+  end.header = Gap::Header::intact;
+  const auto written = fill_gap(disk, directory, end, {});
   return written ? Result<void>{} : std::unexpected(written.error());
 }
 
@@ -326,18 +326,18 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   {
     const auto lock = DirectoryLock::take(disk, directory);
     if (!lock) return std::unexpected(lock.error());
-    for (std::optional<Hole> last;;) {
-      auto holes = find_holes(disk, directory);
-      if (!holes) return std::unexpected(holes.error());
-      const std::size_t derivable = find_derivable(*holes, accept_tail);
-      const Hole* next = derivable < holes->size() ? &(*holes)[derivable] : nullptr;
+    for (std::optional<Gap> last;;) {
+      auto gaps = find_gaps(disk, directory);
+      if (!gaps) return std::unexpected(gaps.error());
+      const std::size_t derivable = find_derivable(*gaps, accept_tail);
+      const Gap* next = derivable < gaps->size() ? &(*gaps)[derivable] : nullptr;
       const bool no_progress = next != nullptr && last && last->segment_id == next->segment_id &&
                                last->before == next->before && last->header == next->header;
       if (next == nullptr || no_progress) {
-        report.left = std::move(*holes);
+        report.left = std::move(*gaps);
         break;
       }
-      if (auto filled = fill_hole(disk, directory, *next, {}); !filled) return std::unexpected(filled.error());
+      if (auto filled = fill_gap(disk, directory, *next, {}); !filled) return std::unexpected(filled.error());
       last = *next;
       report.done.push_back(done_text(*next));
     }

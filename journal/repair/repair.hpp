@@ -12,35 +12,35 @@
 #include <string>
 #include <vector>
 
-#include "journal/read/holes.hpp"
+#include "journal/read/gaps.hpp"
 #include "journal/format/stored_batch.hpp"
 #include "journal/read/verdict.hpp"
 
 namespace lockstep {
 
 /// Writes the hole's segment anew with `batches` in it, which begin with the first missing one, and says how many of
-/// them it had room for: the others belong to the segments behind, whose hole find_holes() shows then. None for a hole
+/// them it had room for: the others belong to the segments behind, whose hole find_gaps() shows then. None for a hole
 /// that lacks none. Refuses a batch that does not belong there (ErrorCode::diverged) and changes nothing then.
-[[nodiscard]] Result<std::size_t> fill_hole(Disk& disk, const std::string& directory, const Hole& hole,
+[[nodiscard]] Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                                             std::span<const StoredBatch> batches);
 
-/// How large the segment is that fill_hole() would write: more than that does not go into it. An Error when nothing
+/// How large the segment is that fill_gap() would write: more than that does not go into it. An Error when nothing
 /// tells what the segment was.
-[[nodiscard]] Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Hole& hole);
+[[nodiscard]] Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap);
 
 /// Of a cluster's member that is in limbo for all it may have acknowledged: takes away what stands behind the hole, so
 /// that the history has no end any more. What is known as durable stays, and so this journal a damaged one. A copy of
 /// each file that changes is kept. `state` is the directory's own; not for a hole that begins before the newest
 /// snapshot.
-[[nodiscard]] Result<void> end_before_hole(Disk& disk, const std::string& directory, HardStateFile& state,
-                                           const Hole& hole);
+[[nodiscard]] Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state,
+                                           const Gap& gap);
 
 /// One line: "seg-…: batches 17 to 19 are missing: …".
-[[nodiscard]] std::string describe(const Hole& hole);
+[[nodiscard]] std::string describe(const Gap& gap);
 
 struct RepairReport {
   std::vector<std::string> done;  ///< what was changed, one line each
-  std::vector<Hole> left;         ///< what only a copy of the data fills
+  std::vector<Gap> left;         ///< what only a copy of the data fills
 };
 
 /// What can be done without other copies of the data: writes anew the segments that have lost only what can be derived,

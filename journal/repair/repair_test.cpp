@@ -22,8 +22,8 @@ std::string segment_path(std::uint64_t id) {
 }
 
 /// A journal of 60 batches whose process is gone, and a peer's copy of its batches.
-struct Damaged {
-  Damaged() {
+struct Corrupt {
+  Corrupt() {
     auto run = JournalRun::start(disk, directory, history);
     REQUIRE_MESSAGE(run, run.error().message);
     for (int i = 0; i < 60; ++i) {
@@ -71,11 +71,11 @@ struct Damaged {
   std::size_t fill_all() {
     std::size_t taken = 0;
     for (int round = 0; round < 20; ++round) {
-      const auto holes = find_holes(disk, directory);
-      REQUIRE_MESSAGE(holes, holes.error().message);
-      if (holes->empty()) return taken;
-      const Hole& hole = holes->front();
-      const auto filled = fill_hole(disk, directory, hole, peer(hole.before.index + 1, hole.last_index));
+      const auto gaps = find_gaps(disk, directory);
+      REQUIRE_MESSAGE(gaps, gaps.error().message);
+      if (gaps->empty()) return taken;
+      const Gap& gap = gaps->front();
+      const auto filled = fill_gap(disk, directory, gap, peer(gap.before.index + 1, gap.last_index));
       REQUIRE_MESSAGE(filled, filled.error().message);
       taken += *filled;
     }
@@ -85,12 +85,12 @@ struct Damaged {
   void check_whole() {
     const auto recovered = start_as_member();
     REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->holes.empty());
+    CHECK(recovered->gaps.empty());
     CHECK(recovered->position.index == 60);
     CHECK(read_and_compare(disk, directory, history).value() == 60);
     const auto info = inspect_journal(disk, directory, InspectDepth::records);
     REQUIRE(info);
-    CHECK(info->sound());
+    CHECK(info->valid());
   }
 
   MemoryDisk disk;
@@ -100,17 +100,17 @@ struct Damaged {
 
 TEST_CASE(
     "a member with a damaged batch starts repairing, names what it lacks, and is whole again with a peer's bytes") {
-  Damaged journal;
+  Corrupt journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   {
     const auto repairing = journal.start_as_member();
     REQUIRE_MESSAGE(repairing, repairing.error().message);
-    REQUIRE(repairing->holes.size() == 1);
-    CHECK(repairing->holes[0].before.index + 1 == header.index);
-    CHECK(repairing->holes[0].last_index == header.index);
-    CHECK(repairing->holes[0].chain == header.chain);
+    REQUIRE(repairing->gaps.size() == 1);
+    CHECK(repairing->gaps[0].before.index + 1 == header.index);
+    CHECK(repairing->gaps[0].last_index == header.index);
+    CHECK(repairing->gaps[0].chain == header.chain);
     CHECK(repairing->hard_state.value().recovery_state == RecoveryState::repairing);
     CHECK(std::ranges::equal(before, journal.disk.bytes(segment_path(2))));
   }
@@ -122,14 +122,14 @@ TEST_CASE(
 }
 
 TEST_CASE("a sector that cannot be read is mended like a damaged one, and what can be read of its segment is kept") {
-  Damaged journal;
+  Corrupt journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   journal.disk.make_unreadable(segment_path(2), offset + 700);
-  const auto holes = find_holes(journal.disk, directory);
-  REQUIRE_MESSAGE(holes, holes.error().message);
-  REQUIRE(holes->size() == 1);
-  const auto filled = fill_hole(journal.disk, directory, holes->front(), journal.peer(header.index, header.index));
+  const auto gaps = find_gaps(journal.disk, directory);
+  REQUIRE_MESSAGE(gaps, gaps.error().message);
+  REQUIRE(gaps->size() == 1);
+  const auto filled = fill_gap(journal.disk, directory, gaps->front(), journal.peer(header.index, header.index));
   REQUIRE_MESSAGE(filled, filled.error().message);
   journal.disk.faults().mend();  // the new file lies elsewhere
   journal.check_whole();
@@ -141,7 +141,7 @@ TEST_CASE("a sector that cannot be read is mended like a damaged one, and what c
 }
 
 TEST_CASE("a writer is not opened on a journal with holes") {
-  Damaged journal;
+  Corrupt journal;
   journal.flip(1, journal.block(1, BlockType::batch, 2).first + 700);
   auto repairing = journal.start_as_member();
   REQUIRE(repairing);
@@ -151,7 +151,7 @@ TEST_CASE("a writer is not opened on a journal with holes") {
 }
 
 TEST_CASE("several holes, a lost header and a lost segment are filled one after the other") {
-  Damaged journal;
+  Corrupt journal;
   const auto ids = list_journal(journal.disk, directory)->segments;
   REQUIRE(ids.size() >= 5);
   journal.flip(1, journal.block(1, BlockType::batch, 1).first + 300);
@@ -177,41 +177,41 @@ TEST_CASE("several holes, a lost header and a lost segment are filled one after 
 }
 
 TEST_CASE("a hole takes only the batches that belong there, and nothing is changed by others") {
-  Damaged journal;
+  Corrupt journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
-  const auto holes = find_holes(journal.disk, directory);
-  REQUIRE(holes);
-  REQUIRE(holes->size() == 1);
+  const auto gaps = find_gaps(journal.disk, directory);
+  REQUIRE(gaps);
+  REQUIRE(gaps->size() == 1);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
-  const auto refused = [&](const std::vector<StoredBatch>& batches) {
-    const auto filled = fill_hole(journal.disk, directory, holes->front(), batches);
+  const auto rejected = [&](const std::vector<StoredBatch>& batches) {
+    const auto filled = fill_gap(journal.disk, directory, gaps->front(), batches);
     return !filled && filled.error().code == ErrorCode::diverged &&
            std::ranges::equal(before, journal.disk.bytes(segment_path(2)));
   };
   const std::uint64_t index = header.index;
-  CHECK(refused(journal.peer(index - 1, index - 1)));
-  CHECK(refused(journal.peer(index + 1, index + 1)));
-  CHECK(refused(journal.peer(index, index + 1)));
+  CHECK(rejected(journal.peer(index - 1, index - 1)));
+  CHECK(rejected(journal.peer(index + 1, index + 1)));
+  CHECK(rejected(journal.peer(index, index + 1)));
   BatchHeader other = journal.history[index - 1];
   other.last_time_ns += 1;
   other.chain = batch_chain(other);
-  CHECK(refused({{{&other, journal.payloads[index - 1]}}}));
+  CHECK(rejected({{{&other, journal.payloads[index - 1]}}}));
   std::vector<std::byte> changed = journal.payloads[index - 1];
   if (!changed.empty()) {
     changed.back() ^= std::byte{1};
-    CHECK(refused({{{&journal.history[index - 1], changed}}}));
+    CHECK(rejected({{{&journal.history[index - 1], changed}}}));
   }
   CHECK(journal.fill_all() == 1);
 }
 
 /// In limbo, as a member is before it gives anything up.
-void enter_limbo(MemoryDisk& disk, std::uint64_t limbo_index) {
+void begin_recovering(MemoryDisk& disk, std::uint64_t recovery_target_index) {
   auto state = HardStateFile::open(disk, directory);
   REQUIRE(state);
   HardState next = state->value();
-  next.recovery_state = RecoveryState::limbo;
-  next.limbo_index = limbo_index;
+  next.recovery_state = RecoveryState::recovering;
+  next.recovery_target_index = recovery_target_index;
   REQUIRE(state->store(next));
 }
 
@@ -221,25 +221,25 @@ TEST_CASE("what stands behind a hole is taken away, whatever step power is cut a
   for (std::uint64_t step = 1; ended == 0; ++step) {
     REQUIRE(step < 200);
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
-      Damaged journal;
+      Corrupt journal;
       journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
-      const Hole hole = find_holes(journal.disk, directory)->front();
-      enter_limbo(journal.disk, 60);
+      const Gap gap = find_gaps(journal.disk, directory)->front();
+      begin_recovering(journal.disk, 60);
       journal.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool done = [&] {
         auto state = HardStateFile::open(journal.disk, directory);
-        return state && end_before_hole(journal.disk, directory, *state, hole).has_value();
+        return state && end_before_gap(journal.disk, directory, *state, gap).has_value();
       }();
       journal.disk = journal.disk.after_power_cut(seed);
       {
         const auto recovered = journal.start_as_member();
         REQUIRE_MESSAGE(recovered, recovered.error().message);
-        CHECK(recovered->hard_state.value().recovery_state == RecoveryState::limbo);
-        CHECK(recovered->hard_state.value().limbo_index == 60);
-        REQUIRE_FALSE(recovered->holes.empty());
-        CHECK(recovered->holes[0].before == hole.before);
-        CHECK((!done || !recovered->holes[0].chain));
-        (recovered->holes[0].chain ? still_there : ended) += 1;
+        CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
+        CHECK(recovered->hard_state.value().recovery_target_index == 60);
+        REQUIRE_FALSE(recovered->gaps.empty());
+        CHECK(recovered->gaps[0].before == gap.before);
+        CHECK((!done || !recovered->gaps[0].chain));
+        (recovered->gaps[0].chain ? still_there : ended) += 1;
       }
       journal.fill_all();
     }
@@ -248,31 +248,31 @@ TEST_CASE("what stands behind a hole is taken away, whatever step power is cut a
 }
 
 TEST_CASE("T66: a power cut at any step of a repair leaves the damage or the repaired segment, and repairing goes on") {
-  Damaged journal;
+  Corrupt journal;
   journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
-  const auto holes = find_holes(journal.disk, directory);
-  REQUIRE(holes);
-  const Hole hole = holes->front();
+  const auto gaps = find_gaps(journal.disk, directory);
+  REQUIRE(gaps);
+  const Gap gap = gaps->front();
   int repaired = 0;
-  int still_damaged = 0;
-  for (std::uint64_t step = 1; repaired == 0 || still_damaged < 5; ++step) {
+  int still_corrupt = 0;
+  for (std::uint64_t step = 1; repaired == 0 || still_corrupt < 5; ++step) {
     REQUIRE(step < 100);
     for (std::uint64_t seed = 1; seed <= 6; ++seed) {
-      Damaged attempt;
+      Corrupt attempt;
       attempt.flip(2, attempt.block(2, BlockType::batch, 3).first + 700);
       attempt.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool done =
-          fill_hole(attempt.disk, directory, hole, attempt.peer(hole.before.index + 1, hole.last_index)).has_value();
+          fill_gap(attempt.disk, directory, gap, attempt.peer(gap.before.index + 1, gap.last_index)).has_value();
       attempt.disk = attempt.disk.after_power_cut(seed);
-      const auto left = find_holes(attempt.disk, directory);
+      const auto left = find_gaps(attempt.disk, directory);
       REQUIRE_MESSAGE(left, left.error().message);
       CHECK((!done || left->empty()));
       REQUIRE(left->size() <= 1);
       if (left->empty()) {
         ++repaired;
       } else {
-        ++still_damaged;
-        CHECK(left->front().before == hole.before);
+        ++still_corrupt;
+        CHECK(left->front().before == gap.before);
       }
       attempt.fill_all();
       attempt.check_whole();
@@ -281,16 +281,16 @@ TEST_CASE("T66: a power cut at any step of a repair leaves the damage or the rep
 }
 
 TEST_CASE("what can be derived is written anew without a peer, once") {
-  Damaged journal;
+  Corrupt journal;
   SUBCASE("a SEAL") {
     journal.flip(1, journal.block(1, BlockType::seal).first + 300);
   }
   SUBCASE("a MARK") {
     journal.flip(1, journal.block(1, BlockType::mark).first + 3000);
   }
-  const auto refused = recover(journal.disk, {.directory = directory});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
+  const auto rejected = recover(journal.disk, {.directory = directory});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
   const auto report = repair_journal(journal.disk, directory, false);
   REQUIRE_MESSAGE(report, report.error().message);
   CHECK(report->done.size() == 1);
@@ -302,7 +302,7 @@ TEST_CASE("what can be derived is written anew without a peer, once") {
 }
 
 TEST_CASE("a stand-alone repair leaves lost batches alone and says which they are") {
-  Damaged journal;
+  Corrupt journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
   const auto report = repair_journal(journal.disk, directory, true);
@@ -334,42 +334,42 @@ TEST_CASE("T44: a member cuts an ambiguous tail, and stays in limbo over starts 
     const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
     REQUIRE_MESSAGE(recovered, recovered.error().message);
     CHECK(recovered->position.index == 5);
-    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::limbo);
-    CHECK(recovered->hard_state.value().limbo_index == 6 + small_journal.max_inflight - 1);
+    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
+    CHECK(recovered->hard_state.value().recovery_target_index == 6 + small_journal.max_inflight - 1);
   }
   CHECK_FALSE(journal.disk.bytes(segment_path(1) + ".bad").empty());
   auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
   REQUIRE(recovered);
   auto writer = JournalWriter::open(journal.disk, std::move(*recovered), small_journal, {});
   REQUIRE(writer);
-  (*writer)->leave_limbo();
+  (*writer)->end_recovering();
   for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
   CHECK((*writer)->hard_state().recovery_state == RecoveryState::normal);
   CHECK(look_at_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
 TEST_CASE("a member in limbo starts from a history that replaced a batch which lost an election, and was durable") {
-  Damaged journal;
+  Corrupt journal;
   const auto store = [&](RecoveryState recovery_state) {
     auto state = HardStateFile::open(journal.disk, directory);
     REQUIRE(state);
     HardState next = state->value();
     next.recovery_state = recovery_state;
-    next.limbo_index = recovery_state == RecoveryState::normal ? 0 : 70;
+    next.recovery_target_index = recovery_state == RecoveryState::normal ? 0 : 70;
     next.durable_index = 50;
     next.durable_chain = {17, 4};
     REQUIRE(state->store(next));
   };
   store(RecoveryState::normal);
   CHECK_FALSE(journal.start_as_member());
-  store(RecoveryState::limbo);
+  store(RecoveryState::recovering);
   auto recovered = journal.start_as_member();
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   CHECK(recovered->position.index == 60);
   // Once it has left limbo, what is durable is compared again.
   auto writer = JournalWriter::open(journal.disk, std::move(*recovered), small_journal, {});
   REQUIRE(writer);
-  (*writer)->leave_limbo();
+  (*writer)->end_recovering();
   for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
   writer->reset();
   journal.check_whole();
@@ -390,27 +390,27 @@ TEST_CASE("an end that may have been acknowledged is not cut by the repair of wh
   const auto read = reader->next().value();
   const std::vector<std::byte> payload(read->payload.begin(), read->payload.end());
   const StoredBatch third{{&history[2], payload}};
-  const auto damage = [&](std::uint64_t batch) {
+  const auto corruption = [&](std::uint64_t batch) {
     disk.overwrite(segment_path(1), sizeof(SegmentHeader) + (batch - 1) * disk_block_bytes + 300,
                    std::vector(1, std::byte{0xee}));
   };
-  damage(3);
-  damage(12);
+  corruption(3);
+  corruption(12);
   {
-    const auto damaged = recover(disk, {.directory = directory, .cluster = true});
-    REQUIRE_MESSAGE(damaged, damaged.error().message);
-    REQUIRE(damaged->holes.size() == 2);
-    CHECK(damaged->holes[0].last_index == 3);
-    CHECK(damaged->holes[1].before.index == 11);
-    CHECK_FALSE(damaged->holes[1].chain);
-    REQUIRE(fill_hole(disk, directory, damaged->holes[0], {&third, 1}));
+    const auto corrupt = recover(disk, {.directory = directory, .cluster = true});
+    REQUIRE_MESSAGE(corrupt, corrupt.error().message);
+    REQUIRE(corrupt->gaps.size() == 2);
+    CHECK(corrupt->gaps[0].last_index == 3);
+    CHECK(corrupt->gaps[1].before.index == 11);
+    CHECK_FALSE(corrupt->gaps[1].chain);
+    REQUIRE(fill_gap(disk, directory, corrupt->gaps[0], {&third, 1}));
   }
   // Whatever becomes of the member now: it knows that it may have had more.
   const auto again = recover(disk, {.directory = directory, .cluster = true});
   REQUIRE_MESSAGE(again, again.error().message);
   CHECK(again->position.index == 11);
-  CHECK(again->hard_state.value().recovery_state == RecoveryState::limbo);
-  CHECK(again->hard_state.value().limbo_index >= 12);
+  CHECK(again->hard_state.value().recovery_state == RecoveryState::recovering);
+  CHECK(again->hard_state.value().recovery_target_index >= 12);
 }
 
 TEST_CASE("a power cut at any step of entering limbo never leaves a cut log without it") {
@@ -424,8 +424,8 @@ TEST_CASE("a power cut at any step of entering limbo never leaves a cut log with
       const auto again = recover(after, {.directory = directory, .cluster = true});
       REQUIRE_MESSAGE(again, again.error().message);
       CHECK(again->position.index == 5);
-      CHECK(again->hard_state.value().recovery_state == RecoveryState::limbo);
-      CHECK(again->hard_state.value().limbo_index >= 6);
+      CHECK(again->hard_state.value().recovery_state == RecoveryState::recovering);
+      CHECK(again->hard_state.value().recovery_target_index >= 6);
       if (started) ++cut_logs;
     }
   }

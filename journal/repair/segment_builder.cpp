@@ -39,7 +39,7 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
   }
   if (header.type == BlockType::truncate) {
     position_ = parse_truncate(payload).value_or(position_);
-    seal_.go_back(position_);
+    seal_.rewind_to(position_);
   }
   const std::uint64_t at = offset_;
   offset_ += block_total_bytes(payload.size());

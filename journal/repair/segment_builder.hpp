@@ -17,7 +17,7 @@ namespace lockstep {
 
 class SegmentBuilder {
  public:
-  SegmentBuilder(Disk& disk, std::string path, const SegmentHeader& header, const HistoryPosition& before)
+  SegmentBuilder(Disk& disk, std::string path, const SegmentHeader& header, const JournalPosition& before)
       : disk_(disk), path_(std::move(path)), header_(header), position_(before) {
     seal_.start(header, before);
   }
@@ -32,14 +32,14 @@ class SegmentBuilder {
   Result<void> add(BlockHeader header, std::span<const std::byte> payload);
   Result<void> finish();
   [[nodiscard]] std::uint64_t room() const { return header_.segment_bytes - offset_ - seal_block_bytes; }
-  [[nodiscard]] const HistoryPosition& position() const { return position_; }
+  [[nodiscard]] const JournalPosition& position() const { return position_; }
 
  private:
   Disk& disk_;
   std::string path_;
   FileId file_ = FileId::none;
   SegmentHeader header_;
-  HistoryPosition position_;
+  JournalPosition position_;
   SealBuilder seal_;
   std::uint64_t offset_ = 0;
   std::uint32_t blocks_ = 0;

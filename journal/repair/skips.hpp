@@ -29,7 +29,7 @@ namespace lockstep {
 
 /// Adds a skip of `seq`, stamped `now_ns` (or the last stamp, if that is later), to a journal that no process uses;
 /// durable when it returns, with the sequence number of the skip itself. `deadly` is the one that a node halts before
-/// (runtime/executor/breadcrumbs.hpp), and no other may be passed over: whatever else is in the journal was executed, perhaps
+/// (runtime/executor/crash_markers.hpp), and no other may be passed over: whatever else is in the journal was executed, perhaps
 /// answered, or will be, and without it there would be another history. Refuses, too, one that the journal does not
 /// hold, and one that a recorded root or a snapshot shows to have been executed. A refusal changes nothing; else what a
 /// start would cut or make good is, and is told in `findings`.

@@ -53,10 +53,10 @@ TEST_CASE("nothing is added to the journal of one member of a cluster") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
-  const auto refused = append_skip(disk, "/m", 1, 1, 0, small_journal);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::usage);
-  CHECK(refused.error().message.find("member 2 of a cluster") != std::string::npos);
+  const auto rejected = append_skip(disk, "/m", 1, 1, 0, small_journal);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::usage);
+  CHECK(rejected.error().message.find("member 2 of a cluster") != std::string::npos);
   CHECK(disk.has_files_of(before));
 }
 
@@ -76,7 +76,7 @@ TEST_CASE("a hard state from before the first skip is named, and the next start 
   REQUIRE(info);
   REQUIRE(info->findings.size() == 1);
   CHECK(info->findings[0].file == "/j/hardstate");
-  CHECK(info->sound());
+  CHECK(info->valid());
   REQUIRE(recover(disk, {.directory = "/j"}));
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{17});
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
@@ -87,9 +87,9 @@ TEST_CASE("what the journal does not hold, or holds a skip of, cannot be skipped
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t seq : {0U, 21U, 1000U}) {
-    const auto refused = append_skip(disk, "/j", seq, seq, 0, small_journal);
-    REQUIRE_FALSE(refused);
-    CHECK(refused.error().message.find("holds no seq") != std::string::npos);
+    const auto rejected = append_skip(disk, "/j", seq, seq, 0, small_journal);
+    REQUIRE_FALSE(rejected);
+    CHECK(rejected.error().message.find("holds no seq") != std::string::npos);
   }
   CHECK(disk.has_files_of(before));
   REQUIRE(append_skip(disk, "/j", 9, 9, 0, small_journal));
@@ -129,23 +129,23 @@ TEST_CASE("where there is no hash log nothing can be skipped, until a start has 
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
-  const auto refused = append_skip(disk, "/j", 9, 9, 0, small_journal);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::incomplete);
-  CHECK(refused.error().message.find("start the node once") != std::string::npos);
+  const auto rejected = append_skip(disk, "/j", 9, 9, 0, small_journal);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::incomplete);
+  CHECK(rejected.error().message.find("start the node once") != std::string::npos);
 }
 
 TEST_CASE("what a damaged hash log does not tell cannot be skipped, until a start has cut it") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  const std::vector<std::byte> damage(sizeof(HashEntry), std::byte{0x33});
-  const auto sound = disk.bytes("/j/hashlog");
-  std::vector<std::byte> log(sound.begin(), sound.end());
-  log.insert(log.end(), damage.begin(), damage.end());
+  const std::vector<std::byte> corruption(sizeof(HashEntry), std::byte{0x33});
+  const auto valid = disk.bytes("/j/hashlog");
+  std::vector<std::byte> log(valid.begin(), valid.end());
+  log.insert(log.end(), corruption.begin(), corruption.end());
   disk.put("/j/hashlog", log);
-  const auto refused = append_skip(disk, "/j", 9, 9, 0, small_journal);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::incomplete);
+  const auto rejected = append_skip(disk, "/j", 9, 9, 0, small_journal);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::incomplete);
   const auto identity = look_at_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
   CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal));
@@ -162,9 +162,9 @@ TEST_CASE("what is in a snapshot cannot be skipped, whatever became of the hash 
     state.snapshot_chain = history[4].chain;
     REQUIRE(recovered->hard_state.store(state));
   }
-  const auto refused = append_skip(disk, "/j", 10, 10, 0, small_journal);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find("the snapshot of batch 5") != std::string::npos);
+  const auto rejected = append_skip(disk, "/j", 10, 10, 0, small_journal);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find("the snapshot of batch 5") != std::string::npos);
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 

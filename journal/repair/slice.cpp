@@ -47,7 +47,7 @@ class Cut {
   SegmentHeader header_;         ///< of the last segment begun
   std::uint64_t schema_id_ = 0;  ///< of its batches
   std::unique_ptr<SegmentBuilder> segment_;
-  HistoryPosition position_;
+  JournalPosition position_;
   bool has_skips_ = false;  ///< a hard state restored from before the first skip does not know of it
   Slice slice_;
 };

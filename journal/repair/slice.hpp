@@ -25,8 +25,8 @@ struct SliceRequest {
 };
 
 struct Slice {
-  HistoryPosition before;  ///< what its first batch follows from
-  HistoryPosition last;
+  JournalPosition before;  ///< what its first batch follows from
+  JournalPosition last;
   std::optional<std::uint64_t> snapshot;  ///< the batch it is of
   std::uint64_t segments = 0;
   std::uint64_t skips_left_out = 0;  ///< orders to pass over a message of the slice that stand behind its end

@@ -44,7 +44,7 @@ TEST_CASE("a slice from the first batch is a journal of its own: sound, with the
   CHECK(slice->last.chain == source.history[16].chain);
   const auto info = inspect_journal(source.disk, "out", InspectDepth::records);
   REQUIRE_MESSAGE(info, info.error().message);
-  CHECK(info->sound());
+  CHECK(info->valid());
   CHECK(info->schema_ids.size() == 1);
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 17);
   const auto roots = read_hash_log(source.disk, "out");
@@ -81,10 +81,10 @@ TEST_CASE("a slice of a member's journal is of a node that stands alone, and not
 
 TEST_CASE("a slice that begins later is refused without a snapshot, and makes nothing") {
   Source source;
-  const auto refused = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::usage);
-  CHECK(refused.error().message.find("--with-snapshot") != std::string::npos);
+  const auto rejected = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::usage);
+  CHECK(rejected.error().message.find("--with-snapshot") != std::string::npos);
   CHECK_FALSE(source.disk.open("out/hardstate", OpenMode::read));
 }
 
@@ -101,10 +101,10 @@ TEST_CASE("a slice is not cut into a directory that holds anything, and an empty
   Source source;
   CHECK_FALSE(cut_slice(source.disk, {.from = "in", .to = "in"}));
   CHECK(read_and_compare(source.disk, "in", source.history).value() == 40);
-  const auto refused =
+  const auto rejected =
       cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600, .with_snapshot = true});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find("has no batch of seq 500") != std::string::npos);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find("has no batch of seq 500") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
 }
 
@@ -112,9 +112,9 @@ TEST_CASE("a slice without the roots that could not be read is not passed off as
   Source source;
   source.disk.overwrite("in/" + std::string(hash_log_name), 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
   const SliceRequest request{.from = "in", .to = "out", .first_seq = 1, .last_seq = 50};
-  const auto refused = cut_slice(source.disk, request);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find("its header is damaged") != std::string::npos);
+  const auto rejected = cut_slice(source.disk, request);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find("its header is damaged") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
   REQUIRE(source.disk.remove("in/" + std::string(hash_log_name)));
   CHECK(cut_slice(source.disk, request));
@@ -127,9 +127,9 @@ TEST_CASE("a slice takes no roots over from another cluster's hash log") {
   REQUIRE(HashLog::open(other, "in", ClusterId{7, 7}, 0, 40));
   const auto foreign = other.bytes("in/" + std::string(hash_log_name));
   source.disk.put("in/" + std::string(hash_log_name), {foreign.begin(), foreign.end()});
-  const auto refused = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::incompatible);
+  const auto rejected = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::incompatible);
   CHECK_FALSE(source.disk.list("out"));
 }
 
@@ -159,7 +159,7 @@ TEST_CASE("a reader passes damage and goes on with what is behind it") {
   auto reader = JournalReader::open(source.disk, "in");
   REQUIRE(reader);
   std::uint64_t read = 0;
-  int damages = 0;
+  int corruptions = 0;
   for (;;) {
     const auto batch = reader->next();
     if (batch && !*batch) break;
@@ -167,14 +167,14 @@ TEST_CASE("a reader passes damage and goes on with what is behind it") {
       ++read;
       continue;
     }
-    ++damages;
-    REQUIRE(damages < 5);
-    const auto passed = reader->pass_damage();
+    ++corruptions;
+    REQUIRE(corruptions < 5);
+    const auto passed = reader->skip_corruption();
     REQUIRE(passed);
     if (!*passed) break;
   }
   CHECK(read == 39);
-  CHECK(damages == 1);
+  CHECK(corruptions == 1);
   CHECK(reader->position().index == 40);
 }
 

@@ -112,7 +112,7 @@ Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& 
   const auto base = log_base_of(next);
   if (!base) return std::unexpected(base.error());
   next.snapshot_term = (*base)->term;
-  if (next.limbo_index <= page_.index) next.recovery_state = RecoveryState::normal, next.limbo_index = 0;
+  if (next.recovery_target_index <= page_.index) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
   return state.store(next);
 }
 

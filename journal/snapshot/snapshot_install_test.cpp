@@ -18,7 +18,7 @@ namespace lockstep {
 namespace {
 
 const std::string directory = "member";
-const HistoryPosition far{500, 9000, 1'700'000'000'000'000'000, {17, 4}};
+const JournalPosition far{500, 9000, 1'700'000'000'000'000'000, {17, 4}};
 const LogBase base{500, 6, 3, {std::byte{7}, std::byte{8}}};
 
 /// A member's journal of some segments with a snapshot of its own, and one it has fetched that is far ahead.
@@ -134,9 +134,9 @@ TEST_CASE("what was decided is a page of this layout, and a damaged one is refus
   REQUIRE(bytes.size() == sizeof(InstallPage));
   CHECK(dump(bytes) == golden("journal/golden/install_page.txt", bytes));
   for (const std::uint64_t byte : {0U, 20U, 50U, 100U, 110U, 4000U}) {
-    MemoryDisk damaged = member.disk.copy();
-    damaged.flip_bit(path, byte * 8);
-    CHECK_FALSE(carry_out_install(damaged, directory));
+    MemoryDisk corrupt = member.disk.copy();
+    corrupt.flip_bit(path, byte * 8);
+    CHECK_FALSE(carry_out_install(corrupt, directory));
   }
   CHECK(carry_out_install(member.disk, directory).error().code == ErrorCode::incompatible);  // another cluster's
 }

@@ -55,14 +55,14 @@ SnapshotReader::~SnapshotReader() {
   if (file_ != FileId::none) disk_->close(file_);
 }
 
-std::unexpected<Error> SnapshotReader::damaged(const std::string& what) const {
+std::unexpected<Error> SnapshotReader::corrupt(const std::string& what) const {
   return fail(ErrorCode::corrupt, fmt::format("{}: {}; the snapshot cannot be used", path_, what));
 }
 
 Result<void> SnapshotReader::read_at(std::uint64_t offset, std::span<std::byte> into) {
   const auto got = disk_->read(file_, offset, into);
   if (!got) return std::unexpected(got.error());
-  if (*got != into.size()) return damaged(fmt::format("it ends at offset {}", offset + *got));
+  if (*got != into.size()) return corrupt(fmt::format("it ends at offset {}", offset + *got));
   return {};
 }
 
@@ -70,7 +70,7 @@ Result<void> SnapshotReader::read_ends() {
   const auto bytes = disk_->size(file_);
   if (!bytes) return std::unexpected(bytes.error());
   if (*bytes < 3 * disk_block_bytes || *bytes % disk_block_bytes != 0)
-    return damaged(fmt::format("{} bytes are not the size of a whole snapshot", *bytes));
+    return corrupt(fmt::format("{} bytes are not the size of a whole snapshot", *bytes));
   const auto page = buffer_.span().first(disk_block_bytes);
   if (auto read = read_at(0, page); !read) return read;
   std::memcpy(&header_, page.data(), sizeof header_);
@@ -78,15 +78,15 @@ Result<void> SnapshotReader::read_ends() {
   std::memcpy(&footer_, page.data(), sizeof footer_);
   digest_ = footer_.checksum;
   if (footer_.magic != snapshot_end_magic || footer_.checksum != page_checksum(footer_))
-    return damaged("its last page is no snapshot's footer");
+    return corrupt("its last page is no snapshot's footer");
   if (header_.magic != snapshot_magic || header_.checksum != page_checksum(header_))
-    return damaged("its first page is no snapshot's header");
+    return corrupt("its first page is no snapshot's header");
   if (is_newer(header_, footer_))
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path_));
-  if (header_.endian != endian_marker || footer_.endian != endian_marker) return damaged("its byte order is unknown");
-  if (footer_.header_checksum != header_.checksum) return damaged("header and footer are not of one snapshot");
+  if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("its byte order is unknown");
+  if (footer_.header_checksum != header_.checksum) return corrupt("header and footer are not of one snapshot");
   if (header_.total_bytes != *bytes || footer_.total_bytes != *bytes)
-    return damaged(fmt::format("it has {} bytes instead of {}", *bytes, header_.total_bytes));
+    return corrupt(fmt::format("it has {} bytes instead of {}", *bytes, header_.total_bytes));
   return {};
 }
 
@@ -98,14 +98,14 @@ Result<void> SnapshotReader::read_table() {
       round_up_to_block(header_.table_bytes) != body - header_.image_bytes ||
       header_.arena_count > header_.table_bytes / sizeof(SnapshotArena) ||
       header_.shard_count * sizeof(SnapshotShard) + header_.arena_count * sizeof(SnapshotArena) != header_.table_bytes)
-    return damaged("its header's counts and lengths do not fit each other");
+    return corrupt("its header's counts and lengths do not fit each other");
   if (!all_zero(std::as_bytes(std::span(header_.genesis)).subspan(header_.genesis_bytes)))
-    return damaged("there is something behind its genesis");
+    return corrupt("there is something behind its genesis");
   AlignedBuffer table(header_.table_bytes);
   if (auto read = read_at(disk_block_bytes + header_.image_bytes, table.span()); !read) return read;
   if (xxh3_128(table.span().first(header_.table_bytes)) != footer_.table_digest ||
       !all_zero(table.span().subspan(header_.table_bytes)))
-    return damaged("its table is damaged");
+    return corrupt("its table is damaged");
   shards_.resize(header_.shard_count);
   arenas_.resize(header_.arena_count);
   std::memcpy(shards_.data(), table.data(), shards_.size() * sizeof(SnapshotShard));
@@ -115,16 +115,16 @@ Result<void> SnapshotReader::read_table() {
   std::uint64_t images = 0;
   for (const SnapshotShard& shard : shards_) {
     if (shard.arenas == 0 || shard.arenas > arenas_.size() - arenas || shard.zero != 0)
-      return damaged("its table's shards do not fit its arenas");
+      return corrupt("its table's shards do not fit its arenas");
     arenas += shard.arenas;
   }
   for (const SnapshotArena& arena : arenas_) {
     if (arena.image_bytes == 0 || arena.image_bytes > header_.image_bytes - images || arena.zero0 != 0 ||
         arena.zero1 != 0)
-      return damaged("its table's arenas do not fit its images");
+      return corrupt("its table's arenas do not fit its images");
     images += round_up_to_block(arena.image_bytes);
   }
-  if (arenas != arenas_.size() || images != header_.image_bytes) return damaged("its table does not fit its images");
+  if (arenas != arenas_.size() || images != header_.image_bytes) return corrupt("its table does not fit its images");
   return {};
 }
 
@@ -146,7 +146,7 @@ Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   while (left > 0) {
     const auto bytes = next(left);
     if (!bytes) return std::unexpected(bytes.error());
-    if (bytes->empty()) return damaged("it has fewer images than were asked for");
+    if (bytes->empty()) return corrupt("it has fewer images than were asked for");
     for (std::size_t at = 0; at < bytes->size(); at += disk_block_bytes) {
       const auto page = bytes->subspan(at, std::min(disk_block_bytes, into.size()));
       if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
@@ -157,7 +157,7 @@ Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   return {};
 }
 
-std::unexpected<Error> SnapshotVerifier::damaged(const std::string& what) const {
+std::unexpected<Error> SnapshotVerifier::corrupt(const std::string& what) const {
   return fail(ErrorCode::corrupt, fmt::format("{}: {}; the snapshot cannot be used", reader_.path(), what));
 }
 
@@ -184,7 +184,7 @@ Result<bool> SnapshotVerifier::step() {
 
 Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
   const std::uint64_t in_image = std::min<std::uint64_t>(pages.size(), state_.left_bytes());
-  if (!all_zero(pages.subspan(in_image))) return damaged(fmt::format("there is something behind image {}", arena_));
+  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("there is something behind image {}", arena_));
   state_.add_pages(pages);
   read_ += pages.size();
   return {};
@@ -192,7 +192,7 @@ Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
 
 Result<void> SnapshotVerifier::end_arena() {
   if (state_.end_arena() != reader_.arenas()[arena_].digest)
-    return damaged(fmt::format("image {} is not what its table says", arena_));
+    return corrupt(fmt::format("image {} is not what its table says", arena_));
   ++arena_;
   if (--arenas_left_ == 0) {
     state_.end_shard();
@@ -205,8 +205,8 @@ Result<void> SnapshotVerifier::end_shards() {
   std::vector<Digest> effects;
   for (const SnapshotShard& shard : reader_.shards()) effects.push_back(shard.effects);
   if (state_root(xxh3_128(reader_.genesis()), state_.shards()) != reader_.header().root)
-    return damaged("its images do not have its state root");
-  if (effects_root(effects) != reader_.header().effects) return damaged("its effects are not those of its shards");
+    return corrupt("its images do not have its state root");
+  if (effects_root(effects) != reader_.header().effects) return corrupt("its effects are not those of its shards");
   return {};
 }
 

@@ -50,7 +50,7 @@ class SnapshotReader {
   [[nodiscard]] Result<void> read_ends();
   [[nodiscard]] Result<void> read_table();
   [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into);
-  [[nodiscard]] std::unexpected<Error> damaged(const std::string& what) const;
+  [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
   Disk* disk_;
   std::string path_;
@@ -77,7 +77,7 @@ class SnapshotVerifier {
   [[nodiscard]] Result<void> take(std::span<const std::byte> pages);
   [[nodiscard]] Result<void> end_arena();
   [[nodiscard]] Result<void> end_shards();
-  [[nodiscard]] std::unexpected<Error> damaged(const std::string& what) const;
+  [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
   SnapshotReader reader_;
   StateDigest state_;

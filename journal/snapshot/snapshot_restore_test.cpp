@@ -79,12 +79,12 @@ TEST_CASE("a pruned journal without a sound snapshot is damaged, and a copy of t
   REQUIRE(restore_directory(from.disk, from.order(true)));
   REQUIRE(look_at_hard_state(from.disk, target)->oldest_segment_id > 1);
   const auto inspect = [&] { return inspect_journal(from.disk, target, InspectDepth::state).value(); };
-  CHECK(inspect().sound());
+  CHECK(inspect().valid());
   const std::string path = target + "/" + snapshot_name(20);
   const auto bytes = from.disk.bytes(path);
   const std::vector<std::byte> whole(bytes.begin(), bytes.end());
   const auto check_named = [&] {
-    CHECK_FALSE(inspect().sound());
+    CHECK_FALSE(inspect().valid());
     REQUIRE(inspect().findings.size() == 1);
     CHECK(inspect().findings[0].tail == TailClass::corrupt);
     CHECK(inspect().findings[0].evidence.find("copy one of its snapshots") != std::string::npos);
@@ -94,7 +94,7 @@ TEST_CASE("a pruned journal without a sound snapshot is damaged, and a copy of t
   REQUIRE(from.disk.remove(path));
   check_named();
   from.disk.put(path, whole);
-  CHECK(inspect().sound());
+  CHECK(inspect().valid());
 }
 
 TEST_CASE("a directory restored with a journal goes on behind that") {
@@ -135,9 +135,9 @@ TEST_CASE("a restored directory's hash log begins with the snapshot, and goes on
     REQUIRE(log->append(entry(60, HashKind::closing)));
   }
   if (at_snapshot != header.root) {
-    const auto refused = restore_directory(from.disk, from.order(true));
-    REQUIRE_FALSE(refused);
-    CHECK(refused.error().code == ErrorCode::diverged);
+    const auto rejected = restore_directory(from.disk, from.order(true));
+    REQUIRE_FALSE(rejected);
+    CHECK(rejected.error().code == ErrorCode::diverged);
     CHECK_FALSE(from.disk.list(target));
     return;
   }
@@ -174,9 +174,9 @@ TEST_CASE("a directory is not restored without the roots that its source's hash 
     REQUIRE(HashLog::open(from.disk, source, ClusterId{7, 7}, state.replica_id, 60));
     why = "belongs to another cluster";
   }
-  const auto refused = restore_directory(from.disk, from.order(true));
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find(why) != std::string::npos);
+  const auto rejected = restore_directory(from.disk, from.order(true));
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find(why) != std::string::npos);
   CHECK_FALSE(from.disk.list(target));
   REQUIRE(from.disk.remove(path));
   CHECK(restore_directory(from.disk, from.order(true)));
@@ -216,10 +216,10 @@ TEST_CASE("T32: a snapshot is not restored over a journal, whichever, nor over a
   }
   const MemoryDisk before = from.disk.copy();
   for (const bool with_journal : {false, true}) {
-    const auto refused = restore_directory(from.disk, from.order(with_journal));
-    REQUIRE_FALSE(refused);
-    CHECK(refused.error().code == ErrorCode::usage);
-    CHECK(refused.error().message.find("target is not empty") != std::string::npos);
+    const auto rejected = restore_directory(from.disk, from.order(with_journal));
+    REQUIRE_FALSE(rejected);
+    CHECK(rejected.error().code == ErrorCode::usage);
+    CHECK(rejected.error().message.find("target is not empty") != std::string::npos);
     CHECK(from.disk.has_files_of(before));
   }
 }
@@ -233,7 +233,7 @@ TEST_CASE("T32: a snapshot is not restored with a journal that it does not fit, 
     order.journal = "other";
   }
   SUBCASE("that ends where it stands, with another chain") {
-    HistoryPosition at = position_after(from.history.back());
+    JournalPosition at = position_after(from.history.back());
     at.chain.low ^= 1;
     const ExampleSnapshot forked(at, look_at_hard_state(from.disk, source).value().cluster_id, {{600}});
     REQUIRE(from.disk.make_directory("forked"));
@@ -249,7 +249,7 @@ TEST_CASE("T32: a snapshot is not restored with a journal that it does not fit, 
   SUBCASE("that ends before it") {
     expected = ErrorCode::corrupt;
     REQUIRE(from.disk.make_directory("later"));
-    const HistoryPosition at{200, 5000, from.history.back().last_time_ns, {7, 7}};
+    const JournalPosition at{200, 5000, from.history.back().last_time_ns, {7, 7}};
     const ExampleSnapshot later(at, look_at_hard_state(from.disk, source).value().cluster_id, {{600}});
     REQUIRE(later.write(from.disk, "later"));
     order.snapshot = "later/" + snapshot_name(200);
@@ -263,9 +263,9 @@ TEST_CASE("T32: a snapshot is not restored with a journal that it does not fit, 
     expected = ErrorCode::io;
     order.journal = "nowhere";
   }
-  const auto refused = restore_directory(from.disk, order);
-  REQUIRE_FALSE(refused);
-  CHECK_MESSAGE(refused.error().code == expected, refused.error().message);
+  const auto rejected = restore_directory(from.disk, order);
+  REQUIRE_FALSE(rejected);
+  CHECK_MESSAGE(rejected.error().code == expected, rejected.error().message);
   CHECK_FALSE(from.disk.list(target));  // nor the directory
   // What is refused once keeps nothing from being done right.
   CHECK(restore_directory(from.disk, from.order(true)));
@@ -306,16 +306,16 @@ TEST_CASE("directories that were made for nothing go again, up to the first that
 TEST_CASE("a damaged snapshot is not restored") {
   Source from(30);
   from.disk.put(source + "/" + snapshot_name(20), {});
-  const auto refused = restore_directory(from.disk, {source + "/" + snapshot_name(20), target, std::nullopt});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
+  const auto rejected = restore_directory(from.disk, {source + "/" + snapshot_name(20), target, std::nullopt});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
 }
 
 TEST_CASE("T32: a power cut or an error at any operation of a restore leaves the whole or what a start refuses") {
   for (const bool with_journal : {false, true}) {
     CAPTURE(with_journal);
     std::size_t whole = 0;
-    std::size_t refused = 0;
+    std::size_t rejected = 0;
     Source counted(20);
     const std::uint64_t before = counted.disk.operations();
     REQUIRE(restore_directory(counted.disk, counted.order(with_journal)));
@@ -338,7 +338,7 @@ TEST_CASE("T32: a power cut or an error at any operation of a restore leaves the
           CHECK(choose_snapshot(after, target)->snapshot->header().index == 20);
           ++whole;
         }
-        if (!recovered) ++refused;
+        if (!recovered) ++rejected;
       }
       Source full(20);
       full.disk.fail_at(at, MemoryDisk::Fault::error, ENOSPC);
@@ -347,7 +347,7 @@ TEST_CASE("T32: a power cut or an error at any operation of a restore leaves the
       CHECK(restore_directory(full.disk, full.order(with_journal)));
     }
     CHECK(whole > 0);
-    CHECK(refused > 0);
+    CHECK(rejected > 0);
   }
 }
 

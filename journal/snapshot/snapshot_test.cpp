@@ -13,7 +13,7 @@ namespace {
 
 const std::string directory = "data";
 const ClusterId cluster{0x1111111111111111, 0x2222222222222222};
-const HistoryPosition somewhere{42, 1000, 77, {5, 6}};
+const JournalPosition somewhere{42, 1000, 77, {5, 6}};
 const std::vector<std::vector<std::uint64_t>> small_state{{600, 4096, 9000}, {528}, {512, 16}};
 
 std::string path_of(std::uint64_t index) {
@@ -37,7 +37,7 @@ std::vector<std::byte> small_snapshot() {
   return bytes_of(disk, path_of(42));
 }
 
-ErrorCode refusal_of(const std::vector<std::byte>& content) {
+ErrorCode rejection_of(const std::vector<std::byte>& content) {
   MemoryDisk disk = empty_directory();
   disk.put("x", content);
   const auto verified = verify_snapshot(disk, "x");
@@ -117,39 +117,39 @@ TEST_CASE("T47: a flip of any byte of a snapshot is rejected") {
 TEST_CASE("T46: a snapshot of any other length is rejected, an empty one and one without a footer too") {
   const std::vector<std::byte> content = small_snapshot();
   for (std::size_t length = 0; length < content.size(); length += 512)
-    CHECK(refusal_of({content.begin(), content.begin() + static_cast<std::ptrdiff_t>(length)}) == ErrorCode::corrupt);
+    CHECK(rejection_of({content.begin(), content.begin() + static_cast<std::ptrdiff_t>(length)}) == ErrorCode::corrupt);
   std::vector<std::byte> longer = content;
   longer.resize(content.size() + 4096);
-  CHECK(refusal_of(longer) == ErrorCode::corrupt);
+  CHECK(rejection_of(longer) == ErrorCode::corrupt);
   std::vector<std::byte> without_footer = content;
   std::fill(without_footer.end() - 4096, without_footer.end(), std::byte{0});
-  CHECK(refusal_of(without_footer) == ErrorCode::corrupt);
+  CHECK(rejection_of(without_footer) == ErrorCode::corrupt);
 }
 
 TEST_CASE("counts and lengths beyond the file are rejected although every checksum fits") {
-  const std::vector<std::byte> sound = small_snapshot();
-  const auto refused = [&](auto change) {
-    std::vector<std::byte> content = sound;
+  const std::vector<std::byte> valid = small_snapshot();
+  const auto rejected = [&](auto change) {
+    std::vector<std::byte> content = valid;
     SnapshotHeader header = header_of(content);
     change(header);
     fix_checksums(content, header);
-    return refusal_of(content);
+    return rejection_of(content);
   };
   constexpr std::uint64_t huge = UINT64_MAX - 4095;
-  CHECK(refused([](SnapshotHeader& h) { h.arena_count = huge; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.arena_count += 1; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.shard_count = UINT32_MAX; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.shard_count = 0; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.table_bytes = huge; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.image_bytes = huge; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.image_bytes += 4096; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.total_bytes = huge; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.genesis_bytes = UINT32_MAX; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
-  CHECK(refused([](SnapshotHeader& h) { h.version = 2; }) == ErrorCode::incompatible);
-  CHECK(refused([](SnapshotHeader& h) { h.flags = 1; }) == ErrorCode::incompatible);
-  CHECK(refused([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { h.arena_count = huge; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.arena_count += 1; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.shard_count = UINT32_MAX; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.shard_count = 0; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.table_bytes = huge; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.image_bytes = huge; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.image_bytes += 4096; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.total_bytes = huge; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.genesis_bytes = UINT32_MAX; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
+  CHECK(rejected([](SnapshotHeader& h) { h.version = 2; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { h.flags = 1; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }
 
 TEST_CASE("what was written is held against the checkpoint's root before it gets a name") {
@@ -205,11 +205,11 @@ struct Directory {
     cluster_id = (*run)->writer().hard_state().cluster_id;
   }
   void snapshot(std::uint64_t index, std::uint64_t fork = 0) {
-    HistoryPosition at = position_after(history[index - 1]);
+    JournalPosition at = position_after(history[index - 1]);
     at.chain.low ^= fork;
     REQUIRE(ExampleSnapshot(at, cluster_id, small_state).write(disk, directory));
   }
-  void damage(std::uint64_t index) {
+  void corruption(std::uint64_t index) {
     const std::byte other{0xFF};
     disk.overwrite(path_of(index), 5000, {&other, 1});
   }
@@ -247,7 +247,7 @@ TEST_CASE("a cluster's member starts from no snapshot that a majority has not ag
   REQUIRE_MESSAGE(chosen, chosen.error().message);
   REQUIRE(chosen->snapshot);
   CHECK(chosen->snapshot->header().index == 5);
-  data.damage(5);
+  data.corruption(5);
   CHECK(!data.choose()->snapshot);
 }
 
@@ -256,12 +256,12 @@ TEST_CASE("T48: damaged snapshots are passed over for older ones, and in the end
   data.snapshot(5);
   data.snapshot(12);
   data.disk.put(path_of(19), {});
-  data.damage(12);
+  data.corruption(12);
   const auto chosen = data.choose();
   REQUIRE(chosen);
   CHECK(chosen->snapshot->header().index == 5);
   CHECK(chosen->passed_over.size() == 2);
-  data.damage(5);
+  data.corruption(5);
   const auto none = data.choose();
   REQUIRE(none);
   CHECK(!none->snapshot);

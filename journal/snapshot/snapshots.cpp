@@ -35,7 +35,7 @@ Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std
   if (!reader) return std::unexpected(reader.error());
   const auto batch = reader->next();
   if (!batch) return std::unexpected(batch.error());
-  const HistoryPosition& end = reader->position();
+  const JournalPosition& end = reader->position();
   if (!*batch && end.index == 0) return true;  // no journal yet: what was made from this snapshot
   if (!*batch && end.index < header.index)
     return fail(ErrorCode::corrupt,

@@ -21,7 +21,7 @@ struct OwnedBatch {
 
 class BatchMaker {
  public:
-  explicit BatchMaker(std::uint64_t seed, const HistoryPosition& after = {}, std::uint64_t schema_id = 0)
+  explicit BatchMaker(std::uint64_t seed, const JournalPosition& after = {}, std::uint64_t schema_id = 0)
       : random_(seed), position_(after), schema_id_(schema_id) {}
 
   /// A batch of one record for each length given.
@@ -53,7 +53,7 @@ class BatchMaker {
     return make(lengths);
   }
 
-  [[nodiscard]] const HistoryPosition& position() const { return position_; }
+  [[nodiscard]] const JournalPosition& position() const { return position_; }
 
  private:
   std::size_t write_record(std::uint64_t seq, std::int64_t time_ns, std::uint32_t length, std::span<std::byte> buffer,
@@ -71,7 +71,7 @@ class BatchMaker {
   }
 
   std::mt19937_64 random_;
-  HistoryPosition position_;
+  JournalPosition position_;
   std::uint64_t schema_id_;
 };
 

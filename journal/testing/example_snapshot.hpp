@@ -21,7 +21,7 @@ struct ExampleSnapshot {
   SnapshotHeader header;
 
   /// Images of these lengths, shard by shard.
-  ExampleSnapshot(const HistoryPosition& at, const ClusterId& cluster,
+  ExampleSnapshot(const JournalPosition& at, const ClusterId& cluster,
                   const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1) {
     std::mt19937_64 random(seed);
     StateDigest state;

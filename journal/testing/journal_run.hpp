@@ -41,7 +41,7 @@ class JournalRun {
   void advance(std::int64_t by_ns) { now_ns_ += by_ns; }
 
   /// Polls until there is room; false when the writer has failed or has no room for long.
-  bool wait_for_room() {
+  bool wait_for_capacity() {
     for (int turn = 0; !writer_->can_append(); ++turn) {
       if (writer_->failure() || turn == 1000) return false;
       poll();
@@ -49,14 +49,14 @@ class JournalRun {
     return true;
   }
   bool append(OwnedBatch batch) {
-    if (!wait_for_room()) return false;
+    if (!wait_for_capacity()) return false;
     while (!alive_.empty() && alive_.front().header.index <= writer_->durable_index()) alive_.pop_front();
     alive_.push_back(std::move(batch));
     history_.push_back(alive_.back().header);
     writer_->append(alive_.back().view());
     return true;
   }
-  bool append_random() { return wait_for_room() && append(maker_.make_random(6, 1500)); }
+  bool append_random() { return wait_for_capacity() && append(maker_.make_random(6, 1500)); }
   /// Polls until all is durable; false when the writer has failed.
   bool settle() {
     while (!writer_->failure() && writer_->durable_index() < writer_->appended_index()) poll();
@@ -64,7 +64,7 @@ class JournalRun {
   }
 
  private:
-  JournalRun(std::vector<BatchHeader>& history, std::uint64_t seed, const HistoryPosition& after,
+  JournalRun(std::vector<BatchHeader>& history, std::uint64_t seed, const JournalPosition& after,
              std::uint64_t schema_id)
       : history_(history), maker_(seed * 1000 + after.index, after, schema_id) {}
 

@@ -180,20 +180,20 @@ Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<cons
   MemoryFile& target = *(*handle)->file;
   const bool was_dead = faults_.dead();
   const auto fault = faults_.next(Operation::write);
-  const auto refuse = [&](int error) {
+  const auto reject = [&](int error) {
     return std::unexpected(
         system_error(fmt::format("write {} bytes at {} of", bytes.size(), offset), (*handle)->path, error));
   };
-  if (was_dead) return refuse(EIO);
+  if (was_dead) return reject(EIO);
   if (fault) {
     switch (fault->fault) {
       case Fault::power_cut:
         target.begin_write(offset, {bytes.begin(), bytes.end()});
-        return refuse(fault->error);
+        return reject(fault->error);
       case Fault::error:
       case Fault::short_write:
         target.write_some(offset, bytes, (*handle)->buffered, random_);
-        return refuse(fault->error);
+        return reject(fault->error);
       case Fault::misdirected_write:
         misdirect(&target, offset, bytes);
         return {};
@@ -201,7 +201,7 @@ Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<cons
         return {};
     }
   }
-  if (!reserve(target, offset + bytes.size())) return refuse(ENOSPC);
+  if (!reserve(target, offset + bytes.size())) return reject(ENOSPC);
   target.write(offset, bytes, (*handle)->buffered);
   return {};
 }
@@ -471,7 +471,7 @@ std::span<const std::byte> MemoryDisk::bytes(const std::string& path) const {
 void MemoryDisk::overwrite(const std::string& path, std::uint64_t offset, std::span<const std::byte> bytes) {
   const auto found = names_.find(path);
   LOCKSTEP_ASSERT(found != names_.end(), "a test damages a file that is there");
-  found->second->damage(offset, bytes);
+  found->second->corruption(offset, bytes);
 }
 
 void MemoryDisk::flip_bit(const std::string& path, std::uint64_t bit) {

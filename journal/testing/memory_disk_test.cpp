@@ -138,9 +138,9 @@ TEST_CASE("a full disk fills what it can, fails, and has the space again when a 
   Fixture at;
   at.disk.set_free_bytes(3 * sector_bytes);
   const FileId large = at.disk.open("d/large", OpenMode::create_direct).value();
-  const auto refused = at.disk.zero_fill(large, 8 * sector_bytes);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::full);
+  const auto rejected = at.disk.zero_fill(large, 8 * sector_bytes);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::full);
   CHECK(at.disk.bytes("d/large").size() == 3 * sector_bytes);
   CHECK_FALSE(at.disk.write(large, 3 * sector_bytes, at.ones.span()));
   at.disk.close(large);

@@ -158,7 +158,7 @@ SharedBytes MemoryFile::left_by_cut(const Survival& survives, std::size_t first,
   return content;
 }
 
-void MemoryFile::damage(std::uint64_t offset, std::span<const std::byte> bytes) {
+void MemoryFile::corruption(std::uint64_t offset, std::span<const std::byte> bytes) {
   put_bytes(view_.change(), offset, bytes);
   put_bytes(durable_.change(), offset, bytes);
 }

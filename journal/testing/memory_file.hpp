@@ -77,7 +77,7 @@ class MemoryFile {
   [[nodiscard]] SharedBytes left_by_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const;
 
   /// Damage: these bytes are read, and durable, from now on; what is not synced yet stays as it is.
-  void damage(std::uint64_t offset, std::span<const std::byte> bytes);
+  void corruption(std::uint64_t offset, std::span<const std::byte> bytes);
   void set(SharedBytes content);
 
  private:

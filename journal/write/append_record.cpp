@@ -17,7 +17,7 @@ struct RecordBatch {
   AlignedBuffer buffer;
   BatchHeader header;
 
-  RecordBatch(const HistoryPosition& after, RecordHeader record, std::span<const std::byte> payload,
+  RecordBatch(const JournalPosition& after, RecordHeader record, std::span<const std::byte> payload,
               std::int64_t now_ns, std::uint64_t schema_id)
       : buffer(record_bytes(payload.size())) {
     record.length = static_cast<std::uint32_t>(payload.size());
@@ -38,9 +38,9 @@ struct RecordBatch {
 
 /// Turns the writer until `done`, or it has failed.
 template <class Done>
-Result<void> turn_until(JournalWriter& writer, Done&& done) {
-  for (std::int64_t turn_ns = 0; !done(); turn_ns += 1000) {
-    writer.poll(turn_ns);
+Result<void> poll_until(JournalWriter& writer, Done&& done) {
+  for (std::int64_t poll_ns = 0; !done(); poll_ns += 1000) {
+    writer.poll(poll_ns);
     if (writer.failure()) return std::unexpected(*writer.failure());
     if (writer.out_of_space()) return std::unexpected(*writer.out_of_space());
   }
@@ -53,14 +53,14 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
                                   std::span<const std::byte> payload, std::int64_t now_ns,
                                   std::span<const std::byte> schema, const JournalOptions& options,
                                   std::uint64_t term) {
-  const HistoryPosition after = recovered.position;
+  const JournalPosition after = recovered.position;
   auto writer = JournalWriter::open(disk, std::move(recovered), options, schema);
   if (!writer) return std::unexpected(writer.error());
   const RecordBatch batch(after, record, payload, now_ns, (*writer)->schema_id());
-  if (auto room = turn_until(**writer, [&] { return (*writer)->can_append(); }); !room)
+  if (auto room = poll_until(**writer, [&] { return (*writer)->can_append(); }); !room)
     return std::unexpected(room.error());
   (*writer)->append(batch.view(), term);
-  if (auto durable = turn_until(**writer, [&] { return (*writer)->durable_index() == batch.header.index; }); !durable)
+  if (auto durable = poll_until(**writer, [&] { return (*writer)->durable_index() == batch.header.index; }); !durable)
     return std::unexpected(durable.error());
   if (auto closed = (*writer)->close(); !closed) return std::unexpected(closed.error());
   return batch.header;

@@ -14,7 +14,7 @@ const std::string directory = "data";
 void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint64_t acknowledged, bool go_on) {
   auto recovered = recover(disk, {.directory = directory, .seed = 99});
   REQUIRE_MESSAGE(recovered, recovered.error().message);
-  const HistoryPosition position = recovered->position;
+  const JournalPosition position = recovered->position;
   REQUIRE(position.index >= acknowledged);
   REQUIRE(position.index <= history.size());
   const auto count = read_and_compare(disk, directory, history);

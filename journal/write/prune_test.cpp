@@ -86,7 +86,7 @@ TEST_CASE("pruning removes whole segments below a batch, and the rest goes on as
   CHECK(live.read_from(50) == 21);
   const auto info = inspect_journal(live.disk, directory, InspectDepth::records);
   REQUIRE(info);
-  CHECK(info->sound());
+  CHECK(info->valid());
   CHECK(info->first_index == first);
   CHECK(info->last.index == 70);
 
@@ -110,10 +110,10 @@ TEST_CASE("a reader of a pruned journal knows the chain before its first batch, 
     CHECK(reader->position().index == from - 1);
     CHECK(reader->position().chain == live.history[from - 2].chain);
   }
-  const auto refused = JournalReader::open(live.disk, directory, first - 1);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::incomplete);
-  CHECK(refused.error().message.find("begins at batch " + std::to_string(first)) != std::string::npos);
+  const auto rejected = JournalReader::open(live.disk, directory, first - 1);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::incomplete);
+  CHECK(rejected.error().message.find("begins at batch " + std::to_string(first)) != std::string::npos);
 }
 
 TEST_CASE("pruning never goes beyond the previous snapshot, nor takes the segment with the last durable batch") {
@@ -192,9 +192,9 @@ TEST_CASE("the oldest segment of a pruned journal, damaged in its first block, i
   const std::string path = directory + "/" + segment_name(segments_of(live.disk).front());
   const std::vector<std::byte> zeros(live.disk.bytes(path).size() - sizeof(SegmentHeader));
   live.disk.overwrite(path, sizeof(SegmentHeader), zeros);
-  const auto refused = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
+  const auto rejected = recover(live.disk, {.directory = directory});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
   auto reader = JournalReader::open(live.disk, directory, 60);
   if (reader) CHECK_FALSE(reader->next());
 }
@@ -203,7 +203,7 @@ TEST_CASE("a log that ends before the newest snapshot, or has another chain ther
   Live live;
   live.run->writer().store_snapshots(snapshots_at(live.history, 58, 45));
   live.poll_for_a_while();
-  const SnapshotMark sound = snapshots_at(live.history, 58, 45);
+  const SnapshotMark valid = snapshots_at(live.history, 58, 45);
   live.run.reset();
   SUBCASE("the tail is gone without a trace") {
     const auto all = segments_of(live.disk);
@@ -218,15 +218,15 @@ TEST_CASE("a log that ends before the newest snapshot, or has another chain ther
     auto file = HardStateFile::open(live.disk, directory);
     REQUIRE(file);
     HardState state = file->value();
-    state.snapshot_chain = xxh3_128(object_bytes(sound.chain));
+    state.snapshot_chain = xxh3_128(object_bytes(valid.chain));
     REQUIRE(file->store(state));
   }
-  const auto refused = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
+  const auto rejected = recover(live.disk, {.directory = directory});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
   const auto info = inspect_journal(live.disk, directory, InspectDepth::blocks);
   REQUIRE(info);
-  CHECK_FALSE(info->sound());
+  CHECK_FALSE(info->valid());
 }
 
 TEST_CASE("a history that begins behind the newest snapshot is refused") {
@@ -242,10 +242,10 @@ TEST_CASE("a history that begins behind the newest snapshot is refused") {
     state.snapshot_index = 5;
     REQUIRE(file->store(state));
   }
-  const auto refused = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
-  CHECK(refused.error().message.find("the newest snapshot is of batch 5") != std::string::npos);
+  const auto rejected = recover(live.disk, {.directory = directory});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
+  CHECK(rejected.error().message.find("the newest snapshot is of batch 5") != std::string::npos);
 }
 
 }  // namespace

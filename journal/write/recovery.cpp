@@ -9,7 +9,7 @@
 
 #include "journal/format/directory.hpp"
 #include "journal/read/segment_scan.hpp"
-#include "journal/read/spares.hpp"
+#include "journal/read/preallocated.hpp"
 
 namespace lockstep {
 namespace {
@@ -24,7 +24,7 @@ class Recovery {
   Result<void> settle();
 
   [[nodiscard]] const std::vector<Finding>& findings() const { return findings_; }
-  [[nodiscard]] bool is_damaged() const { return damaged_; }
+  [[nodiscard]] bool is_corrupt() const { return corrupt_; }
   [[nodiscard]] Recovered take(DirectoryLock lock);
 
  private:
@@ -41,15 +41,15 @@ class Recovery {
   Result<void> find_last_used();
   Result<void> check_headers();
   void check_ids();
-  void judge_spares();
+  void check_preallocated_segments();
   void check_anchors();
   Result<void> keep_bad_copies() const;
   Result<void> scan_all();
   [[nodiscard]] std::string what_the_hash_log_adds(const Finding& corrupt) const;
   Result<void> one_verdict();
-  Result<void> keep_damage();
-  Result<void> enter_limbo();
-  Result<void> drop_spares();
+  Result<void> keep_corruption();
+  Result<void> begin_recovering();
+  Result<void> drop_preallocated();
   Result<void> seal_last();
 
   Disk& disk_;
@@ -61,15 +61,15 @@ class Recovery {
   std::vector<std::uint64_t> pruned_;  ///< segments below the oldest, left by a crash
   std::size_t used_ = 0;               ///< segments up to the last one with blocks
   SegmentHeader last_header_;          ///< of that one
-  HistoryPosition position_;
+  JournalPosition position_;
   std::vector<SegmentStart> starts_;
   std::vector<std::uint64_t> schema_ids_;
   SegmentScan last_;  ///< of the last used segment
   std::vector<Finding> findings_;
-  std::vector<SpareFlaw> flaws_;  ///< of segments behind the last used one
-  bool damaged_ = false;          ///< what was acknowledged
+  std::vector<PreallocationDefect> flaws_;  ///< of segments behind the last used one
+  bool corrupt_ = false;          ///< what was acknowledged
   bool has_skips_ = false;
-  std::vector<Hole> holes_;
+  std::vector<Gap> gaps_;
 };
 
 Result<void> Recovery::check_identity() const {
@@ -108,7 +108,7 @@ void Recovery::check_ids() {
   const std::uint64_t last_used = last_used_id();
   for (std::uint64_t id = state.oldest_segment_id; id <= std::max(last_used, state.newest_segment_id); ++id) {
     if (std::ranges::binary_search(files_.segments, id)) continue;
-    const SpareFlaw missing = missing_spare(options_.directory, id, state);
+    const PreallocationDefect missing = missing_preallocated(options_.directory, id, state);
     if (id > last_used)
       flaws_.push_back(missing);
     else
@@ -158,7 +158,7 @@ Result<void> Recovery::check_headers() {
     previous = segment_.header_known() ? std::optional(header) : std::nullopt;
     if (i < used_) {
       if (!evidence.empty()) findings_.push_back({path_of(id), 0, 0, 0, TailClass::corrupt, evidence});
-    } else if (const auto flaw = flaw_of_spare(segment_, id, state)) {
+    } else if (const auto flaw = preallocation_defect(segment_, id, state)) {
       flaws_.push_back(*flaw);
     } else if (!evidence.empty()) {
       flaws_.push_back({id, path_of(id), evidence, TailClass::corrupt});
@@ -173,13 +173,13 @@ Result<void> Recovery::scan_all() {
   context.durable_index = known_durable(known_.state);
   context.durable_source = known_.durable_source;
   context.anchors = known_.anchors;
-  Trail trail;
-  trail.start({});
-  if ((state.flags & hard_state_has_truncates) != 0) context.trail = &trail;
+  UncommittedPositions uncommitted;
+  uncommitted.start({});
+  if ((state.flags & hard_state_has_truncates) != 0) context.uncommitted = &uncommitted;
   const bool pruned = state.oldest_segment_id > 1;
-  if (!pruned) context.before = HistoryPosition{};
+  if (!pruned) context.before = JournalPosition{};
   for (std::size_t i = 0; i < used_; ++i) {
-    context.begins_history = pruned && i == 0;
+    context.begins_journal = pruned && i == 0;
     if (auto opened = segment_.open(path_of(files_.segments[i])); !opened) return opened;
     context.later_segment_has_blocks = i + 1 < used_;
     auto scan = scan_segment(segment_, context);
@@ -197,9 +197,9 @@ Result<void> Recovery::scan_all() {
   return {};
 }
 
-void Recovery::judge_spares() {
+void Recovery::check_preallocated_segments() {
   const bool unsealed = used_ > 0 && !last_.sealed && (last_.tail == TailClass::clean || last_.tail == TailClass::torn);
-  std::ranges::move(lockstep::judge_spares(std::move(flaws_), known_.state, {last_used_id(), position_, unsealed}),
+  std::ranges::move(lockstep::check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), position_, unsealed}),
                     std::back_inserter(findings_));
 }
 
@@ -226,8 +226,8 @@ Result<void> Recovery::one_verdict() {
     return std::ranges::find(findings_, wanted, [](const Finding& finding) { return finding.tail; });
   };
   const auto corrupt = is(TailClass::corrupt);
-  damaged_ = corrupt != findings_.end();
-  if (damaged_ && !options_.cluster) {
+  corrupt_ = corrupt != findings_.end();
+  if (corrupt_ && !options_.cluster) {
     // The operator's word comes by way of a repair, which has nothing more to offer.
     const std::string repair = options_.accept_tail
                                    ? std::string()
@@ -258,7 +258,7 @@ Result<void> Recovery::judge() {
   // A used segment that is missing or foreign makes the rest meaningless.
   if (!findings_.empty()) return one_verdict();
   if (auto scanned = scan_all(); !scanned) return scanned;
-  judge_spares();
+  check_preallocated_segments();
   check_anchors();
   return one_verdict();
 }
@@ -277,13 +277,13 @@ Result<void> Recovery::keep_bad_copies() const {
 /// Segments made ahead belong to the process that made them; none was used. They go before the last segment is sealed:
 /// behind a SEAL a damaged one could not be told from one that was used. The hard state forgets them first, and the
 /// highest goes first, and durably: a crash in between must not leave a gap.
-Result<void> Recovery::drop_spares() {
+Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;
   next.newest_segment_id = last_used_id();
   // Its holes were filled with what had stood there: nothing is missing that was ever acknowledged.
-  if (next.recovery_state == RecoveryState::repairing && position_.index >= next.limbo_index)
-    next.recovery_state = RecoveryState::normal, next.limbo_index = 0;
+  if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
+    next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
   // One restored from before the first skip would let the messages be executed.
   if (has_skips_) next.flags |= hard_state_has_skips;
   if (auto stored = hard_state_.store(next); !stored) return stored;
@@ -325,47 +325,47 @@ Result<void> Recovery::seal_last() {
 }
 
 /// Changes nothing but the hard state: the damage is what will be repaired.
-Result<void> Recovery::keep_damage() {
-  auto holes = find_holes(disk_, options_.directory);
-  if (!holes) return std::unexpected(holes.error());
-  if (holes->empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // a contradiction, and no hole
-  holes_ = std::move(*holes);
-  position_ = holes_.front().before;
+Result<void> Recovery::keep_corruption() {
+  auto gaps = find_gaps(disk_, options_.directory);
+  if (!gaps) return std::unexpected(gaps.error());
+  if (gaps->empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // a contradiction, and no hole
+  gaps_ = std::move(*gaps);
+  position_ = gaps_.front().before;
   HardState next = hard_state_.value();
   ++next.incarnation;
   if (next.recovery_state == RecoveryState::normal) next.recovery_state = RecoveryState::repairing;
-  for (const Hole& hole : holes_) {
-    const std::uint64_t in_flight = hole.is_doubted ? last_header_.max_inflight : 0;
-    next.limbo_index = std::max(next.limbo_index, hole.last_index + in_flight);
+  for (const Gap& gap : gaps_) {
+    const std::uint64_t in_flight = gap.is_doubted ? last_header_.max_inflight : 0;
+    next.recovery_target_index = std::max(next.recovery_target_index, gap.last_index + in_flight);
     // How far the history went is not known: filling it up to there does not prove that nothing is missing.
-    if (!hole.chain) next.recovery_state = RecoveryState::limbo;
+    if (!gap.chain) next.recovery_state = RecoveryState::recovering;
   }
   return hard_state_.store(next);
 }
 
 /// Before the tail is cut: a crash in between must not forget that it was there.
-Result<void> Recovery::enter_limbo() {
+Result<void> Recovery::begin_recovering() {
   const auto is_ambiguous = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
-  next.recovery_state = RecoveryState::limbo;
+  next.recovery_state = RecoveryState::recovering;
   // Of a tail, no more is gone than was in flight; of a whole segment, no more than it has room for.
   const bool tail_alone = ambiguous == 1 && last_.tail == TailClass::ambiguous;
   const std::uint64_t gone =
       tail_alone ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
-  next.limbo_index = std::max(next.limbo_index, position_.index + gone);
+  next.recovery_target_index = std::max(next.recovery_target_index, position_.index + gone);
   return hard_state_.store(next);
 }
 
 Result<void> Recovery::settle() {
   segment_.close();
-  if (damaged_) return keep_damage();
+  if (corrupt_) return keep_corruption();
   for (const std::string& name : files_.temporary)
     if (auto removed = disk_.remove(options_.directory + "/" + name); !removed) return removed;
-  if (auto entered = enter_limbo(); !entered) return entered;
+  if (auto entered = begin_recovering(); !entered) return entered;
   if (auto kept = keep_bad_copies(); !kept) return kept;
-  if (auto dropped = drop_spares(); !dropped) return dropped;
+  if (auto dropped = drop_preallocated(); !dropped) return dropped;
   if (auto sealed = seal_last(); !sealed) return sealed;
   for (const std::uint64_t id : pruned_)
     if (auto removed = disk_.remove(path_of(id)); !removed) return removed;
@@ -381,7 +381,7 @@ Recovered Recovery::take(DirectoryLock lock) {
   schema_ids_.erase(repeated.begin(), repeated.end());
   result.schema_ids = schema_ids_;
   result.segments = std::move(starts_);
-  result.holes = std::move(holes_);
+  result.gaps = std::move(gaps_);
   return result;
 }
 
@@ -393,7 +393,7 @@ Result<void> initialise(Disk& disk, const RecoveryOptions& options, const Journa
   first.cluster_id = options.cluster_id.value_or(xxh3_128(object_bytes(seed), 1));
   first.replica_id = options.replica_id.value_or(0);
   if (options.joins) {
-    first.recovery_state = RecoveryState::limbo, first.limbo_index = unknown_limbo_index;
+    first.recovery_state = RecoveryState::recovering, first.recovery_target_index = unknown_recovery_target;
     // The history may tell of connections to one that had this number before: those to this one are others.
     first.incarnation = 1U << 15U | xxh3_64(object_bytes(seed)) >> 49U;
   }
@@ -427,7 +427,7 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
   auto result = recovery.judge();
   if (findings != nullptr) *findings = recovery.findings();
   if (result && options.consent) {
-    result = options.consent(recovery.is_damaged());
+    result = options.consent(recovery.is_corrupt());
     // Nothing was here, and nothing stays.
     if (!result && created) static_cast<void>(disk.remove(options.directory + "/" + hard_state_name));
   }

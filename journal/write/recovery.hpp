@@ -20,8 +20,8 @@
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
-#include "journal/read/holes.hpp"
-#include "journal/write/upkeep.hpp"
+#include "journal/read/gaps.hpp"
+#include "journal/write/maintenance.hpp"
 #include "journal/read/verdict.hpp"
 
 namespace lockstep {
@@ -34,13 +34,13 @@ struct RecoveryOptions {
   bool create = true;                                      ///< an empty directory becomes a journal; else it is refused
   bool accept_tail = false;  ///< an operator's word to cut an ambiguous tail (a copy stays beside it as *.bad)
   /// A member of a cluster is not refused for damage, since others have copies. An ambiguous tail is cut (a copy stays)
-  /// and the hard state goes to limbo, which JournalWriter::leave_limbo() ends; of acknowledged damage nothing is
+  /// and the hard state goes to limbo, which JournalWriter::end_recovering() ends; of acknowledged damage nothing is
   /// changed, the hard state goes to repairing, and the result names the holes to be filled. When they have been, a
   /// start finds the log that there was, and the state is normal again.
   bool cluster = false;
   bool joins = false;  ///< a new journal's member comes to a cluster that runs, and is in limbo from the start
   /// Asked when the verdict lets the start go on, before anything is changed; its Error refuses the start.
-  std::function<Result<void>(bool has_holes)> consent = {};
+  std::function<Result<void>(bool has_gaps)> consent = {};
   std::uint64_t seed = 0;  ///< of what is drawn at random here; 0 asks the system
 };
 
@@ -49,12 +49,12 @@ struct Recovered {
   HardStateFile hard_state;  ///< cluster, replica and this process' incarnation are in its value()
   std::string directory;
   bool created = false;  ///< the directory held no journal before
-  HistoryPosition position;
+  JournalPosition position;
   std::uint64_t last_segment_id = 0;  ///< 0 when there is none
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
   std::vector<SegmentStart> segments;  ///< those with blocks
-  std::vector<Hole> holes;  ///< of a member that repairs: fill_hole() them, then recover again to open a writer
+  std::vector<Gap> gaps;  ///< of a member that repairs: fill_gap() them, then recover again to open a writer
   std::uint64_t seed = 0;   ///< for what the writer draws
 };
 

@@ -43,7 +43,7 @@ struct Journal {
     return recover(disk, options, &findings);
   }
   /// The code a start is refused with; nothing when it is not refused.
-  [[nodiscard]] std::optional<ErrorCode> refusal(const RecoveryOptions& options = {}) {
+  [[nodiscard]] std::optional<ErrorCode> rejection(const RecoveryOptions& options = {}) {
     const auto started = start(options);
     if (started) return std::nullopt;
     return started.error().code;
@@ -143,13 +143,13 @@ TEST_CASE(
     const std::byte flipped = journal.disk.bytes(segment_path(id))[at] ^ static_cast<std::byte>(1 << random() % 8);
     journal.disk.overwrite(segment_path(id), at, std::span(&flipped, 1));
     const auto before = journal.files();
-    const auto refused = journal.refusal();
-    REQUIRE_MESSAGE(refused, "offset " << at << " of segment " << id);
-    CHECK(*refused == ErrorCode::corrupt);
+    const auto rejected = journal.rejection();
+    REQUIRE_MESSAGE(rejected, "offset " << at << " of segment " << id);
+    CHECK(*rejected == ErrorCode::corrupt);
     REQUIRE(journal.findings.size() > 0);
     CHECK(journal.findings[0].file == segment_path(id));
     CHECK(journal.files() == before);
-    CHECK_FALSE(inspect_journal(journal.disk, directory, InspectDepth::blocks)->sound());
+    CHECK_FALSE(inspect_journal(journal.disk, directory, InspectDepth::blocks)->valid());
     CHECK(journal.files() == before);
   }
 }
@@ -157,13 +157,13 @@ TEST_CASE(
 TEST_CASE("a lost sector of the last batch looks torn without a MARK, and is known as lost with one") {
   Journal unmarked(5, 1, false);
   unmarked.zero(1, unmarked.blocks(1).back(), disk_block_bytes);
-  CHECK_FALSE(unmarked.refusal());
+  CHECK_FALSE(unmarked.rejection());
   CHECK(unmarked.history.size() == 5);
 
   Journal marked(5);
   const auto blocks = marked.blocks(1);
   marked.zero(1, blocks[blocks.size() - 2], disk_block_bytes);
-  CHECK(marked.refusal() == ErrorCode::corrupt);
+  CHECK(marked.rejection() == ErrorCode::corrupt);
 }
 
 TEST_CASE("T14: garbage behind the last batch is for an operator to decide, who gets a copy of what is cut") {
@@ -173,7 +173,7 @@ TEST_CASE("T14: garbage behind the last batch is for an operator to decide, who 
   journal.disk.overwrite(segment_path(1), end, garbage);
   journal.disk.overwrite(segment_path(1), end + 3000, std::vector(2000, std::byte{0x78}));
   const auto before = journal.files();
-  CHECK(journal.refusal() == ErrorCode::ambiguous);
+  CHECK(journal.rejection() == ErrorCode::ambiguous);
   REQUIRE(journal.findings.size() == 1);
   CHECK(journal.findings[0].tail == TailClass::ambiguous);
   CHECK(journal.findings[0].index == 6);
@@ -181,10 +181,10 @@ TEST_CASE("T14: garbage behind the last batch is for an operator to decide, who 
 
   RecoveryOptions accepting;
   accepting.accept_tail = true;
-  CHECK_FALSE(journal.refusal(accepting));
+  CHECK_FALSE(journal.rejection(accepting));
   const auto after = journal.files();
   CHECK(after.at(segment_name(1) + ".bad") == before.at(segment_name(1)));
-  CHECK_FALSE(journal.refusal());
+  CHECK_FALSE(journal.rejection());
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 5);
 }
 
@@ -195,22 +195,22 @@ TEST_CASE("a shortened last segment is never taken for a crash") {
     const auto bytes = journal.disk.bytes(segment_path(1));
     const std::size_t size = bytes.size() * cut / 40 + cut;
     journal.disk.put(segment_path(1), {bytes.begin(), bytes.begin() + static_cast<std::ptrdiff_t>(size)});
-    const auto refused = journal.refusal();
+    const auto rejected = journal.rejection();
     const bool all_there = size >= end;
-    CHECK_MESSAGE((refused == ErrorCode::corrupt || refused == ErrorCode::ambiguous || all_there), "size " << size);
+    CHECK_MESSAGE((rejected == ErrorCode::corrupt || rejected == ErrorCode::ambiguous || all_there), "size " << size);
   }
 }
 
 TEST_CASE("T24, T25: a missing segment is missed, be it the first, one in the middle, or the newest used") {
   const std::uint64_t newest = [] {
     Journal journal(40);
-    return journal.disk.list(directory)->size() - 1 - small_journal.spare_segments;
+    return journal.disk.list(directory)->size() - 1 - small_journal.preallocated_segments;
   }();
   REQUIRE(newest > 3);
   for (const std::uint64_t id : {std::uint64_t{1}, std::uint64_t{2}, newest}) {
     Journal journal(40);
     REQUIRE(journal.disk.remove(segment_path(id)));
-    CHECK(journal.refusal() == ErrorCode::corrupt);
+    CHECK(journal.rejection() == ErrorCode::corrupt);
     REQUIRE(journal.findings.size() == 1);
     CHECK(journal.findings[0].file == segment_path(id));
     CHECK(journal.findings[0].evidence.find("missing") != std::string::npos);
@@ -222,7 +222,7 @@ TEST_CASE("T12: a journal cut at an exact batch boundary is missed through the h
   const auto blocks = journal.blocks(1);
   const std::uint64_t at = blocks[blocks.size() / 2];
   journal.zero(1, at, journal.disk.bytes(segment_path(1)).size() - at);
-  CHECK(journal.refusal() == ErrorCode::corrupt);
+  CHECK(journal.rejection() == ErrorCode::corrupt);
   CHECK(journal.findings[0].evidence.find("a later segment has blocks") != std::string::npos);
 }
 
@@ -234,7 +234,7 @@ TEST_CASE("T17: a swapped, repeated or misplaced block is refused") {
       const auto blocks = journal.blocks(1);
       const auto source = journal.disk.bytes(segment_path(1)).subspan(blocks[from], disk_block_bytes);
       journal.disk.overwrite(segment_path(1), blocks[to], std::vector(source.begin(), source.end()));
-      CHECK(journal.refusal() == ErrorCode::corrupt);
+      CHECK(journal.rejection() == ErrorCode::corrupt);
     }
   }
 }
@@ -246,7 +246,7 @@ TEST_CASE("T21: a gap in indexes, sequence numbers or time between sound blocks 
            [](BlockHeader& header) { header.prev_block.low ^= 1; }, [](BlockHeader& header) { ++header.block_no; }}) {
     Journal journal(8);
     journal.forge(1, journal.blocks(1)[2], change);
-    CHECK(journal.refusal() == ErrorCode::corrupt);
+    CHECK(journal.rejection() == ErrorCode::corrupt);
   }
 }
 
@@ -256,19 +256,19 @@ TEST_CASE("T52: lengths that cannot be are refused before they are used, even wi
       Journal journal(8);
       journal.forge(1, journal.blocks(1)[2],
                     [&](BlockHeader& header) { header.*member = header.*member == length ? 2 : length; });
-      CHECK(journal.refusal() == ErrorCode::corrupt);
+      CHECK(journal.rejection() == ErrorCode::corrupt);
     }
     Journal journal(8);
     journal.disk.overwrite(segment_path(1), journal.blocks(1)[2] + offsetof(BlockHeader, header_bytes),
                            std::as_bytes(std::span(&length, 1)));
-    CHECK(journal.refusal() == ErrorCode::corrupt);
+    CHECK(journal.rejection() == ErrorCode::corrupt);
   }
 }
 
 TEST_CASE("T20: a sector that cannot be read is damage, not an end and not a crash") {
   Journal journal(40);
   journal.disk.make_unreadable(segment_path(1), journal.blocks(1)[1] + 100);
-  CHECK(journal.refusal() == ErrorCode::corrupt);
+  CHECK(journal.rejection() == ErrorCode::corrupt);
   CHECK(journal.findings[0].block == 2);
 }
 
@@ -276,7 +276,7 @@ TEST_CASE("T56, T57: a newer version, an unknown block type or flag is refused a
   const auto forged = [](const std::function<void(BlockHeader&)>& change) {
     Journal journal(8);
     journal.forge(1, journal.blocks(1).back(), change);
-    return journal.refusal();
+    return journal.rejection();
   };
   CHECK(forged([](BlockHeader& header) { ++header.version; }) == ErrorCode::incompatible);
   CHECK(forged([](BlockHeader& header) { header.hash_algorithm = 2; }) == ErrorCode::incompatible);
@@ -289,7 +289,7 @@ TEST_CASE("T56, T57: a newer version, an unknown block type or flag is refused a
   const auto forged_segment = [](const std::function<void(SegmentHeader&)>& change) {
     Journal journal(8);
     journal.forge_segment(1, change);
-    return journal.refusal();
+    return journal.rejection();
   };
   CHECK(forged_segment([](SegmentHeader& header) { ++header.version; }) == ErrorCode::incompatible);
   CHECK(forged_segment([](SegmentHeader& header) { header.flags = 1; }) == ErrorCode::incompatible);
@@ -332,7 +332,7 @@ TEST_CASE("another cluster's or replica's directory is refused, and so is one th
 TEST_CASE("segments without their hard state are not made into a new journal") {
   Journal journal(3);
   REQUIRE(journal.disk.remove(directory + "/hardstate"));
-  CHECK(journal.refusal() == ErrorCode::corrupt);
+  CHECK(journal.rejection() == ErrorCode::corrupt);
 }
 
 TEST_CASE("T27: files of other names are left alone, and half-made ones are cleared away") {
@@ -342,7 +342,7 @@ TEST_CASE("T27: files of other names are left alone, and half-made ones are clea
                                          std::string(300, 'x'), "seg-00000000000000AA.jnl"};
   for (const std::string& name : foreign) journal.disk.put(directory + "/" + name, {});
   journal.disk.put(directory + "/seg-0000000000000009.jnl.tmp", {});
-  CHECK_FALSE(journal.refusal());
+  CHECK_FALSE(journal.rejection());
   const auto files = journal.files();
   for (const std::string& name : foreign) CHECK(files.contains(name));
   CHECK_FALSE(files.contains("seg-0000000000000009.jnl.tmp"));
@@ -391,20 +391,20 @@ TEST_CASE(
   Journal journal(6);
   journal.record_root(2, hash_entry_durable);
   journal.record_root(6, hash_entry_durable);
-  REQUIRE(inspect_journal(journal.disk, directory, InspectDepth::records)->sound());
+  REQUIRE(inspect_journal(journal.disk, directory, InspectDepth::records)->valid());
   journal.lose_from(3);
   const auto before = journal.files();
   for (const bool accept : {false, true}) {
-    const auto refused = journal.start({.directory = directory, .accept_tail = accept});
-    REQUIRE_FALSE(refused);
-    CHECK(refused.error().code == ErrorCode::corrupt);
-    CHECK(refused.error().message.find("the hash log knows batch 6 as durable") != std::string::npos);
-    CHECK(refused.error().message.find("moves that file away") != std::string::npos);
+    const auto rejected = journal.start({.directory = directory, .accept_tail = accept});
+    REQUIRE_FALSE(rejected);
+    CHECK(rejected.error().code == ErrorCode::corrupt);
+    CHECK(rejected.error().message.find("the hash log knows batch 6 as durable") != std::string::npos);
+    CHECK(rejected.error().message.find("moves that file away") != std::string::npos);
     CHECK(journal.files() == before);
   }
   const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
   REQUIRE(info);
-  CHECK_FALSE(info->sound());
+  CHECK_FALSE(info->valid());
   const auto repaired = repair_journal(journal.disk, directory, true);
   REQUIRE_MESSAGE(repaired, repaired.error().message);
   REQUIRE(repaired->left.size() == 1);
@@ -412,8 +412,8 @@ TEST_CASE(
 
   const auto member = journal.start({.directory = directory, .cluster = true});
   REQUIRE_MESSAGE(member, member.error().message);
-  CHECK(member->hard_state.value().recovery_state == RecoveryState::limbo);
-  CHECK(member->hard_state.value().limbo_index >= 6);
+  CHECK(member->hard_state.value().recovery_state == RecoveryState::recovering);
+  CHECK(member->hard_state.value().recovery_target_index >= 6);
 }
 
 TEST_CASE("a sealed history that ends before a root recorded as durable is refused, until the record is moved away") {
@@ -422,10 +422,10 @@ TEST_CASE("a sealed history that ends before a root recorded as durable is refus
   journal.lose_from(3);
   REQUIRE(journal.start());
   journal.record_root(6, hash_entry_durable);
-  const auto refused = journal.start();
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
-  CHECK(refused.error().message.find("the hash log's last root of a durable batch is of batch 6") != std::string::npos);
+  const auto rejected = journal.start();
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
+  CHECK(rejected.error().message.find("the hash log's last root of a durable batch is of batch 6") != std::string::npos);
   REQUIRE(journal.disk.rename(directory + "/" + hash_log_name, directory + "/hashlog.bad"));
   CHECK(journal.start());
 }
@@ -436,7 +436,7 @@ TEST_CASE("a root of a batch that was not known to be durable is no evidence, an
   journal.lose_from(3);
   const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
   REQUIRE(info);
-  CHECK(info->sound());
+  CHECK(info->valid());
   REQUIRE_FALSE(info->findings.empty());
   CHECK(info->findings.back().evidence.find("roots up to batch 6") != std::string::npos);
   CHECK(journal.start());
@@ -446,10 +446,10 @@ TEST_CASE("a root recorded as durable with another chain is of another history")
   Journal journal(20);
   std::swap(journal.history[11], journal.history[12]);
   journal.record_root(12, hash_entry_durable);
-  const auto refused = journal.start();
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::corrupt);
-  CHECK(refused.error().message.find("two histories were mixed") != std::string::npos);
+  const auto rejected = journal.start();
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::corrupt);
+  CHECK(rejected.error().message.find("two histories were mixed") != std::string::npos);
 }
 
 TEST_CASE("a verification names a hash log that a start refuses, makes anew or cuts") {
@@ -462,7 +462,7 @@ TEST_CASE("a verification names a hash log that a start refuses, makes anew or c
     REQUIRE_MESSAGE(info, info.error().message);
     REQUIRE(info->findings.size() == 1);
     CHECK(info->findings[0].file == path);
-    return info->sound();
+    return info->valid();
   };
   MemoryDisk torn = journal.disk.copy();
   torn.put(path, std::vector<std::byte>(100));

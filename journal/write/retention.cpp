@@ -27,7 +27,7 @@ Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directo
     if (is_blank(segment)) continue;
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid) return keep_from;
-    const HistoryPosition before = position_before(*first.header);
+    const JournalPosition before = position_before(*first.header);
     bytes += segment.file_bytes();
     keep_from = before.index + 1;
     const bool next_is_too_old = retention.max_age_ns != 0 && now_ns - before.time_ns > retention.max_age_ns;

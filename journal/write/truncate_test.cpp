@@ -7,7 +7,7 @@
 
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/read/holes.hpp"
+#include "journal/read/gaps.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -33,8 +33,8 @@ struct Member {
     REQUIRE(opened);
     writer = std::move(*opened);
   }
-  void poll(int turns = 1) {
-    for (int i = 0; i < turns; ++i) writer->poll(now_ns += 1000);
+  void poll(int iterations = 1) {
+    for (int i = 0; i < iterations; ++i) writer->poll(now_ns += 1000);
   }
   bool wait(auto until) {
     for (int turn = 0; turn < 500; ++turn) {
@@ -59,8 +59,8 @@ struct Member {
     REQUIRE(settle());
   }
   /// Another leader's history goes on from batch `index`.
-  Result<void> go_back(std::uint64_t index) {
-    const HistoryPosition target = index == 0 ? HistoryPosition{} : position_after(history[index - 1]);
+  Result<void> rewind_to(std::uint64_t index) {
+    const JournalPosition target = index == 0 ? JournalPosition{} : position_after(history[index - 1]);
     if (auto asked = writer->truncate_to(target); !asked) return asked;
     history.resize(index);
     maker = BatchMaker(1000 + ++elections, target);
@@ -70,9 +70,9 @@ struct Member {
     CHECK(read_and_compare(where, directory, history).value() == history.size());
     const auto info = inspect_journal(where, directory, InspectDepth::records);
     REQUIRE_MESSAGE(info, info.error().message);
-    CHECK(info->sound());
+    CHECK(info->valid());
     CHECK(info->last.index == history.size());
-    CHECK(find_holes(where, directory)->empty());
+    CHECK(find_gaps(where, directory)->empty());
   }
 
   MemoryDisk disk;
@@ -93,7 +93,7 @@ std::vector<std::vector<std::byte>> payloads_of(MemoryDisk& disk) {
 }
 
 /// The first such block of the first segment.
-void damage(MemoryDisk& disk, auto is_meant) {
+void corruption(MemoryDisk& disk, auto is_meant) {
   const std::string path = directory + "/" + segment_name(1);
   std::uint64_t at = sizeof(SegmentHeader);
   for (BlockHeader header;; at += header.total_bytes) {
@@ -107,11 +107,11 @@ void damage(MemoryDisk& disk, auto is_meant) {
 
 TEST_CASE("a suffix that lost an election is taken back, and the history goes on from there") {
   Member member(10);
-  REQUIRE(member.go_back(7));
+  REQUIRE(member.rewind_to(7));
   member.append(4);
   member.check_history(member.disk);
   CHECK(member.history.size() == 11);
-  REQUIRE(member.go_back(5));
+  REQUIRE(member.rewind_to(5));
   REQUIRE(member.settle());
   member.check_history(member.disk);
   member.append(20);
@@ -124,9 +124,9 @@ TEST_CASE("a suffix that lost an election is taken back, and the history goes on
 
 TEST_CASE("reading from any batch passes over those that were taken back") {
   Member member(30);
-  REQUIRE(member.go_back(12));
+  REQUIRE(member.rewind_to(12));
   member.append(25);
-  REQUIRE(member.go_back(20));
+  REQUIRE(member.rewind_to(20));
   member.append(9);
   for (std::uint64_t from = 1; from <= member.history.size(); ++from) {
     auto reader = JournalReader::open(member.disk, directory, from);
@@ -148,7 +148,7 @@ TEST_CASE("a reader begins where the batch before ends, also where a segment beg
   SUBCASE("which comes later") {
     member.append(3);
   }
-  REQUIRE(member.go_back(6));
+  REQUIRE(member.rewind_to(6));
   member.append(9);
   for (std::uint64_t from = 2; from <= member.history.size() + 1; ++from) {
     const auto reader = JournalReader::open(member.disk, directory, from);
@@ -159,7 +159,7 @@ TEST_CASE("a reader begins where the batch before ends, also where a segment beg
 
 TEST_CASE("of a journal that once took batches back, a reader follows the writer through new segments") {
   Member member(6);
-  REQUIRE(member.go_back(4));
+  REQUIRE(member.rewind_to(4));
   member.append(2);
   auto reader = JournalReader::open(member.disk, directory);
   REQUIRE(reader);
@@ -179,10 +179,10 @@ TEST_CASE("what was committed is never taken back, and nothing is taken forward"
   Member member(10);
   member.writer->set_commit_index(8);
   CHECK(member.writer->truncate_to(position_after(member.history[6])).error().code == ErrorCode::usage);
-  HistoryPosition ahead = position_after(member.history[9]);
+  JournalPosition ahead = position_after(member.history[9]);
   ++ahead.index;
   CHECK(member.writer->truncate_to(ahead).error().code == ErrorCode::usage);
-  REQUIRE(member.go_back(8));
+  REQUIRE(member.rewind_to(8));
   member.append(3);
   member.check_history(member.disk);
 }
@@ -201,9 +201,9 @@ TEST_CASE("a TRUNCATE that takes back what a later block states as committed is 
   for (std::int64_t i = 0; i < 50; ++i) (*writer)->poll(i * 1000);
   CHECK_FALSE((*writer)->truncating());
   writer->reset();
-  const auto refused = recover(member.disk, {.directory = directory});
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().message.find("takes back what was committed") != std::string::npos);
+  const auto rejected = recover(member.disk, {.directory = directory});
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().message.find("takes back what was committed") != std::string::npos);
 }
 
 TEST_CASE("of a history that is whole, and not the one a durable root is of, a member has all anew that may be lost") {
@@ -229,10 +229,10 @@ TEST_CASE("of a history that is whole, and not the one a durable root is of, a m
     // What was committed is never lost: that is no member's history.
     REQUIRE(recovered.has_value() == (root_index > 8));
     if (!recovered) continue;
-    REQUIRE(recovered->holes.size() == 1);
-    CHECK(recovered->holes[0].before == position_after(member.history[7]));
-    CHECK_FALSE(recovered->holes[0].chain);
-    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::limbo);
+    REQUIRE(recovered->gaps.size() == 1);
+    CHECK(recovered->gaps[0].before == position_after(member.history[7]));
+    CHECK_FALSE(recovered->gaps[0].chain);
+    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
   }
 }
 
@@ -242,7 +242,7 @@ TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
   bool was_last = false;
   for (int batches = 1; batches <= 32; ++batches) {
     Member member(batches);
-    REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) / 2));
+    REQUIRE(member.rewind_to(static_cast<std::uint64_t>(batches) / 2));
     REQUIRE(member.settle());
     const std::uint64_t newest = member.writer->hard_state().newest_segment_id;
     for (std::uint64_t id = 1; id <= newest; ++id) {
@@ -274,7 +274,7 @@ TEST_CASE("until batches are taken back no block calls them committed, whatever 
     for (const bool is_slow : {false, true}) {
       Member member(batches);
       const JournalCounters before = member.writer->counters();
-      REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) / 2));
+      REQUIRE(member.rewind_to(static_cast<std::uint64_t>(batches) / 2));
       member.writer->set_commit_index(static_cast<std::uint64_t>(batches) + 5);
       if (is_slow) member.now_ns += small_journal.mark_after_ns;
       REQUIRE(member.settle());
@@ -296,7 +296,7 @@ TEST_CASE("a pruned journal may take back what was before its beginning") {
   for (int batches = 4; batches <= 32; ++batches) {
     CAPTURE(batches);
     Member member(batches);
-    REQUIRE(member.go_back(static_cast<std::uint64_t>(batches) - 3));
+    REQUIRE(member.rewind_to(static_cast<std::uint64_t>(batches) - 3));
     member.append(40);
     const std::uint64_t last = member.history.size();
     SnapshotMark mark;
@@ -313,7 +313,7 @@ TEST_CASE("a pruned journal may take back what was before its beginning") {
     reached_back += member.writer->hard_state().oldest_segment_id > 1 && first.type == BlockType::truncate ? 1 : 0;
     member.start(9);
     member.append(2);
-    CHECK(inspect_journal(member.disk, directory, InspectDepth::records)->sound());
+    CHECK(inspect_journal(member.disk, directory, InspectDepth::records)->valid());
     member.start(10);
   }
   CHECK(reached_back > 0);
@@ -327,7 +327,7 @@ TEST_CASE("T31: a power cut at any step of taking back leaves the old suffix or 
     Member member(13);
     const std::vector<BatchHeader> before = member.history;
     member.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
-    REQUIRE(member.go_back(6));
+    REQUIRE(member.rewind_to(6));
     bool done = true;
     for (int i = 0; i < 5 && done; ++i) done = member.append_one();
     done = done && member.settle();
@@ -378,22 +378,22 @@ TEST_CASE("a hole behind batches that were taken back is filled, and they stay t
   for (const std::uint64_t lost : {9U, 10U}) {
     CAPTURE(lost);
     Member member(11);
-    REQUIRE(member.go_back(8));
+    REQUIRE(member.rewind_to(8));
     member.append(5);
     member.start(2);
     member.append(3);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    damage(member.disk, [&](const BlockHeader& header) {
+    corruption(member.disk, [&](const BlockHeader& header) {
       return header.type == BlockType::batch && header.index == lost && header.chain == member.history[lost - 1].chain;
     });
-    const auto holes = find_holes(member.disk, directory);
-    REQUIRE(holes);
-    REQUIRE(holes->size() == 1);
-    CHECK(holes->front().before.index == lost - 1);
-    CHECK(holes->front().last_index == lost);
+    const auto gaps = find_gaps(member.disk, directory);
+    REQUIRE(gaps);
+    REQUIRE(gaps->size() == 1);
+    CHECK(gaps->front().before.index == lost - 1);
+    CHECK(gaps->front().last_index == lost);
     const StoredBatch missing{{&member.history[lost - 1], payloads[lost - 1]}, 7};
-    const auto filled = fill_hole(member.disk, directory, holes->front(), {&missing, 1});
+    const auto filled = fill_gap(member.disk, directory, gaps->front(), {&missing, 1});
     REQUIRE_MESSAGE(filled, filled.error().message);
     member.check_history(member.disk);
     auto again = JournalReader::open(member.disk, directory, lost);
@@ -409,34 +409,34 @@ TEST_CASE("a hole among batches that were taken back, or in place of that order,
     Member member(5);
     member.writer->set_commit_index(4);
     member.append(2);
-    REQUIRE(member.go_back(5));
+    REQUIRE(member.rewind_to(5));
     member.append(5);
     member.writer->set_commit_index(10);
     member.append(1);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    damage(member.disk, [&](const BlockHeader& header) {
+    corruption(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 7);
     });
-    const auto holes = find_holes(member.disk, directory);
-    REQUIRE(holes);
-    REQUIRE_FALSE(holes->empty());
-    Hole hole = holes->front();
-    CHECK(hole.before.index == (lost == BlockType::batch ? 6 : 7));
-    REQUIRE(hole.committed == position_after(member.history[3]));
+    const auto gaps = find_gaps(member.disk, directory);
+    REQUIRE(gaps);
+    REQUIRE_FALSE(gaps->empty());
+    Gap gap = gaps->front();
+    CHECK(gap.before.index == (lost == BlockType::batch ? 6 : 7));
+    REQUIRE(gap.committed == position_after(member.history[3]));
     // So that is where the history can go on from.
-    hole.before = hole.committed;
-    hole.segment_id = hole.committed_segment_id;
+    gap.before = gap.committed;
+    gap.segment_id = gap.committed_segment_id;
     auto state = HardStateFile::open(member.disk, directory);
     REQUIRE(state);
-    HardState limbo = state->value();
-    limbo.recovery_state = RecoveryState::limbo;
-    REQUIRE(state->store(limbo));
-    REQUIRE(end_before_hole(member.disk, directory, *state, hole));
-    hole.chain.reset();
+    HardState recovering = state->value();
+    recovering.recovery_state = RecoveryState::recovering;
+    REQUIRE(state->store(recovering));
+    REQUIRE(end_before_gap(member.disk, directory, *state, gap));
+    gap.chain.reset();
     std::vector<StoredBatch> batches;
     for (std::size_t i = 4; i < payloads.size(); ++i) batches.push_back({{&member.history[i], payloads[i]}, 7});
-    const auto filled = fill_hole(member.disk, directory, hole, batches);
+    const auto filled = fill_gap(member.disk, directory, gap, batches);
     REQUIRE_MESSAGE(filled, filled.error().message);
     CHECK(*filled == batches.size());
     member.check_history(member.disk);
@@ -454,17 +454,17 @@ TEST_CASE("a batch that was committed in a later term than what is kept behind i
   }
   member.writer.reset();
   const auto payloads = payloads_of(member.disk);
-  damage(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
-  const auto holes = find_holes(member.disk, directory);
-  REQUIRE(holes);
-  REQUIRE(holes->size() == 1);
+  corruption(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
+  const auto gaps = find_gaps(member.disk, directory);
+  REQUIRE(gaps);
+  REQUIRE(gaps->size() == 1);
   const auto fill = [&](std::uint64_t term) {
     const StoredBatch missing{{&member.history[1], payloads[1]}, term};
-    return fill_hole(member.disk, directory, holes->front(), {&missing, 1});
+    return fill_gap(member.disk, directory, gaps->front(), {&missing, 1});
   };
-  const auto refused = fill(5);
-  REQUIRE_FALSE(refused);
-  CHECK(refused.error().code == ErrorCode::diverged);
+  const auto rejected = fill(5);
+  REQUIRE_FALSE(rejected);
+  CHECK(rejected.error().code == ErrorCode::diverged);
   CHECK(fill(4));
 }
 
@@ -474,12 +474,12 @@ TEST_CASE("what fills a hole is called committed where its giver knows that") {
     Member member(5);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    damage(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
-    const auto holes = find_holes(member.disk, directory);
-    REQUIRE(holes);
-    REQUIRE(holes->size() == 1);
+    corruption(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
+    const auto gaps = find_gaps(member.disk, directory);
+    REQUIRE(gaps);
+    REQUIRE(gaps->size() == 1);
     const StoredBatch missing{{&member.history[2], payloads[2]}, 7, is_committed};
-    REQUIRE(fill_hole(member.disk, directory, holes->front(), {&missing, 1}));
+    REQUIRE(fill_gap(member.disk, directory, gaps->front(), {&missing, 1}));
     auto reader = JournalReader::open(member.disk, directory);
     REQUIRE(reader);
     while (reader->next().value()) {
@@ -492,10 +492,10 @@ TEST_CASE("a reader gives no batch that was taken back behind damage, or doubts 
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(11);
-    REQUIRE(member.go_back(9));
+    REQUIRE(member.rewind_to(9));
     member.append(8);
     member.writer.reset();
-    damage(member.disk, [&](const BlockHeader& header) {
+    corruption(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 11);
     });
     auto reader = JournalReader::open(member.disk, directory);
@@ -504,7 +504,7 @@ TEST_CASE("a reader gives no batch that was taken back behind damage, or doubts 
     for (std::uint64_t last = 0; last < member.history.size();) {
       const auto batch = reader->next();
       if (!batch) {
-        REQUIRE(reader->pass_damage().value());
+        REQUIRE(reader->skip_corruption().value());
         continue;
       }
       REQUIRE(*batch);

@@ -17,8 +17,8 @@ namespace {
 
 // Tokens of the submitted calls; a write's token is its slot's number.
 constexpr std::uint64_t sync_token = max_inflight_limit;
-constexpr std::uint64_t spare_token = max_inflight_limit + 1;
-constexpr std::uint64_t upkeep_token = max_inflight_limit + 2;
+constexpr std::uint64_t preallocation_token = max_inflight_limit + 1;
+constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
 
 std::string reason_of(std::int64_t result, std::uint32_t expected) {
   if (result >= 0) return fmt::format("only {} of {} bytes were written", result, expected);
@@ -36,7 +36,7 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
                              std::span<const std::byte> schema)
     : disk_(&disk),
       lock_(std::move(recovered.lock)),
-      upkeep_(std::move(recovered.hard_state), recovered.directory, std::move(recovered.segments)),
+      maintenance_(std::move(recovered.hard_state), recovered.directory, std::move(recovered.segments)),
       directory_(std::move(recovered.directory)),
       options_(options),
       seed_(recovered.seed),
@@ -56,15 +56,15 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,
                                                            const JournalOptions& options,
                                                            std::span<const std::byte> schema) {
-  if (!recovered.holes.empty())
+  if (!recovered.gaps.empty())
     return fail(ErrorCode::corrupt, fmt::format("{} lacks batches from {} on; fill its holes first",
-                                                recovered.directory, recovered.holes.front().before.index + 1));
+                                                recovered.directory, recovered.gaps.front().before.index + 1));
   std::unique_ptr<JournalWriter> writer(new JournalWriter(disk, std::move(recovered), options, schema));
   if (auto checked = writer->check_options(); !checked) return std::unexpected(checked.error());
   writer->slots_.resize(options.max_inflight);
   const std::size_t header_bytes = block_header_bytes(std::max<std::size_t>(options.max_batch_bytes, schema.size()));
   for (Slot& slot : writer->slots_) slot.block = AlignedBuffer(header_bytes);
-  writer->spares_.reserve(options.spare_segments + 1);
+  writer->preallocated_.reserve(options.preallocated_segments + 1);
   return writer;
 }
 
@@ -73,7 +73,7 @@ JournalWriter::~JournalWriter() {
   while (outstanding_ > 0)
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
   if (segment_.file != FileId::none) disk_->close(segment_.file);
-  for (const Segment& spare : spares_) disk_->close(spare.file);
+  for (const Segment& spare : preallocated_) disk_->close(spare.file);
 }
 
 Result<void> JournalWriter::check_options() const {
@@ -85,7 +85,7 @@ Result<void> JournalWriter::check_options() const {
   if (o.max_inflight == 0 || o.max_inflight > max_inflight_limit)
     return fail(ErrorCode::usage,
                 fmt::format("max_inflight = {} is not within [1, {}]", o.max_inflight, max_inflight_limit));
-  if (o.max_batch_bytes > batch_bytes_limit || o.spare_segments == 0)
+  if (o.max_batch_bytes > batch_bytes_limit || o.preallocated_segments == 0)
     return fail(ErrorCode::usage, fmt::format("max_batch_bytes = {} exceeds {}, or there are no spare segments",
                                               o.max_batch_bytes, batch_bytes_limit));
   if (schema_bytes_ > o.max_batch_bytes)
@@ -119,7 +119,7 @@ SegmentHeader JournalWriter::next_segment_header() const {
 }
 
 HardState JournalWriter::next_hard_state(std::uint64_t newest_segment_id) const {
-  return upkeep_.next_state(newest_segment_id, durable_index_, durable_chain_);
+  return maintenance_.next_state(newest_segment_id, durable_index_, durable_chain_);
 }
 
 void JournalWriter::begin_segment(const Segment& segment) {
@@ -130,7 +130,7 @@ void JournalWriter::begin_segment(const Segment& segment) {
   segment_base_ = submitted_;
   last_checksum_ = segment.header.checksum;
   schema_written_ = schema_bytes_ == 0;
-  upkeep_.add_segment({segment.header.segment_id, position_.index + 1});
+  maintenance_.add_segment({segment.header.segment_id, position_.index + 1});
   ++counters_.segments;
 }
 
@@ -141,7 +141,7 @@ bool JournalWriter::fits(std::uint32_t total_bytes) const {
 
 bool JournalWriter::can_append() const {
   return !failure_ && !closing_ && !held_ && !truncate_target_ && stage_ == Stage::open && slot_free() &&
-         (fits(block_total_bytes(options_.max_batch_bytes)) || !spares_.empty());
+         (fits(block_total_bytes(options_.max_batch_bytes)) || !preallocated_.empty());
 }
 
 void JournalWriter::append(const BatchView& batch, std::uint64_t term) {
@@ -249,7 +249,7 @@ int JournalWriter::poll(std::int64_t now_ns) {
   submit_held();
   done += sync_written();
   done += mark_when_idle(now_ns);
-  done += make_spare(now_ns);
+  done += preallocate_segment(now_ns);
   done += keep_up();
   return done;
 }
@@ -263,10 +263,10 @@ int JournalWriter::reap(std::int64_t now_ns) {
       finish_write(slots_[completion.token], completion.result);
     } else if (completion.token == sync_token) {
       finish_sync(completion.result, now_ns);
-    } else if (completion.token == spare_token) {
-      finish_spare(now_ns);
+    } else if (completion.token == preallocation_token) {
+      finish_preallocation(now_ns);
     } else {
-      finish_upkeep();
+      finish_maintenance();
     }
   }
   return done;
@@ -311,10 +311,10 @@ int JournalWriter::roll() {
     return 1;
   }
   const bool next_wanted = held_ || truncate_target_ || !closing_;
-  if (stage_ != Stage::between || !all_durable() || !next_wanted || spares_.empty()) return 0;
+  if (stage_ != Stage::between || !all_durable() || !next_wanted || preallocated_.empty()) return 0;
   if (segment_.file != FileId::none) disk_->close(segment_.file);
-  const Segment next = spares_.front();
-  spares_.erase(spares_.begin());
+  const Segment next = preallocated_.front();
+  preallocated_.erase(preallocated_.begin());
   begin_segment(next);
   return 1;
 }
@@ -334,50 +334,50 @@ int JournalWriter::mark_when_idle(std::int64_t now_ns) {
   return 1;
 }
 
-int JournalWriter::make_spare(std::int64_t now_ns) {
-  const std::size_t wanted = closing_ ? (held_ || truncate_target_ ? 1 : 0) : options_.spare_segments;
-  if (failure_ || background_running_ || spares_.size() >= wanted || now_ns < spare_not_before_ns_) return 0;
+int JournalWriter::preallocate_segment(std::int64_t now_ns) {
+  const std::size_t wanted = closing_ ? (held_ || truncate_target_ ? 1 : 0) : options_.preallocated_segments;
+  if (failure_ || background_running_ || preallocated_.size() >= wanted || now_ns < preallocate_after_ns_) return 0;
   background_running_ = true;
-  spare_error_.reset();
-  spare_made_ = {FileId::none, next_segment_header()};
-  spare_state_ = next_hard_state(spare_made_.header.segment_id);
+  preallocation_error_.reset();
+  preallocation_done_ = {FileId::none, next_segment_header()};
+  preallocation_state_ = next_hard_state(preallocation_done_.header.segment_id);
   ++outstanding_;
   disk_->submit_background(
       [this](Disk& disk) -> Result<void> {
         // What an attempt that failed or a crash left behind.
-        static_cast<void>(disk.remove(directory_ + "/" + segment_name(spare_made_.header.segment_id) + ".tmp"));
-        auto file = make_segment(disk, directory_, spare_made_.header);
+        static_cast<void>(disk.remove(directory_ + "/" + segment_name(preallocation_done_.header.segment_id) + ".tmp"));
+        auto file = make_segment(disk, directory_, preallocation_done_.header);
         if (!file) {
-          spare_error_ = file.error();
+          preallocation_error_ = file.error();
           return std::unexpected(file.error());
         }
-        spare_made_.file = *file;
-        auto stored = upkeep_.store(spare_state_);
+        preallocation_done_.file = *file;
+        auto stored = maintenance_.store(preallocation_state_);
         // The file has its space: no error of writing it is a matter of space, whatever its number says.
-        if (!stored) spare_error_ = Error{ErrorCode::io, stored.error().message};
+        if (!stored) preallocation_error_ = Error{ErrorCode::io, stored.error().message};
         return stored;
       },
-      spare_token);
+      preallocation_token);
   return 1;
 }
 
-void JournalWriter::finish_spare(std::int64_t now_ns) {
+void JournalWriter::finish_preallocation(std::int64_t now_ns) {
   background_running_ = false;
-  if (!spare_error_) {
+  if (!preallocation_error_) {
     out_of_space_.reset();
-    upkeep_.stored(spare_state_);
-    last_made_ = spare_made_.header;
-    spares_.push_back(spare_made_);
-  } else if (spare_error_->code == ErrorCode::full) {
-    out_of_space_ = spare_error_;
-    spare_not_before_ns_ = now_ns + options_.space_retry_ns;
+    maintenance_.stored(preallocation_state_);
+    last_made_ = preallocation_done_.header;
+    preallocated_.push_back(preallocation_done_);
+  } else if (preallocation_error_->code == ErrorCode::full) {
+    out_of_space_ = preallocation_error_;
+    preallocate_after_ns_ = now_ns + options_.space_retry_ns;
   } else {
-    if (spare_made_.file != FileId::none) disk_->close(spare_made_.file);
-    if (!failure_) failure_ = spare_error_;
+    if (preallocation_done_.file != FileId::none) disk_->close(preallocation_done_.file);
+    if (!failure_) failure_ = preallocation_error_;
   }
 }
 
-Result<void> JournalWriter::truncate_to(const HistoryPosition& target) {
+Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
   if (target.index < commit_index_ || target.index > appended_index() || truncate_target_)
     return fail(ErrorCode::usage, fmt::format("the journal is not taken back to batch {}: {} is committed, {} the last",
                                               target.index, commit_index_, appended_index()));
@@ -388,14 +388,14 @@ Result<void> JournalWriter::truncate_to(const HistoryPosition& target) {
 /// One step at a time: what is in flight lands, the hard state no longer counts on what goes, then the block.
 int JournalWriter::truncate() {
   if (!truncate_target_ || held_ || !all_durable() || background_running_) return 0;
-  const HistoryPosition& target = *truncate_target_;
+  const JournalPosition& target = *truncate_target_;
   if (durable_index_ > target.index) {
     durable_index_ = target.index;
     durable_chain_ = target.chain;
   }
   const HardState& state = hard_state();
   if ((state.flags & hard_state_has_truncates) == 0 || state.durable_index > target.index) {
-    upkeep_.want_truncates();
+    maintenance_.want_truncates();
     return 0;
   }
   if (stage_ != Stage::open) return 0;
@@ -407,7 +407,7 @@ int JournalWriter::truncate() {
   BlockHeader header = control_header(BlockType::truncate, segment_.header, position_);
   header.payload_digest = xxh3_128(object_bytes(payload));
   position_ = target;
-  seal_.go_back(target);
+  seal_.rewind_to(target);
   written_index_ = durable_index_ = target.index;
   submit(header, object_bytes(payload));
   truncate_block_ = submitted_;
@@ -416,40 +416,40 @@ int JournalWriter::truncate() {
 }
 
 int JournalWriter::keep_up() {
-  if (failure_ || background_running_ || (closing_ && !truncate_target_) || !upkeep_.due(durable_index_)) return 0;
+  if (failure_ || background_running_ || (closing_ && !truncate_target_) || !maintenance_.due(durable_index_)) return 0;
   background_running_ = true;
-  upkeep_.begin(next_hard_state(last_made_.segment_id));
+  maintenance_.begin(next_hard_state(last_made_.segment_id));
   ++outstanding_;
-  disk_->submit_background([this](Disk& disk) { return upkeep_.run(disk); }, upkeep_token);
+  disk_->submit_background([this](Disk& disk) { return maintenance_.run(disk); }, maintenance_token);
   return 1;
 }
 
-void JournalWriter::finish_upkeep() {
+void JournalWriter::finish_maintenance() {
   background_running_ = false;
-  auto fatal = upkeep_.finish();
+  auto fatal = maintenance_.finish();
   if (fatal && !failure_) failure_ = std::move(fatal);
-  spare_not_before_ns_ = INT64_MIN;  // it may have freed space
+  preallocate_after_ns_ = INT64_MIN;  // it may have freed space
 }
 
 std::int64_t JournalWriter::deadline_ns() const {
   std::int64_t deadline = mark_wanted() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
-  if (!failure_ && !background_running_ && spares_.size() < options_.spare_segments)
-    deadline = std::min(deadline, spare_not_before_ns_);
+  if (!failure_ && !background_running_ && preallocated_.size() < options_.preallocated_segments)
+    deadline = std::min(deadline, preallocate_after_ns_);
   return deadline;
 }
 
-Result<void> JournalWriter::close(const std::function<void()>& turn_disk) {
+Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   closing_ = true;
   const auto settled = [this] { return all_durable() && vouched_ && !held_ && !truncate_target_; };
   const auto stuck = [this] { return failure_ || ((held_ || truncate_target_) && out_of_space_); };
   // Even when stuck, what is in flight must come back: it uses this object's memory and its batches'.
   while (outstanding_ > 0 || (!stuck() && !settled())) {
-    if (turn_disk) turn_disk();
+    if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
   if (failure_) return std::unexpected(*failure_);
   if (held_ || truncate_target_) return std::unexpected(*out_of_space_);
-  return upkeep_.store(next_hard_state(last_made_.segment_id));
+  return maintenance_.store(next_hard_state(last_made_.segment_id));
 }
 
 void JournalWriter::fail_with(const std::string& what) {

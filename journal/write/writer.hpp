@@ -21,7 +21,7 @@
 
 #include "journal/write/recovery.hpp"
 #include "journal/format/segment_file.hpp"
-#include "journal/write/upkeep.hpp"
+#include "journal/write/maintenance.hpp"
 
 namespace lockstep {
 
@@ -30,7 +30,7 @@ struct JournalOptions {
   std::uint32_t max_inflight = 8;  ///< K
   std::uint32_t max_batch_bytes = 1 << 20;
   std::uint32_t max_record_bytes = 256 << 10;
-  std::uint32_t spare_segments = 2;
+  std::uint32_t preallocated_segments = 2;
   std::int64_t mark_after_ns = 1'000'000;
   std::int64_t space_retry_ns = 1'000'000'000;  ///< wait between attempts to make a segment on a full disk
   std::uint8_t build_id[32] = {};               ///< hash of the program, for people who look at the file
@@ -70,7 +70,7 @@ class JournalWriter {
   /// may be gone, then a TRUNCATE says so, and batches from target.index + 1 on may be appended once can_append() is
   /// true again. `target` is where batch target.index ended when it was appended. Refuses what was committed, and to go
   /// forward (ErrorCode::usage).
-  [[nodiscard]] Result<void> truncate_to(const HistoryPosition& target);
+  [[nodiscard]] Result<void> truncate_to(const JournalPosition& target);
   /// From truncate_to() until the TRUNCATE is durable.
   [[nodiscard]] bool truncating() const { return truncate_target_ || durable_ < truncate_block_; }
 
@@ -87,29 +87,29 @@ class JournalWriter {
   [[nodiscard]] const std::optional<Error>& out_of_space() const { return out_of_space_; }
   [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }
   /// Cluster, replica, this process' incarnation, and what else was last stored.
-  [[nodiscard]] const HardState& hard_state() const { return upkeep_.state(); }
+  [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
   [[nodiscard]] const JournalCounters& counters() const { return counters_; }
 
   /// Has the hard state name these snapshots, in the background, once the journal is durable up to the newest of them;
   /// hard_state() shows when that is done. Their files must be durable under their names before the call. A later call
   /// replaces one that is not done yet.
-  void store_snapshots(const SnapshotMark& mark) { upkeep_.want_snapshots(mark); }
+  void store_snapshots(const SnapshotMark& mark) { maintenance_.want_snapshots(mark); }
   /// Removes, in the background, the segments that hold only batches below `keep_from_index`; never one that reaches
   /// behind the previous snapshot the hard state names, nor the one with the last durable batch.
-  void prune(std::uint64_t keep_from_index) { upkeep_.want_prune(keep_from_index); }
+  void prune(std::uint64_t keep_from_index) { maintenance_.want_prune(keep_from_index); }
   /// Stores a member's vote in the hard state, in the background and behind a task that is under way; hard_state()
   /// shows when it is durable. A later vote replaces one that is not stored yet.
-  void store_vote(std::uint64_t term, std::uint64_t voted_for) { upkeep_.want_vote(term, voted_for); }
+  void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.want_vote(term, voted_for); }
   /// Says in the hard state, in the background, that this member has all it may have acknowledged: for who has the
   /// leader's proof of it, and no one else.
-  void leave_limbo() { upkeep_.want_normal_state(); }
+  void end_recovering() { maintenance_.want_normal_state(); }
   /// The first batch the journal still holds, or will.
-  [[nodiscard]] std::uint64_t first_index() const { return upkeep_.first_index(); }
+  [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
   /// Makes all that was appended durable and vouched for, then stores the hard state. Blocks; nothing may be appended
   /// afterwards. After a failure() it only waits for what is still in flight, and returns that failure; so it is to be
-  /// called in any case. `turn_disk` is called while it waits, for a disk that gets on only when its reactor is turned.
-  [[nodiscard]] Result<void> close(const std::function<void()>& turn_disk = {});
+  /// called in any case. `poll_disk` is called while it waits, for a disk that gets on only when its reactor is turned.
+  [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
 
  private:
   /// A block in flight: its header's buffer, and what its completion means.
@@ -156,20 +156,20 @@ class JournalWriter {
   int reap(std::int64_t now_ns);
   void finish_write(Slot& slot, std::int64_t result);
   void finish_sync(std::int64_t result, std::int64_t now_ns);
-  void finish_spare(std::int64_t now_ns);
+  void finish_preallocation(std::int64_t now_ns);
   int sync_written();
   int roll();
-  int make_spare(std::int64_t now_ns);
+  int preallocate_segment(std::int64_t now_ns);
   int keep_up();
   int truncate();
-  void finish_upkeep();
+  void finish_maintenance();
   int mark_when_idle(std::int64_t now_ns);
   [[nodiscard]] bool mark_wanted() const;
   void fail_with(const std::string& what);
 
   Disk* disk_;
   DirectoryLock lock_;
-  JournalUpkeep upkeep_;
+  JournalMaintenance maintenance_;
   std::string directory_;
   JournalOptions options_;
   std::uint64_t seed_;
@@ -196,11 +196,11 @@ class JournalWriter {
   bool sync_running_ = false;
   std::uint64_t sync_covers_ = 0;
 
-  HistoryPosition position_;
+  JournalPosition position_;
   std::optional<BatchView> held_;  ///< appended, but waiting for a segment or a slot
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
-  std::optional<HistoryPosition> truncate_target_;  ///< asked for, its block not submitted yet
+  std::optional<JournalPosition> truncate_target_;  ///< asked for, its block not submitted yet
   std::uint64_t truncate_block_ = 0;                ///< the last TRUNCATE's number among the submitted
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
@@ -208,13 +208,13 @@ class JournalWriter {
   std::int64_t idle_since_ns_ = 0;
   bool closing_ = false;
 
-  std::vector<Segment> spares_;
+  std::vector<Segment> preallocated_;
   SegmentHeader last_made_;           ///< of the segment with the highest id
   bool background_running_ = false;   ///< one task at a time: each may store the hard state
-  Segment spare_made_;                ///< by the background task; read when it has completed
-  HardState spare_state_;             ///< stored with it
-  std::optional<Error> spare_error_;  ///< of the background task
-  std::int64_t spare_not_before_ns_ = INT64_MIN;
+  Segment preallocation_done_;                ///< by the background task; read when it has completed
+  HardState preallocation_state_;             ///< stored with it
+  std::optional<Error> preallocation_error_;  ///< of the background task
+  std::int64_t preallocate_after_ns_ = INT64_MIN;
 
   std::optional<Error> failure_;
   std::optional<Error> out_of_space_;

@@ -85,7 +85,7 @@ TEST_CASE("T55: batches of every size around a sector come back bit for bit") {
 
 TEST_CASE("no more than max_inflight blocks are ever ahead of what is durable") {
   Run run;
-  REQUIRE(run.run->wait_for_room());
+  REQUIRE(run.run->wait_for_capacity());
   for (int i = 0; i < 4; ++i) {
     REQUIRE(run.run->writer().can_append());
     REQUIRE(run.run->append_random());
@@ -185,8 +185,8 @@ TEST_CASE("closing waits for what is in flight, also after a failure") {
   run.disk.fail_at(1, MemoryDisk::Fault::error, EIO);
   for (int i = 0; i < 4; ++i) REQUIRE(run.run->append_random());
   while (!run.run->writer().failure()) run.run->poll();
-  int turns = 0;
-  const auto closed = run.run->writer().close([&] { ++turns; });
+  int iterations = 0;
+  const auto closed = run.run->writer().close([&] { ++iterations; });
   REQUIRE_FALSE(closed);
   CHECK(closed.error().message == run.run->writer().failure()->message);
   CHECK(run.disk.in_flight() == 0);
@@ -205,18 +205,18 @@ TEST_CASE("a batch whose payload changed after it was sealed is not stored") {
 
 TEST_CASE("options that cannot work are refused with the numbers that would") {
   MemoryDisk disk;
-  const auto refuses = [&](JournalOptions options) {
+  const auto rejects = [&](JournalOptions options) {
     auto recovered = recover(disk, {.directory = directory});
     REQUIRE(recovered);
     const auto writer = JournalWriter::open(disk, std::move(*recovered), options, {});
     return !writer && writer.error().code == ErrorCode::usage;
   };
-  CHECK(refuses({.segment_bytes = 64 << 10, .max_batch_bytes = 64 << 10}));
-  CHECK(refuses({.segment_bytes = (64 << 20) + 1}));
-  CHECK(refuses({.segment_bytes = std::uint64_t{2} << 30}));
-  CHECK(refuses({.max_inflight = 0}));
-  CHECK(refuses({.max_inflight = max_inflight_limit + 1}));
-  CHECK(refuses({.max_batch_bytes = 9 << 20}));
+  CHECK(rejects({.segment_bytes = 64 << 10, .max_batch_bytes = 64 << 10}));
+  CHECK(rejects({.segment_bytes = (64 << 20) + 1}));
+  CHECK(rejects({.segment_bytes = std::uint64_t{2} << 30}));
+  CHECK(rejects({.max_inflight = 0}));
+  CHECK(rejects({.max_inflight = max_inflight_limit + 1}));
+  CHECK(rejects({.max_batch_bytes = 9 << 20}));
 }
 
 }  // namespace

@@ -41,7 +41,7 @@ void add_others(const MemberFacts& facts, std::vector<Sample>& all) {
                               std::min(facts.status.last_index, other.progress->match_index)));
   for (const MemberView& other : facts.members)
     if (other.member.id != facts.self)
-      add("lockstep_cluster_peer_differs",
+      add("lockstep_cluster_peer_diverged",
           "1: that member came to another state than the majority at the last checkpoint it told of.", other,
           other.differs_at != 0 ? 1 : 0);
 }
@@ -59,7 +59,7 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
                    "1: the role that this member has.",
                    status.role == role ? 1.0 : 0.0,
                    {{"role", name}}});
-  add(Kind::gauge, "lockstep_cluster_takes_requests", "1: it leads, and stamps what clients send.", facts.stamps);
+  add(Kind::gauge, "lockstep_cluster_accepts_requests", "1: it leads, and stamps what clients send.", facts.stamps);
   add(Kind::gauge, "lockstep_cluster_term", "Of the newest election that this member knows.", status.term);
   add(Kind::gauge, "lockstep_cluster_leader", "Number of the member that leads; 0: none is known.", status.leader);
   add(Kind::counter, "lockstep_cluster_leaders_total", "Times that a leader took over, as this member saw it.",
@@ -69,8 +69,8 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
       static_cast<std::uint64_t>(std::ranges::count_if(
           facts.members, [](const MemberView& of) { return of.member.role == consensus::MemberRole::voter; })));
   add_others(facts, all);
-  add(Kind::gauge, "lockstep_cluster_limbo",
-      "1: it is new or was damaged, and gives no vote until the leader has brought it up to date.", status.limbo);
+  add(Kind::gauge, "lockstep_cluster_recovering",
+      "1: it is new or was damaged, and gives no vote until the leader has brought it up to date.", status.recovering);
   add(Kind::gauge, "lockstep_cluster_fenced",
       "1: its state was not the majority's; it stores and votes, and executes nothing.", facts.is_fenced);
 }

@@ -50,7 +50,7 @@ TEST_CASE("a leader's metrics say how far each log is, and whom it is connected 
   const MemberFacts facts = leader_of_three();
   CHECK(value_of(facts, "lockstep_cluster_role", "leader") == 1);
   CHECK(value_of(facts, "lockstep_cluster_role", "follower") == 0);
-  CHECK(value_of(facts, "lockstep_cluster_takes_requests") == 1);
+  CHECK(value_of(facts, "lockstep_cluster_accepts_requests") == 1);
   CHECK(value_of(facts, "lockstep_cluster_term") == 7);
   CHECK(value_of(facts, "lockstep_cluster_leader") == 1);
   CHECK(value_of(facts, "lockstep_cluster_leaders_total") == 2);
@@ -64,8 +64,8 @@ TEST_CASE("a leader's metrics say how far each log is, and whom it is connected 
   CHECK(value_of(facts, "lockstep_cluster_peer_connected", "3") == 0);
   CHECK(value_of(facts, "lockstep_cluster_peer_lag_batches", "2") == 10);
   CHECK(value_of(facts, "lockstep_cluster_peer_lag_batches", "3") == 0);  // the view may be older than the status
-  CHECK(value_of(facts, "lockstep_cluster_peer_differs", "2") == 0);
-  CHECK(value_of(facts, "lockstep_cluster_peer_differs", "3") == 1);
+  CHECK(value_of(facts, "lockstep_cluster_peer_diverged", "2") == 0);
+  CHECK(value_of(facts, "lockstep_cluster_peer_diverged", "3") == 1);
   CHECK(value_of(facts, "lockstep_cluster_fenced") == 0);
 }
 

@@ -24,22 +24,22 @@ constexpr std::uint64_t ask_end_every_ms = 100;
 
 }  // namespace
 
-Replicator::Replicator(Parts parts, consensus::StoredState stored, const HistoryPosition& committed)
+Replicator::Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed)
     : parts_(std::move(parts)),
       stored_(std::move(stored)),
       membership_(stored_),
-      keeper_(parts_.snapshots, parts_.writer, stored_.snapshot),
+      retention_(parts_.snapshots, parts_.writer, stored_.snapshot),
       fetch_(parts_.disk, parts_.directory, parts_.writer.hard_state().cluster_id),
-      gate_(parts_.agreement.self(), parts_.leadership.reads),
+      read_index_(parts_.agreement.self(), parts_.leadership.reads),
       clock_watch_(parts_.agreement.self()),
       committed_before_(committed.index),
       submitted_(parts_.sequencer.end().index),
-      shelf_(parts_.disk, parts_.directory, parts_.peers.max_body()) {
+      repair_source_(parts_.disk, parts_.directory, parts_.peers.max_body()) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index, "the pool and the history it holds differ");
-  trail_.push_back(committed);
+  uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
-    trail_.push_back(position_after(parts_.pool.header(index)));
-  parts_.peers.say_state({.is_empty = submitted_ == 0, .only_stores = parts_.only_stores});  // the first turn greets
+    uncommitted_.push_back(position_after(parts_.pool.header(index)));
+  parts_.peers.say_state({.is_empty = submitted_ == 0, .is_log_only = parts_.is_log_only});  // the first turn greets
 }
 
 consensus::Status Replicator::status() const {
@@ -84,13 +84,13 @@ int Replicator::carry_on(const Now& now) {
   take_time();
   int done = run_actions() + publish_commit(now) + advance_readers() + keep_snapshots() + fetch_snapshot(now);
   follow_membership();
-  parts_.desk.work(now_ms_, parts_.engine, *this);
+  parts_.changer.work(now_ms_, parts_.engine, *this);
   hint(now);
-  mend_own_journal();
+  repair_own_journal();
   watch_clock(now);
   step_down();
   end_fenced();
-  leave_limbo();
+  end_recovering();
   follow_leadership();
   done += let_queries_pass(now);
   publish_status();
@@ -110,8 +110,8 @@ void Replicator::take_checkpoint(const Checkpoint& checkpoint) {
 }
 
 /// What it was told before may have been lost with a connection, and where nobody sends anything no checkpoint follows.
-void Replicator::on_greeted(consensus::NodeId peer, bool only_stores) {
-  parts_.agreement.note_storing(peer, only_stores);
+void Replicator::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
+  parts_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)
     parts_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
 }
@@ -133,7 +133,7 @@ void Replicator::watch_clock(const Now& now) {
   const std::int64_t ahead_ns = clock_watch_.judge(parts_.engine.membership(), now);
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
-    parts_.engine.may_lead(!is_clock_off_ && !fenced_ && !parts_.only_stores);
+    parts_.engine.may_lead(!is_clock_off_ && !fenced_ && !parts_.is_log_only);
     if (is_clock_off_)
       log(LogLevel::error, "cluster",
           "this node's clock is {} s {} a majority's: it leads no more until that is mended; look at its time service",
@@ -142,13 +142,13 @@ void Replicator::watch_clock(const Now& now) {
       log(LogLevel::info, "cluster", "this node's clock is a majority's again");
   }
   const consensus::Status& status = parts_.engine.status();
-  if (is_clock_off_ && status.role == Role::leader && status.transferring_to == 0) hand_over();
+  if (is_clock_off_ && status.role == Role::leader && status.transferring_to == 0) transfer_leadership();
 }
 
 void Replicator::step_down() {
   const consensus::Status& status = parts_.engine.status();
   if (!hand_over_.load(std::memory_order_relaxed) || status.role != Role::leader || status.transferring_to != 0) return;
-  if (const auto asked = parts_.engine.transfer(now_ms_, next_heir(), update_); !asked)
+  if (const auto asked = parts_.engine.transfer(now_ms_, next_transfer_target(), update_); !asked)
     log(LogLevel::info, "cluster", "{}; the others elect a leader when this one is gone", asked.error().message);
   accept({});
   run_actions();
@@ -165,17 +165,17 @@ bool Replicator::is_handing_over() const {
 
 /// Until the leader has brought this log as far as may ever have been acknowledged here: a tail was cut, a damaged
 /// journal was mended, or this node is new. How far that is, the leader knows best.
-void Replicator::leave_limbo() {
+void Replicator::end_recovering() {
   if (parts_.writer.hard_state().recovery_state == RecoveryState::normal) return;
   const consensus::Status& status = parts_.engine.status();
-  if (!status.limbo) return parts_.writer.leave_limbo();
+  if (!status.recovering) return parts_.writer.end_recovering();
   if (status.leader == 0 || now_ms_ < ask_end_ms_) return;
   ask_end_ms_ = now_ms_ + ask_end_every_ms;
   parts_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));
 }
 
-void Replicator::on_batch_piece(consensus::NodeId /*peer*/, const BatchPieceView& answer) {
-  if (is_working() && answer.piece.term != 0) parts_.engine.limit_limbo(answer.piece.term, answer.piece.last_index);
+void Replicator::on_batch_piece(consensus::NodeId /*peer*/, const BatchPieceView& reply) {
+  if (is_working() && reply.piece.term != 0) parts_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
 }
 
 /// A new cluster's first batch is durable before this node says anything.
@@ -188,7 +188,7 @@ bool Replicator::start() {
   }
   if (writer.durable_index() < submitted_) return false;
   started_ = true;
-  if (parts_.only_stores) parts_.engine.may_lead(false);
+  if (parts_.is_log_only) parts_.engine.may_lead(false);
   accept(parts_.engine.start(now_ms_, std::move(stored_), update_));
   return true;
 }
@@ -204,7 +204,7 @@ int Replicator::submit_sealed() {
   std::vector<consensus::Descriptor> descriptors;
   for (std::uint64_t index = submitted_ + 1; index <= sealed; ++index) {
     descriptors.push_back(descriptor_of(parts_.pool.header(index)));
-    trail_.push_back(position_after(parts_.pool.header(index)));
+    uncommitted_.push_back(position_after(parts_.pool.header(index)));
   }
   const auto first = parts_.engine.submit(now_ms_, descriptors, update_);
   LOCKSTEP_ASSERT(!first || *first == submitted_ + 1, "the engine's log and the sequencer's end differ");
@@ -258,8 +258,8 @@ int Replicator::publish_commit(const Now& now) {
   parts_.writer.set_commit_index(committed);
   if (committed > pool.committed().read() && !fenced_) {
     pool.committed().publish(committed);
-    if (parts_.only_stores) pool.executed(0).publish(committed);
-    while (trail_.front().index < committed) trail_.pop_front();
+    if (parts_.is_log_only) pool.executed(0).publish(committed);
+    while (uncommitted_.front().index < committed) uncommitted_.pop_front();
     if (status.role == Role::leader) commit_seen_ns_ = now.steady_ns;
     ++moved;
   }
@@ -288,7 +288,7 @@ void Replicator::hint(const Now& now) {
 }
 
 int Replicator::let_queries_pass(const Now& now) {
-  return gate_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(), parts_.pool.executed_by_all(),
+  return read_index_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(), parts_.pool.executed_by_all(),
                     [this](consensus::NodeId voter, const TermBody& question) {
                       parts_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
                     });
@@ -297,11 +297,11 @@ int Replicator::let_queries_pass(const Now& now) {
 /// A later term than the leader's is a later leader's, or one that wants to be; of an earlier one nothing is known yet.
 void Replicator::on_term_question(consensus::NodeId peer, const TermBody& question) {
   if (is_working() && parts_.engine.status().term == question.term)
-    parts_.peers.send(peer, PeerFrameKind::term_answer, object_bytes(question));
+    parts_.peers.send(peer, PeerFrameKind::term_reply, object_bytes(question));
 }
 
-void Replicator::on_term_answer(consensus::NodeId peer, const TermBody& answer) {
-  gate_.take_answer(peer, answer);
+void Replicator::on_term_reply(consensus::NodeId peer, const TermBody& reply) {
+  read_index_.take_reply(peer, reply);
 }
 
 /// The sequencer stamps only behind all that was ever acknowledged.
@@ -310,7 +310,7 @@ void Replicator::follow_leadership() {
   const consensus::Status& status = parts_.engine.status();
   // A sole voter leads whether it executes or not.
   const bool may_stamp = status.role == Role::leader && status.settled && status.transferring_to == 0 && !fenced_ &&
-                         !parts_.only_stores && !is_clock_off_ && !has_ended();
+                         !parts_.is_log_only && !is_clock_off_ && !has_ended();
   Leadership& leadership = parts_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
@@ -349,7 +349,7 @@ void Replicator::publish_status() {
     fetching_ = fetch_.progress();
   }
   deadline_ns_ = std::min({parts_.writer.deadline_ns(), parts_.peers.deadline_ns(), fetch_.deadline_ns(),
-                           gate_.deadline_ns(), static_cast<std::int64_t>(status.deadline_ms) * 1'000'000,
+                           read_index_.deadline_ns(), static_cast<std::int64_t>(status.deadline_ms) * 1'000'000,
                            commit_seen_ns_ == 0 ? INT64_MAX : commit_seen_ns_ + hint_after_ns});
 }
 

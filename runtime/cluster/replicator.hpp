@@ -47,17 +47,17 @@
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/leadership.hpp"
 #include "runtime/sequencer/sequencer.hpp"
-#include "runtime/cluster/repair/batch_shelf.hpp"
+#include "runtime/cluster/repair/repair_source.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/transport/clock_watch.hpp"
 #include "runtime/cluster/member_metrics.hpp"
-#include "runtime/cluster/membership/membership_desk.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
-#include "runtime/cluster/read_gate.hpp"
+#include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
-#include "runtime/cluster/snapshot/snapshot_keeper.hpp"
+#include "runtime/cluster/snapshot/snapshot_retention.hpp"
 
 namespace lockstep::cluster {
 
@@ -74,15 +74,15 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
     std::string directory;  ///< the journal's, to serve those who are far behind
     Leadership& leadership;
     CheckpointAgreement agreement;
-    MembershipDesk& desk;
+    MembershipChanger& changer;
     SnapshotControl* snapshots = nullptr;  ///< null: no snapshots are made
-    bool only_stores = false;              ///< the pool is this one's alone: no executor reads it
+    bool is_log_only = false;              ///< the pool is this one's alone: no executor reads it
   };
 
   /// `stored` is what the journal holds; the sequencer stands at its end, the pool's `committed` at `committed`, and
   /// what is between them lies in slabs. Of a new cluster the first batch is one of these, and `stored` holds it
   /// although the journal does not yet.
-  Replicator(Parts parts, consensus::StoredState stored, const HistoryPosition& committed);
+  Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
@@ -93,7 +93,7 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   void take_checkpoint(const Checkpoint& checkpoint);
 
   /// Before a planned stop: lets another member lead, if this one does. Any thread.
-  void hand_over() { hand_over_.store(true, std::memory_order_relaxed); }
+  void transfer_leadership() { hand_over_.store(true, std::memory_order_relaxed); }
   /// Whether this one still leads while another is to take over. Any thread.
   [[nodiscard]] bool is_handing_over() const;
 
@@ -140,19 +140,19 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
 
   // PeerHandler, BatchSource, MembershipLog
   [[nodiscard]] bool on_message(PeerMessage message) override;
-  void on_greeted(consensus::NodeId peer, bool only_stores) override;
+  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override;
   void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override;
   void on_clock(consensus::NodeId peer, const ClockBody& clock) override;
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
   void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) override;
   void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   void on_term_question(consensus::NodeId peer, const TermBody& question) override;
-  void on_term_answer(consensus::NodeId peer, const TermBody& answer) override;
+  void on_term_reply(consensus::NodeId peer, const TermBody& reply) override;
   void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;
-  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& answer) override;
+  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) override;
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
-  [[nodiscard]] Result<void> hand_over_to(consensus::NodeId node) override;
+  [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
   [[nodiscard]] Result<void> bring_up(consensus::NodeId learner) override;
 
   [[nodiscard]] bool has_ended() const {
@@ -186,8 +186,8 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   [[nodiscard]] bool take_offer(consensus::Message& message);
   int fetch_snapshot(const Now& now);
   [[nodiscard]] bool has_agreed_snapshot() const;
-  void note_damage(const Error& error);
-  void mend_own_journal();
+  void note_corruption(const Error& error);
+  void repair_own_journal();
   void hint(const Now& now);
   int let_queries_pass(const Now& now);
   void follow_membership();
@@ -196,8 +196,8 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   void end_fenced();
   int forget_entries();
   void step_down();
-  [[nodiscard]] consensus::NodeId next_heir();
-  void leave_limbo();
+  [[nodiscard]] consensus::NodeId next_transfer_target();
+  void end_recovering();
   void watch_clock(const Now& now);
   void watch_space();
   void follow_leadership();
@@ -205,7 +205,7 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   /// What the engine asks for goes to the actions; its Error ends this node's work.
   void accept(const Result<void>& done);
   void fail_with(Error error);
-  [[nodiscard]] const HistoryPosition& position_behind(consensus::Index index) const;
+  [[nodiscard]] const JournalPosition& position_following(consensus::Index index) const;
 
   /// Of a segment, on the way to the batch that a peer needs: what a slow disk gives well within an election.
   static constexpr std::uint64_t pass_at_once_bytes = 8U << 20U;
@@ -216,12 +216,12 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   std::uint64_t sent_log_ms_ = 0;  ///< when a leader last sent something of the log, or a heartbeat; 0: never
   std::uint64_t ask_end_ms_ = 0;   ///< in limbo: when the leader is asked again where its log ends
   bool membership_moved_ = true;   ///< peers and voters have to follow
-  SnapshotKeeper keeper_;
+  SnapshotRetention retention_;
   std::uint64_t hold_snapshots_until_ms_ = 0;  ///< since another member fetches one
   /// The batch of the last one that each has fetched from here, and how far it has got.
   std::map<consensus::NodeId, std::pair<std::uint64_t, std::uint64_t>> fetched_up_to_;
   SnapshotFetch fetch_;
-  ReadGate gate_;
+  ReadIndex read_index_;
   bool started_ = false;
   std::uint64_t now_ms_ = 0;
   std::int64_t now_ns_ = 0;
@@ -239,12 +239,12 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   const consensus::Index committed_before_;  ///< this node started, by what its journal says
   consensus::Index submitted_ = 0;           ///< of what the sequencer sealed, the engine has up to here
   /// Where the log ended at each index from the last committed one on.
-  std::deque<HistoryPosition> trail_;
+  std::deque<JournalPosition> uncommitted_;
   std::map<consensus::NodeId, JournalReader> readers_;  ///< of peers that are behind the slabs
   std::set<consensus::NodeId> passing_;                 ///< whose reader is on its way to where it starts
-  BatchShelf shelf_;                                    ///< for peers whose journals are damaged
-  bool is_damaged_ = false;                             ///< this node's own journal, as it was read for a peer
-  std::uint64_t look_at_damage_ms_ = 0;  ///< when something is done about it, or the next is taken note of
+  RepairSource repair_source_;                                    ///< for peers whose journals are damaged
+  bool is_corrupt_ = false;                             ///< this node's own journal, as it was read for a peer
+  std::uint64_t look_at_corruption_ms_ = 0;  ///< when something is done about it, or the next is taken note of
   consensus::NodeId serving_ = 0;        ///< whom a message is being encoded for
   std::int64_t commit_seen_ns_ = 0;      ///< when the commit index moved and nobody was told; 0: all were
   std::int64_t deadline_ns_ = 0;
@@ -257,7 +257,7 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   consensus::Status status_;
   ReplicatorCounters counters_;
   consensus::Term led_term_ = 0;       ///< the last one in which a leader was heard of
-  std::set<consensus::NodeId> heirs_;  ///< who was asked to lead instead of this node, since all were
+  std::set<consensus::NodeId> transfer_targets_;  ///< who was asked to lead instead of this node, since all were
   MembershipView members_;
   std::uint64_t show_members_ms_ = 0;  ///< when members_ is to be brought up to date
   std::optional<FetchProgress> fetching_;

@@ -141,17 +141,17 @@ bool Replicator::make_way(AppendAction& action) {
   action.has_way = action.has_way || first > writer.appended_index();
   if (action.has_way) return true;
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;
-  const HistoryPosition target = position_behind(first - 1);
+  const JournalPosition target = position_following(first - 1);
   log(LogLevel::info, "cluster", "batches {} to {} lost an election, and are taken back", first,
       writer.appended_index());
   if (auto asked = writer.truncate_to(target); !asked) {
     fail_with(asked.error());
     return false;
   }
-  shelf_.forget();
-  parts_.sequencer.go_back(target);
+  repair_source_.forget();
+  parts_.sequencer.rewind_to(target);
   submitted_ = target.index;
-  while (trail_.back().index > target.index) trail_.pop_back();
+  while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
   action.has_way = true;
   return true;
 }
@@ -168,7 +168,7 @@ bool Replicator::lay(const AppendAction& action, std::size_t entry) {
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
   }
-  trail_.push_back(parts_.sequencer.end());
+  uncommitted_.push_back(parts_.sequencer.end());
   submitted_ = index;
   return true;
 }
@@ -176,7 +176,7 @@ bool Replicator::lay(const AppendAction& action, std::size_t entry) {
 bool Replicator::lay_from_peer(const BatchView& batch) {
   BatchPool& pool = parts_.pool;
   const BatchHeader& header = *batch.header;
-  const HistoryPosition& end = parts_.sequencer.end();
+  const JournalPosition& end = parts_.sequencer.end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
       header.schema_id != parts_.writer.schema_id() || batch.payload.size() > pool.max_batch_bytes()) {
     fail_with({ErrorCode::diverged,
@@ -199,7 +199,7 @@ bool Replicator::lay_from_peer(const BatchView& batch) {
 bool Replicator::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
-    if (!request->entries.empty() && request->commit_index >= trail_.front().index)
+    if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
       commit_seen_ns_ = 0;  // entries go to all; a request without any may be for this peer alone
   }
   serving_ = message.peer;
@@ -223,7 +223,7 @@ Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Ent
   auto reader = readers_.find(serving_);
   if (reader == readers_.end() || reader->second.next_index() != index) {
     auto begun = JournalReader::begin(parts_.disk, parts_.directory, index);
-    if (!begun) note_damage(begun.error());
+    if (!begun) note_corruption(begun.error());
     if (!begun) return std::unexpected(begun.error());
     reader = readers_.insert_or_assign(serving_, std::move(*begun)).first;
   }
@@ -232,7 +232,7 @@ Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Ent
     return missing();  // it is asked for again
   }
   const auto found = reader->second.next();
-  if (!found) note_damage(found.error());
+  if (!found) note_corruption(found.error());
   if (found && *found && reader->second.term() == entry.term && matches(**found)) return **found;
   readers_.erase(reader);
   return missing();
@@ -262,10 +262,10 @@ consensus::Index Replicator::committed_here() const {
   return std::min(parts_.engine.status().commit_index, agreed_end());
 }
 
-const HistoryPosition& Replicator::position_behind(consensus::Index index) const {
-  LOCKSTEP_ASSERT(index >= trail_.front().index && index <= trail_.back().index,
+const JournalPosition& Replicator::position_following(consensus::Index index) const {
+  LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
                   "a batch is taken back that was committed");
-  return trail_[index - trail_.front().index];
+  return uncommitted_[index - uncommitted_.front().index];
 }
 
 }  // namespace lockstep::cluster

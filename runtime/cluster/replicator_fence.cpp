@@ -33,7 +33,7 @@ void Replicator::judge(const AgreementVerdict& verdict) {
       {ErrorCode::diverged,
        fmt::format("no majority of members has come to one state at batch {}, and nobody goes on: {}/{} has what "
                    "each came to. Compare the members' directories by 'lockstep hash compare', find and mend what "
-                   "made them differ, then run 'lockstep cluster mend --data {}' on each member and serve it:\n{}",
+                   "made them differ, then run 'lockstep cluster unfence --data {}' on each member and serve it:\n{}",
                    verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
@@ -48,11 +48,11 @@ void Replicator::fence(const AgreementVerdict& verdict) {
   log(LogLevel::error, "cluster",
       "this member has come to another state than the majority at batch {} (seq {}). It is fenced: it goes on storing "
       "and voting, and executes nothing. {}/{} has what each came to; find and mend the cause, stop this member, run "
-      "'lockstep cluster mend --data {}', and serve it again:\n{}",
+      "'lockstep cluster unfence --data {}', and serve it again:\n{}",
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
   fenced_ = true;
   parts_.engine.may_lead(false);
-  hand_over();
+  transfer_leadership();
 }
 
 /// One that leads goes on until it has handed over, or cannot. What it was stamping is dropped.

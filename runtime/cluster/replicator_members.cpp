@@ -48,18 +48,18 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
   LOCKSTEP_ASSERT(sealed, "a slab that was free is not");
   sequencer.set_stamping(parts_.leadership.stamping.load(std::memory_order_relaxed));
-  trail_.push_back(sequencer.end());
+  uncommitted_.push_back(sequencer.end());
   submitted_ = index;
   accept({});
   run_actions();
   return index;
 }
 
-Result<void> Replicator::hand_over_to(consensus::NodeId node) {
+Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
   // Clients would wait in vain, again and again.
   if (node != 0 && !parts_.peers.is_connected(node))
     return fail(ErrorCode::usage, fmt::format("node {} cannot take over: it is not connected", node));
-  auto asked = parts_.engine.transfer(now_ms_, node == 0 ? next_heir() : node, update_);
+  auto asked = parts_.engine.transfer(now_ms_, node == 0 ? next_transfer_target() : node, update_);
   if (!asked) return asked;
   accept({});
   run_actions();
@@ -69,22 +69,22 @@ Result<void> Replicator::hand_over_to(consensus::NodeId node) {
 /// Of the voters who can be asked and are not known to differ, the one with most of the log. One that was asked and
 /// does not lead may be unable to, and say nothing of it: all others come before it is asked again. 0: the engine
 /// chooses.
-consensus::NodeId Replicator::next_heir() {
-  consensus::NodeId heir = 0;
+consensus::NodeId Replicator::next_transfer_target() {
+  consensus::NodeId transfer_target = 0;
   for (const bool is_new_round : {false, true}) {
-    if (is_new_round) heirs_.clear();
+    if (is_new_round) transfer_targets_.clear();
     consensus::Index most = 0;
     for (const consensus::Member& member : parts_.engine.membership()) {
-      if (member.role != consensus::MemberRole::voter || heirs_.contains(member.id)) continue;
+      if (member.role != consensus::MemberRole::voter || transfer_targets_.contains(member.id)) continue;
       if (!parts_.peers.is_connected(member.id) || parts_.agreement.differing().contains(member.id)) continue;
       const auto progress = parts_.engine.progress(member.id);
       const consensus::Index matched = progress ? progress->match_index : 0;
-      if (heir == 0 || matched > most) heir = member.id, most = matched;
+      if (transfer_target == 0 || matched > most) transfer_target = member.id, most = matched;
     }
-    if (heir != 0) break;
+    if (transfer_target != 0) break;
   }
-  heirs_.insert(heir);
-  return heir;
+  transfer_targets_.insert(transfer_target);
+  return transfer_target;
 }
 
 Result<void> Replicator::bring_up(consensus::NodeId learner) {
@@ -104,7 +104,7 @@ void Replicator::follow_membership() {
   parts_.peers.say_state({.is_empty = parts_.sequencer.end().index == 0,
                           .hears_leader = status.leader != 0 && status.leader != self,
                           .leads = status.role == consensus::Role::leader,
-                          .only_stores = parts_.only_stores});
+                          .is_log_only = parts_.is_log_only});
   if (!membership_moved_) return;
   membership_moved_ = false;
   if (membership_.newest() == nullptr) return;  // the configuration's, until the log says who they are

@@ -16,10 +16,10 @@ constexpr std::uint64_t fetch_pause_ms = 1'000;
 
 int Replicator::keep_snapshots() {
   if (has_ended()) return 0;
-  if (parts_.only_stores) return forget_entries();
+  if (parts_.is_log_only) return forget_entries();
   // The next one but one takes away what another member fetches, and the log behind that.
   const bool waits = now_ms_ < hold_snapshots_until_ms_ && !lacks_space();
-  const auto kept = keeper_.keep(parts_.engine, waits ? 0 : parts_.agreement.agreed_batch(), now_ms_, update_);
+  const auto kept = retention_.keep(parts_.engine, waits ? 0 : parts_.agreement.agreed_batch(), now_ms_, update_);
   accept(kept ? Result<void>{} : std::unexpected(kept.error()));
   return kept.value_or(0) + run_actions();
 }

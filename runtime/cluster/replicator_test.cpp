@@ -63,12 +63,12 @@ class CredulousEngine final : public Engine {
   }
   Result<void> snapshot_taken(std::uint64_t, Snapshot, Index, Update&) override { return {}; }
   Result<void> transfer(std::uint64_t, NodeId to, Update&) override {
-    heirs.push_back(to);
+    transfer_targets.push_back(to);
     return {};
   }
   void hint(std::uint64_t, Update&) override { ++hints; }
   void may_lead(bool) override {}
-  void limit_limbo(Term, Index) override {}
+  void limit_recovery_target(Term, Index) override {}
   [[nodiscard]] const Status& status() const override { return status_; }
   [[nodiscard]] const Membership& membership() const override { return membership_; }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return std::nullopt; }
@@ -82,7 +82,7 @@ class CredulousEngine final : public Engine {
   Ticket ticket = 0;
   std::vector<std::size_t> received;  ///< entries of each request
   std::vector<Ticket> persisted_tickets;
-  std::vector<NodeId> heirs;  ///< to whom leadership was to go
+  std::vector<NodeId> transfer_targets;  ///< to whom leadership was to go
   int hints = 0;
   Status status_;
   Membership membership_;
@@ -108,8 +108,8 @@ struct Leader final : BatchSource, PeerHandler {
   void on_removed(NodeId, Index) override {}
 
   /// The batches from `first` on are others from now on.
-  void go_back(Index first) {
-    const HistoryPosition end = first == 1 ? HistoryPosition{} : position_after(batches[first - 2].header);
+  void rewind_to(Index first) {
+    const JournalPosition end = first == 1 ? JournalPosition{} : position_after(batches[first - 2].header);
     batches.resize(first - 1);
     maker = BatchMaker(100 + first, end);
   }
@@ -127,15 +127,15 @@ struct Leader final : BatchSource, PeerHandler {
 };
 
 /// A replicator, node 1, and its leader, node 2, which is the test.
-struct Bench {
-  explicit Bench(RecoveryState found = RecoveryState::normal, bool is_voter = false) : fabric(clock, 1) {
+struct Fixture {
+  explicit Fixture(RecoveryState found = RecoveryState::normal, bool is_voter = false) : fabric(clock, 1) {
     auto recovered = recover(disk, {.directory = "data", .cluster = true, .seed = 1});
     REQUIRE(recovered);
     HardState state = recovered->hard_state.value();
     state.recovery_state = found;
-    state.limbo_index = found == RecoveryState::normal ? 0 : 1;
+    state.recovery_target_index = found == RecoveryState::normal ? 0 : 1;
     REQUIRE(recovered->hard_state.store(state));
-    engine.status_.limbo = found != RecoveryState::normal;
+    engine.status_.recovering = found != RecoveryState::normal;
     auto opened =
         JournalWriter::open(disk, std::move(*recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, {});
     REQUIRE(opened);
@@ -148,7 +148,7 @@ struct Bench {
     REQUIRE(wait(
         [&] { return (is_voter || (leader_mesh->is_connected(1) && mesh->is_connected(2))) && writer->can_append(); }));
   }
-  void serve(StoredState stored, bool only_stores) {
+  void serve(StoredState stored, bool is_log_only) {
     Replicator::Parts parts{engine,
                             *writer,
                             pool,
@@ -158,10 +158,10 @@ struct Bench {
                             "data",
                             leadership,
                             CheckpointAgreement(1, {1, 2}),
-                            desk,
-                            only_stores ? nullptr : &snapshots,
-                            only_stores};
-    replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), HistoryPosition{});
+                            changer,
+                            is_log_only ? nullptr : &snapshots,
+                            is_log_only};
+    replicator = std::make_unique<Replicator>(std::move(parts), std::move(stored), JournalPosition{});
   }
   static PeerAddress address_of(std::uint32_t node, bool is_voter = false) {
     return {node, {.host = "n", .port = static_cast<std::uint16_t>(node)}, is_voter};
@@ -182,7 +182,7 @@ struct Bench {
       if (other != nullptr) other->poll(now, leader), other->flush();
     clock.advance(100'000);
   }
-  void turns(int count) {
+  void iterations(int count) {
     for (int i = 0; i < count; ++i) turn();
   }
   template <class Condition>
@@ -204,7 +204,7 @@ struct Bench {
   CredulousEngine engine;
   Leadership leadership;
   SnapshotControl snapshots;
-  MembershipDesk desk{1};
+  MembershipChanger changer{1};
   std::unique_ptr<PeerMesh> mesh;
   std::unique_ptr<PeerMesh> leader_mesh;
   std::unique_ptr<PeerMesh> third_mesh;  ///< of node 3, where there is one
@@ -215,47 +215,47 @@ struct Bench {
 }  // namespace
 
 TEST_CASE("nothing is said before the vote that came before it is durable") {
-  Bench bench;
-  bench.disk.complete_only(0);
-  bench.engine.next.vote = HardVote{5, 2};
-  bench.engine.next.messages.push_back({2, VoteReply{5, true, false}});
-  bench.engine.status_.deadline_ms = 0;
-  bench.turns(200);
-  CHECK(bench.leader.heard.empty());
-  bench.disk.complete_only(UINT64_MAX);
-  REQUIRE(bench.wait([&] { return !bench.leader.heard.empty(); }));
-  const auto stored = look_at_hard_state(bench.disk, "data");
+  Fixture fixture;
+  fixture.disk.complete_only(0);
+  fixture.engine.next.vote = HardVote{5, 2};
+  fixture.engine.next.messages.push_back({2, VoteReply{5, true, false}});
+  fixture.engine.status_.deadline_ms = 0;
+  fixture.iterations(200);
+  CHECK(fixture.leader.heard.empty());
+  fixture.disk.complete_only(UINT64_MAX);
+  REQUIRE(fixture.wait([&] { return !fixture.leader.heard.empty(); }));
+  const auto stored = look_at_hard_state(fixture.disk, "data");
   REQUIRE(stored);
   CHECK(stored->term == 5);
   CHECK(stored->voted_for == 3);
 }
 
 TEST_CASE("votes and answers do not wait for a barrier that has no slab") {
-  Bench bench;
-  bench.send(0, 4, 0);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 4; }));
+  Fixture fixture;
+  fixture.send(0, 4, 0);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
   const auto give = [&] {
-    bench.engine.status_.deadline_ms = 0;
-    bench.turns(100);
+    fixture.engine.status_.deadline_ms = 0;
+    fixture.iterations(100);
   };
-  bench.engine.next.appends.push_back({99, 5, {barrier_entry(2)}});
+  fixture.engine.next.appends.push_back({99, 5, {barrier_entry(2)}});
   give();
-  bench.engine.next.vote = HardVote{3, 2};
-  bench.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
+  fixture.engine.next.vote = HardVote{3, 2};
+  fixture.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
   give();
-  CHECK(bench.pool.sealed() == 4);
-  REQUIRE(bench.leader.heard.size() == 1);
-  CHECK(look_at_hard_state(bench.disk, "data")->term == 3);
-  CHECK(std::get<AppendReply>(bench.leader.heard.front().body).rejected_index == 5);
+  CHECK(fixture.pool.sealed() == 4);
+  REQUIRE(fixture.leader.heard.size() == 1);
+  CHECK(look_at_hard_state(fixture.disk, "data")->term == 3);
+  CHECK(std::get<AppendReply>(fixture.leader.heard.front().body).rejected_index == 5);
 }
 
 TEST_CASE("a batch's block states what is committed by the message that brought it") {
-  Bench bench;
-  bench.send(0, 1, 0);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 1; }));
-  bench.send(1, 3, 1);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 3; }));
-  auto reader = JournalReader::open(bench.disk, "data");
+  Fixture fixture;
+  fixture.send(0, 1, 0);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
+  fixture.send(1, 3, 1);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 3; }));
+  auto reader = JournalReader::open(fixture.disk, "data");
   REQUIRE(reader);
   REQUIRE(reader->next().value());
   CHECK(reader->commit_index() == 0);
@@ -264,60 +264,60 @@ TEST_CASE("a batch's block states what is committed by the message that brought 
 }
 
 TEST_CASE("what a damaged end forbids is over for the next start too when the leader has made it good") {
-  for (const RecoveryState found : {RecoveryState::limbo, RecoveryState::repairing}) {
-    Bench bench(found);
-    const auto stored = [&] { return look_at_hard_state(bench.disk, "data")->recovery_state; };
-    bench.turns(200);
+  for (const RecoveryState found : {RecoveryState::recovering, RecoveryState::repairing}) {
+    Fixture fixture(found);
+    const auto stored = [&] { return look_at_hard_state(fixture.disk, "data")->recovery_state; };
+    fixture.iterations(200);
     CHECK(stored() == found);
-    bench.engine.status_.limbo = false;
-    CHECK(bench.wait([&] { return stored() == RecoveryState::normal; }));
-    CHECK(look_at_hard_state(bench.disk, "data")->limbo_index == 0);
+    fixture.engine.status_.recovering = false;
+    CHECK(fixture.wait([&] { return stored() == RecoveryState::normal; }));
+    CHECK(look_at_hard_state(fixture.disk, "data")->recovery_target_index == 0);
   }
 }
 
 TEST_CASE("what a follower is sent is reported when it is durable, and committed when the engine says so") {
-  Bench bench;
-  bench.disk.complete_only(0);
-  bench.send(0, 2, 1);
-  bench.turns(100);
-  CHECK(bench.engine.persisted_tickets.empty());
-  CHECK(bench.pool.sealed() == 2);
-  CHECK(bench.pool.committed().read() == 1);  // a majority's disks have it, if not this one
-  bench.disk.complete_only(UINT64_MAX);
-  REQUIRE(bench.wait([&] { return !bench.engine.persisted_tickets.empty(); }));
-  CHECK(bench.engine.persisted_tickets == std::vector<Ticket>{1});
-  CHECK(bench.pool.written().read() == 2);
-  CHECK(std::ranges::equal(bench.pool.view(2).payload, bench.leader.batches[1].view().payload));
+  Fixture fixture;
+  fixture.disk.complete_only(0);
+  fixture.send(0, 2, 1);
+  fixture.iterations(100);
+  CHECK(fixture.engine.persisted_tickets.empty());
+  CHECK(fixture.pool.sealed() == 2);
+  CHECK(fixture.pool.committed().read() == 1);  // a majority's disks have it, if not this one
+  fixture.disk.complete_only(UINT64_MAX);
+  REQUIRE(fixture.wait([&] { return !fixture.engine.persisted_tickets.empty(); }));
+  CHECK(fixture.engine.persisted_tickets == std::vector<Ticket>{1});
+  CHECK(fixture.pool.written().read() == 2);
+  CHECK(std::ranges::equal(fixture.pool.view(2).payload, fixture.leader.batches[1].view().payload));
 }
 
 TEST_CASE("batches that are to be taken back are not executed, though the engine calls their places committed") {
-  Bench bench;
-  bench.send(0, 2, 2);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 2; }));
-  bench.disk.complete_only(0);
-  bench.send(2, 3, 2);  // on its way to the disk when the next leader's comes
-  REQUIRE(bench.wait([&] { return bench.pool.sealed() == 3; }));
-  bench.leader.go_back(3);
-  bench.send(2, 4, 4, 2);
-  bench.turns(200);
-  CHECK(bench.engine.status_.commit_index == 4);
-  CHECK(bench.pool.committed().read() == 2);
-  CHECK(bench.pool.written().read() == 2);
+  Fixture fixture;
+  fixture.send(0, 2, 2);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.disk.complete_only(0);
+  fixture.send(2, 3, 2);  // on its way to the disk when the next leader's comes
+  REQUIRE(fixture.wait([&] { return fixture.pool.sealed() == 3; }));
+  fixture.leader.rewind_to(3);
+  fixture.send(2, 4, 4, 2);
+  fixture.iterations(200);
+  CHECK(fixture.engine.status_.commit_index == 4);
+  CHECK(fixture.pool.committed().read() == 2);
+  CHECK(fixture.pool.written().read() == 2);
   // One completion a turn: slabs are written again meanwhile, and none is given away before its batch is durable.
   bool kept = true;
-  REQUIRE(bench.wait([&] {
-    bench.disk.complete_only(1);
-    const std::uint64_t durable = bench.writer->truncating() ? 2 : bench.writer->durable_index();
-    kept = kept && bench.pool.written().read() <= durable;
-    return bench.pool.committed().read() == 4 && bench.writer->durable_index() == 4;
+  REQUIRE(fixture.wait([&] {
+    fixture.disk.complete_only(1);
+    const std::uint64_t durable = fixture.writer->truncating() ? 2 : fixture.writer->durable_index();
+    kept = kept && fixture.pool.written().read() <= durable;
+    return fixture.pool.committed().read() == 4 && fixture.writer->durable_index() == 4;
   }));
   CHECK(kept);
-  CHECK_MESSAGE(!bench.replicator->failed(), bench.replicator->failure().message);
-  CHECK(bench.pool.view(3).header->chain == bench.leader.batches[2].header.chain);
-  CHECK(bench.engine.persisted_tickets.back() == 3);
-  auto reader = JournalReader::open(bench.disk, "data");
+  CHECK_MESSAGE(!fixture.replicator->failed(), fixture.replicator->failure().message);
+  CHECK(fixture.pool.view(3).header->chain == fixture.leader.batches[2].header.chain);
+  CHECK(fixture.engine.persisted_tickets.back() == 3);
+  auto reader = JournalReader::open(fixture.disk, "data");
   REQUIRE(reader);
-  for (const OwnedBatch& batch : bench.leader.batches) {
+  for (const OwnedBatch& batch : fixture.leader.batches) {
     const auto read = reader->next();
     REQUIRE(read);
     REQUIRE(*read);
@@ -327,149 +327,149 @@ TEST_CASE("batches that are to be taken back are not executed, though the engine
 }
 
 TEST_CASE("a peer is sent a batch whose slab was given to one that has been taken back since") {
-  Bench bench;
+  Fixture fixture;
   const auto is_durable = [&](Index last) {
-    return bench.wait([&] { return !bench.writer->truncating() && bench.writer->durable_index() == last; });
+    return fixture.wait([&] { return !fixture.writer->truncating() && fixture.writer->durable_index() == last; });
   };
-  bench.send(0, 3, 3);
+  fixture.send(0, 3, 3);
   REQUIRE(is_durable(3));
-  bench.pool.executed(0).publish(3);
-  bench.turns(2);
-  bench.send(3, 7, 3);
+  fixture.pool.executed(0).publish(3);
+  fixture.iterations(2);
+  fixture.send(3, 7, 3);
   REQUIRE(is_durable(7));
-  bench.leader.go_back(5);
-  bench.send(4, 5, 3, 2);
+  fixture.leader.rewind_to(5);
+  fixture.send(4, 5, 3, 2);
   REQUIRE(is_durable(5));
-  bench.engine.next.messages.push_back({2, bench.leader.request(2, 3, 3, 1)});
-  bench.send(5, 5, 3, 2);
-  REQUIRE(bench.wait([&] { return !bench.leader.heard.empty(); }));
-  const auto* const sent = std::get_if<AppendRequest>(&bench.leader.heard.front().body);
+  fixture.engine.next.messages.push_back({2, fixture.leader.request(2, 3, 3, 1)});
+  fixture.send(5, 5, 3, 2);
+  REQUIRE(fixture.wait([&] { return !fixture.leader.heard.empty(); }));
+  const auto* const sent = std::get_if<AppendRequest>(&fixture.leader.heard.front().body);
   REQUIRE(sent != nullptr);
-  CHECK(sent->entries == bench.leader.request(2, 3, 3, 1).entries);
+  CHECK(sent->entries == fixture.leader.request(2, 3, 3, 1).entries);
 }
 
 TEST_CASE("a request is cut to what there are slabs for, and a heartbeat always gets through") {
-  Bench bench;
-  bench.send(0, 6, 0);
-  REQUIRE(bench.wait([&] { return !bench.engine.received.empty(); }));
-  CHECK(bench.engine.received == std::vector<std::size_t>{4});
-  bench.send(4, 6, 2);
-  REQUIRE(bench.wait([&] { return bench.engine.received.size() == 2; }));
-  CHECK(bench.engine.received.back() == 0);
-  CHECK(bench.pool.committed().read() == 2);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 4; }));
-  bench.pool.executed(0).publish(2);
-  bench.turns(2);
-  bench.send(4, 6, 2);
-  REQUIRE(bench.wait([&] { return bench.engine.received.size() == 3; }));
-  CHECK(bench.engine.received.back() == 2);
+  Fixture fixture;
+  fixture.send(0, 6, 0);
+  REQUIRE(fixture.wait([&] { return !fixture.engine.received.empty(); }));
+  CHECK(fixture.engine.received == std::vector<std::size_t>{4});
+  fixture.send(4, 6, 2);
+  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 2; }));
+  CHECK(fixture.engine.received.back() == 0);
+  CHECK(fixture.pool.committed().read() == 2);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
+  fixture.pool.executed(0).publish(2);
+  fixture.iterations(2);
+  fixture.send(4, 6, 2);
+  REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 3; }));
+  CHECK(fixture.engine.received.back() == 2);
 }
 
 TEST_CASE("all are told of a commit, though one of them was told by itself") {
-  Bench bench;
-  bench.send(0, 1, 0);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 1; }));
-  bench.engine.status_.role = Role::leader;
-  bench.engine.status_.commit_index = 1;
-  bench.turn();
-  REQUIRE(bench.pool.committed().read() == 1);
-  CHECK(bench.engine.hints == 0);
-  bench.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
-  bench.engine.status_.deadline_ms = 0;
-  bench.turn();
-  CHECK(bench.engine.hints == 1);
+  Fixture fixture;
+  fixture.send(0, 1, 0);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
+  fixture.engine.status_.role = Role::leader;
+  fixture.engine.status_.commit_index = 1;
+  fixture.turn();
+  REQUIRE(fixture.pool.committed().read() == 1);
+  CHECK(fixture.engine.hints == 0);
+  fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
+  fixture.engine.status_.deadline_ms = 0;
+  fixture.turn();
+  CHECK(fixture.engine.hints == 1);
 }
 
 TEST_CASE("a batch that does not follow this node's history ends the node") {
-  Bench bench;
-  bench.send(0, 2, 2);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 2; }));
-  bench.leader.batches.clear();
-  bench.leader.maker = BatchMaker(77);
-  bench.send(2, 3, 2);
-  REQUIRE(bench.wait([&] { return bench.replicator->failed(); }));
-  CHECK(bench.replicator->failure().code == ErrorCode::diverged);
-  CHECK(bench.replicator->failure().message.find("does not follow") != std::string::npos);
+  Fixture fixture;
+  fixture.send(0, 2, 2);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
+  fixture.leader.batches.clear();
+  fixture.leader.maker = BatchMaker(77);
+  fixture.send(2, 3, 2);
+  REQUIRE(fixture.wait([&] { return fixture.replicator->failed(); }));
+  CHECK(fixture.replicator->failure().code == ErrorCode::diverged);
+  CHECK(fixture.replicator->failure().message.find("does not follow") != std::string::npos);
 }
 
 TEST_CASE("who is to let another lead asks one after the other, and nobody whose state is known to differ") {
-  Bench bench;
-  bench.engine.status_.role = Role::leader;
-  for (NodeId id = 1; id <= 3; ++id) bench.engine.membership_.push_back({id, "n", MemberRole::voter});
-  bench.mesh->set_peers({Bench::address_of(2), Bench::address_of(3)}, {});
+  Fixture fixture;
+  fixture.engine.status_.role = Role::leader;
+  for (NodeId id = 1; id <= 3; ++id) fixture.engine.membership_.push_back({id, "n", MemberRole::voter});
+  fixture.mesh->set_peers({Fixture::address_of(2), Fixture::address_of(3)}, {});
   const auto asked = [&](int times) {
-    bench.engine.heirs.clear();
-    for (int i = 0; i < times; ++i) bench.replicator->hand_over(), bench.turn();
-    return bench.engine.heirs;
+    fixture.engine.transfer_targets.clear();
+    for (int i = 0; i < times; ++i) fixture.replicator->transfer_leadership(), fixture.turn();
+    return fixture.engine.transfer_targets;
   };
   CHECK(asked(2) == std::vector<NodeId>{2, 2});  // node 3 cannot be asked
-  bench.third_mesh = bench.make_mesh(3, 1);
-  REQUIRE(bench.wait([&] { return bench.mesh->is_connected(3); }));
+  fixture.third_mesh = fixture.make_mesh(3, 1);
+  REQUIRE(fixture.wait([&] { return fixture.mesh->is_connected(3); }));
   CHECK(asked(4) == std::vector<NodeId>{3, 2, 3, 2});
 
   Checkpoint checkpoint;
   checkpoint.batch = 1;
-  bench.replicator->take_checkpoint(checkpoint);
-  bench.leader_mesh->broadcast(checkpoint);
+  fixture.replicator->take_checkpoint(checkpoint);
+  fixture.leader_mesh->broadcast(checkpoint);
   checkpoint.root = {1, 1};
-  bench.third_mesh->broadcast(checkpoint);
-  bench.turns(200);
+  fixture.third_mesh->broadcast(checkpoint);
+  fixture.iterations(200);
   CHECK(asked(2) == std::vector<NodeId>{2, 2});
 }
 
 TEST_CASE("a voter that has nothing of the log says so in its first greeting, and is no peer") {
-  Bench bench(RecoveryState::normal, true);
-  bench.turns(1000);
-  CHECK_FALSE(bench.mesh->is_connected(2));
-  CHECK_FALSE(bench.leader_mesh->is_connected(1));
+  Fixture fixture(RecoveryState::normal, true);
+  fixture.iterations(1000);
+  CHECK_FALSE(fixture.mesh->is_connected(2));
+  CHECK_FALSE(fixture.leader_mesh->is_connected(1));
 }
 
 TEST_CASE(
     "who mends its journal is offered no snapshot but one that a majority has agreed on, and none by who stores") {
-  for (const bool only_stores : {false, true}) {
-    CAPTURE(only_stores);
-    Bench bench;
+  for (const bool is_log_only : {false, true}) {
+    CAPTURE(is_log_only);
+    Fixture fixture;
     StoredState stored;
     const Membership members{{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
     stored.snapshot = Snapshot{{2, 1, 1, members}, encode(SnapshotManifest{2, 4096, {}, {}, {}})};
-    bench.serve(std::move(stored), only_stores);
-    bench.send(0, 2, 2);
-    REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 2; }));
+    fixture.serve(std::move(stored), is_log_only);
+    fixture.send(0, 2, 2);
+    REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
     const auto offers = [&] {
-      bench.leader.heard.clear();
+      fixture.leader.heard.clear();
       const BatchFetch wanted{.first = 1, .last = 0, .flags = batch_fetch_snapshot};
-      bench.leader_mesh->send(1, PeerFrameKind::batch_fetch, object_bytes(wanted));
-      bench.turns(200);
-      return std::ranges::count_if(bench.leader.heard, [](const Message& message) {
+      fixture.leader_mesh->send(1, PeerFrameKind::batch_fetch, object_bytes(wanted));
+      fixture.iterations(200);
+      return std::ranges::count_if(fixture.leader.heard, [](const Message& message) {
         return std::holds_alternative<InstallRequest>(message.body);
       });
     };
     CHECK(offers() == 0);
-    CHECK(bench.snapshots.needed.load() != only_stores);  // so there will be one
-    bench.writer->store_snapshots({2, 1, {}, {}});
-    CHECK(bench.wait([&] { return bench.writer->hard_state().snapshot_index == 2; }));
-    CHECK(offers() == (only_stores ? 0 : 1));
+    CHECK(fixture.snapshots.needed.load() != is_log_only);  // so there will be one
+    fixture.writer->store_snapshots({2, 1, {}, {}});
+    CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
+    CHECK(offers() == (is_log_only ? 0 : 1));
   }
 }
 
 TEST_CASE("a snapshot waits while another member gets on with one of this node's, and not for one that begins anew") {
-  Bench bench;
-  bench.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
-  bench.send(0, 2, 2);
-  REQUIRE(bench.wait([&] { return bench.writer->durable_index() == 2; }));
+  Fixture fixture;
+  fixture.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
+  fixture.send(0, 2, 2);
+  REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};
-    bench.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));
-    bench.turns(1000);
+    fixture.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));
+    fixture.iterations(1000);
   };
-  const auto is_stored = [&] { return bench.snapshots.stored.read() == 2; };
+  const auto is_stored = [&] { return fixture.snapshots.stored.read() == 2; };
   ask(0);
   Checkpoint come_to;
   come_to.batch = 2;
-  bench.replicator->take_checkpoint(come_to);
-  bench.leader_mesh->broadcast(come_to);
-  bench.snapshots.mark.index = 2;
-  bench.snapshots.published.publish(2);
+  fixture.replicator->take_checkpoint(come_to);
+  fixture.leader_mesh->broadcast(come_to);
+  fixture.snapshots.mark.index = 2;
+  fixture.snapshots.published.publish(2);
   for (std::uint64_t piece = 1; piece <= 20; ++piece) {
     ask(piece * 4096);
     REQUIRE_FALSE(is_stored());

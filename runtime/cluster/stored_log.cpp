@@ -50,7 +50,7 @@ SnapshotMark mark_at(consensus::Index index, const SnapshotMark& base, const con
 
 }  // namespace
 
-static_assert(unknown_limbo_index == consensus::unknown_limbo_index);
+static_assert(unknown_recovery_target == consensus::unknown_recovery_target);
 
 consensus::HardVote vote_of(const HardState& state) {
   return {state.term, state.voted_for == 0 ? 0 : state.voted_for - 1};
@@ -60,7 +60,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
                                   const SnapshotReader* snapshot) {
   StoredLog log;
   log.state.vote = vote_of(hard_state);
-  if (hard_state.recovery_state != RecoveryState::normal) log.state.limbo_index = hard_state.limbo_index;
+  if (hard_state.recovery_state != RecoveryState::normal) log.state.recovery_target_index = hard_state.recovery_target_index;
   auto base = find_base(directory, hard_state, snapshot);
   if (!base) return std::unexpected(base.error());
   log.state.first_index = base->index + 1;
@@ -88,19 +88,19 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   return log;
 }
 
-Result<DamagedLog> read_damaged_log(Disk& disk, const std::string& directory, const HardState& hard_state) {
-  DamagedLog log;
+Result<CorruptLog> read_corrupt_log(Disk& disk, const std::string& directory, const HardState& hard_state) {
+  CorruptLog log;
   if (const auto base = log_base_of(hard_state); base && *base) {
     if (auto mark = mark_of(**base); mark) log = {std::move(mark->membership), mark->membership_index, mark->index};
   }
   auto reader = JournalReader::open(disk, directory, 0);
   if (!reader)
-    return reader.error().code == ErrorCode::corrupt ? Result<DamagedLog>(log) : std::unexpected(reader.error());
+    return reader.error().code == ErrorCode::corrupt ? Result<CorruptLog>(log) : std::unexpected(reader.error());
   for (;;) {
     const auto batch = reader->next();
     if (!batch && batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
     if (!batch) {
-      const auto passed = reader->pass_damage();
+      const auto passed = reader->skip_corruption();
       if (!passed) return std::unexpected(passed.error());
       if (*passed) continue;
     }

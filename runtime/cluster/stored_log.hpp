@@ -27,12 +27,12 @@ struct StoredLog {
                                                 const SnapshotReader* snapshot);
 
 /// What can be read of a log in whose journal batches are missing.
-struct DamagedLog {
+struct CorruptLog {
   consensus::Membership members;       ///< the newest that are left; empty: none
   consensus::Index members_index = 0;  ///< of the batch that made them
   std::uint64_t commit_index = 0;      ///< as far as some block knows
 };
-[[nodiscard]] Result<DamagedLog> read_damaged_log(Disk& disk, const std::string& directory,
+[[nodiscard]] Result<CorruptLog> read_corrupt_log(Disk& disk, const std::string& directory,
                                                   const HardState& hard_state);
 
 /// How the hard state keeps a vote.

@@ -25,7 +25,7 @@ BatchPool::BatchPool(const Options& options)
       memory_(take_memory(options)),
       headers_(options.slabs),
       flags_(options.slabs),
-      gate_(options.last_index),
+      read_index_(options.last_index),
       sealed_(options.last_index),
       written_(options.last_index),
       committed_(options.last_index),
@@ -38,9 +38,9 @@ BatchPool::BatchPool(const Options& options)
 }
 
 bool BatchPool::can_open(std::uint64_t index) {
-  if (index - gate_ <= options_.slabs) return true;
-  gate_ = std::min(written_.read(), executed_by_all());
-  return index - gate_ <= options_.slabs;
+  if (index - read_index_ <= options_.slabs) return true;
+  read_index_ = std::min(written_.read(), executed_by_all());
+  return index - read_index_ <= options_.slabs;
 }
 
 void BatchPool::take_back(std::uint64_t index) {

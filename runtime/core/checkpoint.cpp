@@ -20,23 +20,23 @@ Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<co
           .chain = batch.chain};
 }
 
-CheckpointBoard::CheckpointBoard(std::uint32_t shards, std::uint32_t executors, const Digest& genesis)
+CheckpointCollector::CheckpointCollector(std::uint32_t shards, std::uint32_t executors, const Digest& genesis)
     : genesis_(genesis), slots_(slot_count), filled_(executors) {
   for (Entry& entry : slots_) entry.shards.resize(shards);
 }
 
-std::optional<CheckpointBoard::Slot> CheckpointBoard::open(std::uint32_t index) {
+std::optional<CheckpointCollector::Slot> CheckpointCollector::open(std::uint32_t index) {
   const std::uint64_t number = filled_[index].read();
   if (number - taken_.read() == slot_count) return std::nullopt;
   Entry& entry = slots_[number % slot_count];
   return Slot{&entry.batch, entry.shards};
 }
 
-void CheckpointBoard::publish(std::uint32_t index) {
+void CheckpointCollector::publish(std::uint32_t index) {
   filled_[index].publish(filled_[index].read() + 1);
 }
 
-std::optional<Checkpoint> CheckpointBoard::poll() {
+std::optional<Checkpoint> CheckpointCollector::poll() {
   const std::uint64_t number = taken_.read();
   for (const Cursor& filled : filled_) {
     if (filled.read() == number) return std::nullopt;

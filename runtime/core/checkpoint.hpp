@@ -49,11 +49,11 @@ struct Checkpoint {
 /// effects digests).
 [[nodiscard]] Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<const ShardDigests> shards);
 
-class CheckpointBoard {
+class CheckpointCollector {
  public:
   static constexpr std::uint64_t slot_count = 64;
 
-  CheckpointBoard(std::uint32_t shards, std::uint32_t executors, const Digest& genesis);
+  CheckpointCollector(std::uint32_t shards, std::uint32_t executors, const Digest& genesis);
 
   // An executor's side; each calls these for every checkpoint, in order.
 

@@ -23,7 +23,7 @@ enum class Outcome : std::uint8_t {
   reply = 1,     ///< a message of message_type
   trapped = 2,   ///< the handler trapped; detail is the TrapKind
   no_reply = 3,  ///< it ran and has nothing to say
-  refused = 4,   ///< it did not run, or its answer was not kept; detail is the wire::WireError
+  rejected = 4,   ///< it did not run, or its answer was not kept; detail is the wire::WireError
   session = 5,   ///< `request` is a session; detail is the SessionEvent
 };
 
@@ -32,7 +32,7 @@ enum class SessionEvent : std::uint8_t {
   opened = 1,
   resumed = 2,
   unknown = 3,  ///< none to resume: it expired, or the secret is another
-  refused = 4,  ///< too many sessions
+  rejected = 4,  ///< too many sessions
   closed = 5,   ///< as its client asked
   moved = 6,    ///< it was resumed over another connection
   expired = 7,
@@ -45,10 +45,10 @@ struct ReplyFrame {
   std::uint32_t length = 0;
   Outcome outcome = Outcome::reply;
   std::uint8_t zero = 0;
-  std::uint16_t answers = 1;  ///< how many frames that the connection sent are answered by this
+  std::uint16_t replies = 1;  ///< how many frames that the connection sent are answered by this
   std::uint32_t detail = 0;
 };
-static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, answers) == 26);
+static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, replies) == 26);
 
 /// Answered by a ReplyFrame with the same route and request.
 struct QueryFrame {

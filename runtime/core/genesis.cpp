@@ -41,7 +41,7 @@ Result<void> validate(const Genesis& genesis) {
       in_range<std::uint64_t>("shard_effect_bytes", genesis.shard_effect_bytes, genesis.handler_effect_bytes,
                               (1ULL << 40U) / std::max(genesis.shards, 1U)),
       in_range<std::uint64_t>("shard_memory_bytes", genesis.shard_memory_bytes, 1ULL << 20U, 1ULL << 46U),
-      in_range<std::uint64_t>("shard_mail_bytes", genesis.shard_mail_bytes, 4096, 1ULL << 30U),
+      in_range<std::uint64_t>("shard_deferred_bytes", genesis.shard_deferred_bytes, 4096, 1ULL << 30U),
       in_range("reply_window", genesis.reply_window, 1U, 65'535U),
       in_range<std::int64_t>("session_expiry_ns", genesis.session_expiry_ns, 1, INT64_MAX),
       in_range<std::uint64_t>("shard_session_bytes", genesis.shard_session_bytes, 64U << 10U, 1ULL << 36U),
@@ -59,7 +59,7 @@ std::vector<std::byte> encode(const Genesis& genesis) {
   fbb.Finish(control::CreateGenesis(fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds,
                                     genesis.checkpoint_interval, genesis.handler_effects, genesis.handler_effect_bytes,
                                     genesis.message_bytes, genesis.handler_write_bytes, genesis.shard_effects,
-                                    genesis.shard_effect_bytes, genesis.shard_memory_bytes, genesis.shard_mail_bytes,
+                                    genesis.shard_effect_bytes, genesis.shard_memory_bytes, genesis.shard_deferred_bytes,
                                     genesis.reply_window, genesis.session_expiry_ns, genesis.shard_session_bytes));
   const auto bytes = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
   return {bytes.begin(), bytes.end()};
@@ -83,7 +83,7 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
       .shard_effects = read.shard_effects(),
       .shard_effect_bytes = read.shard_effect_bytes(),
       .shard_memory_bytes = read.shard_memory_bytes(),
-      .shard_mail_bytes = read.shard_mail_bytes(),
+      .shard_deferred_bytes = read.shard_deferred_bytes(),
       .reply_window = read.reply_window(),
       .session_expiry_ns = read.session_expiry_ns(),
       .shard_session_bytes = read.shard_session_bytes(),

@@ -25,7 +25,7 @@ TEST_CASE("every field is part of the digest") {
   other.max_rounds += 1;
   CHECK(genesis_digest(other) != digest);
   other = {};
-  other.shard_mail_bytes += 1;
+  other.shard_deferred_bytes += 1;
   CHECK(genesis_digest(other) != digest);
 }
 

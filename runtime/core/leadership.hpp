@@ -11,7 +11,7 @@
 namespace lockstep {
 
 /// A query that has to see all that was ever answered waits for a round that begins after it came
-/// (runtime/cluster/read_gate.hpp). Rounds are numbered, and go on over changes of leadership. One thread, which the
+/// (runtime/cluster/read_index.hpp). Rounds are numbered, and go on over changes of leadership. One thread, which the
 /// member's perimeter and its replicator share.
 struct ReadRounds {
   std::uint64_t wanted = 0;  ///< the newest that a query waits for; the perimeter's

@@ -6,12 +6,12 @@
 
 namespace lockstep {
 
-/// When an executor wants time to pass: the stamped time of its earliest timer, `mail_carried` when messages wait for
+/// When an executor wants time to pass: the stamped time of its earliest timer, `messages_deferred` when messages wait for
 /// the next batch, or `nothing_due`. The executor stores it (release) before it publishes its cursor; the sequencer
 /// loads it (acquire) once that cursor has reached the last sealed batch.
 struct alignas(128) NextDue {
   static constexpr std::int64_t nothing_due = INT64_MAX;
-  static constexpr std::int64_t mail_carried = INT64_MIN;
+  static constexpr std::int64_t messages_deferred = INT64_MIN;
   std::atomic<std::int64_t> time_ns{nothing_due};
 };
 

@@ -12,7 +12,7 @@
 #include <atomic>
 #include <cstdint>
 
-#include "journal/write/upkeep.hpp"
+#include "journal/write/maintenance.hpp"
 #include "runtime/core/cursor.hpp"
 
 namespace lockstep {

@@ -118,7 +118,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
   return trap;
 }
 
-std::span<const std::byte> ActorHost::answer(const Delivery& query, const Home& home) {
+std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home) {
   stage_.begin({genesis_.shard_effects, genesis_.shard_effect_bytes});
   const Handler* const handler = application_.find(query.target.type, query.message_type);
   const Actor* const actor = shards_[home.shard]->find(query.target, home.hash);
@@ -131,7 +131,7 @@ std::span<const std::byte> ActorHost::answer(const Delivery& query, const Home& 
     const CurrentArena current(*actor->arena);
     try {
       Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
-      handler->answer(actor->root, query.payload.data(), context);
+      handler->reply(actor->root, query.payload.data(), context);
     } catch (const TrapError& error) {
       trap = error.kind;
     } catch (...) {
@@ -144,7 +144,7 @@ std::span<const std::byte> ActorHost::answer(const Delivery& query, const Home& 
   return stage_.staged();
 }
 
-std::span<const std::byte> ActorHost::refuse(const Delivery& delivery, const Home& home, TrapKind kind) {
+std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {
   ++traps_;
   stage_.begin({1, effect_bytes(0)});
   stage_.replace_by_trap(header_of(delivery), kind);

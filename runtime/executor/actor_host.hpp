@@ -49,10 +49,10 @@ class ActorHost {
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home, std::uint64_t batch);
 
   /// A delivery that must not run, as an effect: the trap it comes to instead.
-  [[nodiscard]] std::span<const std::byte> refuse(const Delivery& delivery, const Home& home, TrapKind kind);
+  [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
   /// Runs a query on the state as it is, changing nothing. Returns its replies, or one trap.
-  [[nodiscard]] std::span<const std::byte> answer(const Delivery& query, const Home& home);
+  [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home);
 
   /// A message that comes to nothing, as an effect: mail beyond what a shard may carry.
   [[nodiscard]] std::span<const std::byte> drop(const EffectHeader& mail, std::uint32_t shard, TrapKind kind);

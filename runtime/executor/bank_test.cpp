@@ -7,8 +7,8 @@
 
 #include "lockstep/actor.hpp"
 #include "runtime/core/frames.hpp"
-#include "replay/memory_history.hpp"
-#include "replay/replica.hpp"
+#include "replay/memory_journal.hpp"
+#include "replay/inline_replayer.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep {
@@ -85,8 +85,8 @@ class BankTest {
 
   Ref<Bank> bank = ref<Bank>(7);
   std::int64_t now_ns = 0;
-  [[nodiscard]] MemoryHistory& history() { return history_; }
-  [[nodiscard]] Replica& replica() { return replica_; }
+  [[nodiscard]] MemoryJournal& history() { return history_; }
+  [[nodiscard]] InlineReplayer& replica() { return replica_; }
 
  private:
   static Genesis genesis() {
@@ -101,8 +101,8 @@ class BankTest {
 
   MessageBuilder builder_{65536};
   ByteRing replies_{1U << 20U};
-  MemoryHistory history_;
-  Replica replica_;
+  MemoryJournal history_;
+  InlineReplayer replica_;
   std::uint64_t request_ = 0;
   bool peeked_ = false;
 };
@@ -155,7 +155,7 @@ TEST_CASE("the same history gives the same roots, effects and chain with any num
   BankTest test;
   for (int i = 0; i < 40; ++i) test.send<Deposit>(static_cast<unsigned>(i % 8), i - 3);
   for (const std::uint32_t executors : {1U, 2U, 4U}) {
-    Replica again(application<Bank>(), test.history().genesis(), {.executors = executors});
+    InlineReplayer again(application<Bank>(), test.history().genesis(), {.executors = executors});
     for (std::size_t i = 0; i < test.history().size(); ++i) again.run(test.history().batch(i));
     CHECK(again.end() == test.replica().end());
     CHECK(again.checkpoints() == test.replica().checkpoints());

@@ -17,7 +17,7 @@ constexpr std::size_t reply_ring_bytes = 4U << 20;
 constexpr std::size_t query_ring_bytes = 1U << 20;
 
 /// A mail ring must hold the longest message twice; four times lets a sender run ahead.
-std::size_t mail_ring_bytes(const Genesis& genesis) {
+std::size_t message_ring_bytes(const Genesis& genesis) {
   return std::bit_ceil(std::size_t{4} * effect_bytes(genesis.message_bytes));
 }
 
@@ -36,19 +36,19 @@ std::string gib(std::uint64_t bytes) {
 /// overcommitment and what lies in the process already.
 Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) {
   const std::uint64_t shard_bytes = Shard::reserved_bytes(genesis);
-  const std::uint64_t mail_bytes = 2 * Mailbox::reserved_bytes(genesis);
+  const std::uint64_t actor_message_bytes = 2 * Mailbox::reserved_bytes(genesis);
   std::vector<Region> held;
   for (std::uint64_t i = 0; i != std::uint64_t{genesis.shards} + executors; ++i) {
-    auto region = Region::reserve(i < genesis.shards ? shard_bytes : mail_bytes, "shards and mail");
+    auto region = Region::reserve(i < genesis.shards ? shard_bytes : actor_message_bytes, "shards and mail");
     if (!region)
       return fail(
           ErrorCode::full,
           fmt::format("{} shards ([genesis]) on {} executors ([threads]) need {} of address space, of which next "
                       "to nothing becomes memory, but this host gives {}; begin with fewer shards, raise "
                       "`ulimit -v`, or set vm.overcommit_memory to 0 or 1",
-                      genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * mail_bytes),
+                      genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
                       gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
-                          (i < genesis.shards ? 0 : i - genesis.shards) * mail_bytes)));
+                          (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
     held.push_back(std::move(*region));
   }
   return {};
@@ -60,11 +60,11 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
   const std::uint64_t executors = options.executors;
   std::uint64_t bytes = std::uint64_t{options.slabs} * options.max_batch_bytes;
   bytes += executors * options.perimeters * (reply_ring_bytes + query_ring_bytes);
-  if (application.has_sends()) bytes += executors * (executors - 1) * mail_ring_bytes(genesis);
+  if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes(genesis);
   return bytes;
 }
 
-Result<void> Execution::require_room(const Application& application, const Genesis& genesis, const Options& options) {
+Result<void> Execution::require_capacity(const Application& application, const Genesis& genesis, const Options& options) {
   const std::uint64_t bytes = memory_bytes(application, genesis, options);
   if (bytes > memory_of_host() / memory_share)
     return fail(
@@ -85,9 +85,9 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .max_batch_bytes = options.max_batch_bytes,
              .executors = options.executors,
              .last_index = options.last_index}),
-      board_(genesis.shards, options.executors, genesis_digest(genesis)),
+      collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
-  if (options.executors > 1 && application.has_sends()) mail_.emplace(options.executors, mail_ring_bytes(genesis));
+  if (options.executors > 1 && application.has_sends()) mail_.emplace(options.executors, message_ring_bytes(genesis));
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
     replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes));
@@ -103,13 +103,13 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       parts.replies.push_back(&replies(i, p));
       parts.queries.push_back(&queries(i, p));
     }
-    parts.board = &board_;
+    parts.collector = &collector_;
     parts.due = &due_[i];
     parts.skips = options.skips;
-    parts.breadcrumb = options.breadcrumbs != nullptr ? options.breadcrumbs + i : nullptr;
+    parts.crash_marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr;
     if (options.sweep.quota_bytes != 0) {
-      sweeps_.push_back(std::make_unique<ShardSweep>(snapshots_, options.sweep));
-      parts.sweep = sweeps_.back().get();
+      captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.sweep));
+      parts.sweep = captures_.back().get();
     }
     executors_.push_back(std::make_unique<Executor>(parts));
     agents_.push_back(std::make_unique<ExecutorAgent>(*executors_.back(), pool_, i));
@@ -141,7 +141,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
         return fail(restored.error().code, fmt::format("{}: {}", snapshot.path(), restored.error().message));
     }
   }
-  const HistoryPosition position = position_of(snapshot.header());
+  const JournalPosition position = position_of(snapshot.header());
   for (const auto& executor : executors_) executor->resume(position);
   const Checkpoint restored = end(batch_at(position));
   if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};

@@ -21,8 +21,8 @@
 #include "runtime/executor/executor.hpp"
 #include "runtime/executor/executor_agent.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/mail.hpp"
-#include "runtime/executor/shard_sweep.hpp"
+#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -35,15 +35,15 @@ class Execution {
     std::uint32_t slabs = 16;      ///< a power of two
     std::uint32_t max_batch_bytes = 1U << 20;
     std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending (journal/repair/skips.hpp)
-    Breadcrumb* breadcrumbs = nullptr;      ///< one an executor
+    CrashMarker* crash_markers = nullptr;      ///< one an executor
     /// How an executor gives snapshots away; without a quota none can be taken.
-    ShardSweep::Options sweep{.quota_bytes = 0};
+    SnapshotCapture::Options sweep{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< the batch whose state restore() will bring; 0: it begins at the first
   };
 
   /// Whether this host has the memory and the address space, found out without keeping any: for want of it the
   /// constructor ends the process. Errors say how much it would take and what to lower.
-  [[nodiscard]] static Result<void> require_room(const Application& application, const Genesis& genesis,
+  [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
                                                  const Options& options);
 
   /// `application` outlives it.
@@ -56,11 +56,11 @@ class Execution {
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
 
   /// What snapshots are arranged by; null without a quota for them.
-  [[nodiscard]] SnapshotControl* snapshots() { return sweeps_.empty() ? nullptr : &snapshots_; }
-  [[nodiscard]] ByteRing& swept(std::uint32_t executor) { return sweeps_[executor]->ring(); }
+  [[nodiscard]] SnapshotControl* snapshots() { return captures_.empty() ? nullptr : &snapshots_; }
+  [[nodiscard]] ByteRing& swept(std::uint32_t executor) { return captures_[executor]->ring(); }
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
-  [[nodiscard]] CheckpointBoard& board() { return board_; }
+  [[nodiscard]] CheckpointCollector& collector() { return collector_; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
@@ -97,13 +97,13 @@ class Execution {
   Genesis genesis_;
   Options options_;
   BatchPool pool_;
-  CheckpointBoard board_;
-  std::optional<MailRings> mail_;  // only where executors send to each other
+  CheckpointCollector collector_;
+  std::optional<MessageRings> mail_;  // only where executors send to each other
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
   SnapshotControl snapshots_;
-  std::vector<std::unique_ptr<ShardSweep>> sweeps_;
+  std::vector<std::unique_ptr<SnapshotCapture>> captures_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<ExecutorAgent>> agents_;
 };

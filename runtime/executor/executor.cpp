@@ -20,7 +20,7 @@ const Frame& frame_at(std::span<const std::byte> bytes) {
 Executor::Executor(const Options& options)
     : options_(options),
       host_(*options.application, options.genesis, options.index, options.executors),
-      desk_(host_, options.genesis),
+      session_manager_(host_, options.genesis),
       meets_(options.executors > 1 && options.application->has_sends()) {
   const std::size_t longest = effect_bytes(options.genesis.message_bytes);
   for (const ByteRing* ring : options_.replies) {
@@ -61,12 +61,12 @@ void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
-  carrying_.assign(carried_.rbegin(), carried_.rend());
-  carried_.clear();
+  carrying_.assign(deferred_.rbegin(), deferred_.rend());
+  deferred_.clear();
   due_.clear();
   next_due_ = 0;
   while (host_.earliest_deadline_ns() <= batch_.first_time_ns) due_.push_back(host_.timers().pop());
-  phase_ = Phase::carried;
+  phase_ = Phase::deferred;
 }
 
 /// One move of the state machine; false when it has to wait for somebody.
@@ -74,8 +74,8 @@ bool Executor::advance() {
   switch (phase_) {
     case Phase::idle:
       return true;
-    case Phase::carried:
-      run_carried();
+    case Phase::deferred:
+      run_deferred();
       return true;
     case Phase::timers:
       run_timers();
@@ -83,7 +83,7 @@ bool Executor::advance() {
     case Phase::records:
       return run_records();
     case Phase::mail:
-      return run_mail();
+      return run_messages();
     case Phase::close_round:
       return close_round();
     case Phase::meet:
@@ -100,13 +100,13 @@ bool Executor::advance() {
   return false;
 }
 
-void Executor::run_carried() {
+void Executor::run_deferred() {
   if (!frames_.empty()) {
     const std::span<const std::byte> frame = frames_.first(effect_bytes(frame_at<EffectHeader>(frames_).length));
     frames_ = frames_.subspan(frame.size());
     deliver_frame(frame, batch_.first_time_ns);
     if (!frames_.empty()) return;
-    host_.shard(carrying_.back()).drop_carried();
+    host_.shard(carrying_.back()).drop_deferred();
     carrying_.pop_back();
     return;
   }
@@ -114,7 +114,7 @@ void Executor::run_carried() {
     phase_ = Phase::timers;
     return;
   }
-  frames_ = host_.shard(carrying_.back()).carried();
+  frames_ = host_.shard(carrying_.back()).deferred();
 }
 
 void Executor::run_timers() {
@@ -137,7 +137,7 @@ bool Executor::run_records() {
         break;
       case RecordKind::session_open:
       case RecordKind::session_close:
-        outbox_ = desk_.take_record(*record);
+        outbox_ = session_manager_.take_record(*record);
         break;
       case RecordKind::skip:
         LOCKSTEP_ASSERT(is_skipped(record->header->key), "an order to skip was met that nobody had looked ahead for");
@@ -158,8 +158,8 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
   const Home home = home_of(target, options_.genesis.shards);
   if (!host_.owns(home.shard)) return;
   const bool durable = is_durable(header.session);
-  if (durable && !desk_.admit(header, home.shard)) {
-    outbox_ = desk_.told();
+  if (durable && !session_manager_.admit(header, home.shard)) {
+    outbox_ = session_manager_.told();
     outbox_shard_ = home.shard;
     return;
   }
@@ -173,16 +173,16 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
                           .origin = home.shard};
   deliver(delivery, home);
   if (durable) {
-    outbox_ = desk_.settle(delivery, outbox_);
+    outbox_ = session_manager_.settle(delivery, outbox_);
   } else if (outbox_.empty()) {
     report_nothing(header.session, header.request);
   }
 }
 
-bool Executor::run_mail() {
+bool Executor::run_messages() {
   Mailbox& mail = mail_[(round_ - 1) % 2];
-  while (next_mail_ < mail.entries().size()) {
-    const EffectHeader& effect = *mail.entries()[next_mail_++].effect;
+  while (next_message_ < mail.entries().size()) {
+    const EffectHeader& effect = *mail.entries()[next_message_++].effect;
     deliver_frame({reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length)}, effect.cause_time_ns);
     if (!flush()) return false;
   }
@@ -216,7 +216,7 @@ bool Executor::meet() {
   ++round_;
   ++batch_round_;
   sent_ = false;
-  next_mail_ = 0;
+  next_message_ = 0;
   if (!any_sent) {
     phase_ = Phase::settle;
     return true;
@@ -230,34 +230,34 @@ bool Executor::meet() {
 void Executor::carry() {
   Mailbox& mail = mail_[(round_ - 1) % 2];
   const std::span<const Mailbox::Entry> entries = mail.entries();
-  if (next_carry_ == entries.size()) {
+  if (next_deferred_ == entries.size()) {
     mail.clear();
-    next_carry_ = 0;
+    next_deferred_ = 0;
     phase_ = Phase::checkpoint;
     return;
   }
-  const std::uint32_t number = entries[next_carry_].shard;
-  if (carried_.empty() || carried_.back() != number) {
+  const std::uint32_t number = entries[next_deferred_].shard;
+  if (deferred_.empty() || deferred_.back() != number) {
     std::uint64_t bytes = 0;
-    std::size_t end = next_carry_;
+    std::size_t end = next_deferred_;
     while (end < entries.size() && entries[end].shard == number) {
       const std::size_t frame = effect_bytes(entries[end].effect->length);
-      if (bytes + frame > options_.genesis.shard_mail_bytes) break;
+      if (bytes + frame > options_.genesis.shard_deferred_bytes) break;
       bytes += frame;
       ++end;
     }
-    host_.shard(number).carry(entries.subspan(next_carry_, end - next_carry_));
-    carried_.push_back(number);
-    next_carry_ = end;
+    host_.shard(number).carry(entries.subspan(next_deferred_, end - next_deferred_));
+    deferred_.push_back(number);
+    next_deferred_ = end;
     return;
   }
-  outbox_ = host_.drop(*entries[next_carry_++].effect, number, TrapKind::shard_budget);
+  outbox_ = host_.drop(*entries[next_deferred_++].effect, number, TrapKind::shard_budget);
   outbox_shard_ = number;
 }
 
 /// No mail is left anywhere, so what has not been answered never will be.
 void Executor::settle() {
-  outbox_ = desk_.next_unanswered();
+  outbox_ = session_manager_.next_outstanding();
   if (outbox_.empty()) {
     phase_ = Phase::checkpoint;
   } else {
@@ -266,13 +266,13 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
-  if (options_.board != nullptr &&
+  if (options_.collector != nullptr &&
       is_checkpoint(batch_.first_seq, batch_.record_count, options_.genesis.checkpoint_interval)) {
-    const std::optional<CheckpointBoard::Slot> slot = options_.board->open(options_.index);
+    const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);
     if (!slot) return false;
     if (options_.index == 0) *slot->batch = batch_;
     digest_shards(slot->shards);
-    options_.board->publish(options_.index);
+    options_.collector->publish(options_.index);
     if (take_snapshot_ && options_.sweep != nullptr) options_.sweep->begin(batch_.index, host_);
   }
   finish();
@@ -286,34 +286,34 @@ void Executor::finish() {
   publish_due();
 }
 
-void Executor::resume(const HistoryPosition& position) {
+void Executor::resume(const JournalPosition& position) {
   executed_ns_ = position.time_ns;
   executed_seq_ = position.seq;
   for (const std::uint32_t number : host_.owned())
-    if (!host_.shard(number).carried().empty()) carried_.push_back(number);
-  desk_.resume();
+    if (!host_.shard(number).deferred().empty()) deferred_.push_back(number);
+  session_manager_.resume();
   publish_due();
 }
 
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
   // Who waits for an answer that never comes is told so in a batch that carries no mail.
-  const bool at_once = !carried_.empty() || desk_.has_waiting();
-  const std::int64_t due_ns = at_once ? NextDue::mail_carried : host_.earliest_deadline_ns();
+  const bool at_once = !deferred_.empty() || session_manager_.has_waiting();
+  const std::int64_t due_ns = at_once ? NextDue::messages_deferred : host_.earliest_deadline_ns();
   // Pairs with the sequencer's acquire load, once it has seen this executor's cursor.
   options_.due->time_ns.store(due_ns, std::memory_order_release);
 }
 
-int Executor::answer_queries() {
+int Executor::serve_queries() {
   if (phase_ != Phase::idle) return 0;
-  int answered = 0;
+  int replied = 0;
   for (ByteRing* ring : options_.queries) {
     while (flush()) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       const auto& query = frame_at<QueryFrame>(frame);
       const Address target{query.actor_type, 0, query.key};
-      outbox_ = host_.answer({.target = target,
+      outbox_ = host_.reply({.target = target,
                               .message_type = query.message_type,
                               .payload = frame.subspan(sizeof(QueryFrame), query.length),
                               .cause_seq = executed_seq_,
@@ -327,12 +327,12 @@ int Executor::answer_queries() {
         outbox_ = outbox_.first(effect_bytes(frame_at<EffectHeader>(outbox_).length));
       }
       ring->release();
-      ++answered;
+      ++replied;
     }
     ring->flush();
   }
   publish();
-  return answered;
+  return replied;
 }
 
 void Executor::digest_shards(std::span<ShardDigests> shards) {
@@ -345,7 +345,7 @@ void Executor::digest_shards(std::span<ShardDigests> shards) {
 void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns) {
   const auto& effect = frame_at<EffectHeader>(frame);
   if (effect.kind != EffectKind::send) {
-    outbox_ = desk_.take_mail(effect);
+    outbox_ = session_manager_.take_messages(effect);
     outbox_shard_ = effect.origin;
     ++progress_;
     return;
@@ -365,13 +365,13 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
 void Executor::deliver(const Delivery& delivery, const Home& home) {
   outbox_shard_ = home.shard;
   if (is_skipped(delivery.cause_seq)) {
-    outbox_ = host_.refuse(delivery, home, TrapKind::skipped);
+    outbox_ = host_.reject(delivery, home, TrapKind::skipped);
     ++progress_;
     return;
   }
-  if (options_.breadcrumb != nullptr) options_.breadcrumb->enter(delivery.cause_seq);
+  if (options_.crash_marker != nullptr) options_.crash_marker->enter(delivery.cause_seq);
   outbox_ = host_.deliver(delivery, home, batch_.index);
-  if (options_.breadcrumb != nullptr) options_.breadcrumb->leave();
+  if (options_.crash_marker != nullptr) options_.crash_marker->leave();
   ++handlers_run_;
   ++progress_;
 }

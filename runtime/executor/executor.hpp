@@ -27,13 +27,13 @@
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/breadcrumb.hpp"
+#include "runtime/executor/crash_marker.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/mail.hpp"
+#include "runtime/executor/actor_messages.hpp"
 #include "runtime/core/next_due.hpp"
-#include "runtime/executor/session_desk.hpp"
-#include "runtime/executor/shard_sweep.hpp"
+#include "runtime/executor/session_manager.hpp"
+#include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
@@ -46,13 +46,13 @@ class Executor {
     Genesis genesis = {};
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
-    MailRings* mail = nullptr;            ///< needed if there are several executors and the application sends
+    MessageRings* mail = nullptr;            ///< needed if there are several executors and the application sends
     std::vector<ByteRing*> replies = {};  ///< ReplyFrames, one ring a perimeter
     std::vector<ByteRing*> queries = {};  ///< QueryFrames, one ring a perimeter
-    CheckpointBoard* board = nullptr;
+    CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
-    ShardSweep* sweep = nullptr;            ///< gives snapshots away
-    Breadcrumb* breadcrumb = nullptr;       ///< the seq in execution is left here
+    SnapshotCapture* sweep = nullptr;            ///< gives snapshots away
+    CrashMarker* crash_marker = nullptr;       ///< the seq in execution is left here
     std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending
   };
 
@@ -70,13 +70,13 @@ class Executor {
     return host_.restore_arena(number, actor_type, key, image_bytes, fill);
   }
   void restore_effects(std::uint32_t number, const Digest& effects) { host_.shard(number).effects = effects; }
-  void resume(const HistoryPosition& position);
+  void resume(const JournalPosition& position);
 
   /// Where Context::log() goes from the next batch on; null, as at first: nowhere. Between batches.
   void log_to(LogSink* sink) { host_.log_to(sink); }
 
   /// Answers queries that have come, between batches; returns how many. Does nothing while a batch is under way.
-  int answer_queries();
+  int serve_queries();
 
   /// Gives away some of a snapshot under way, between batches; returns how much. Does nothing while a batch is under
   /// way.
@@ -100,7 +100,7 @@ class Executor {
  private:
   enum class Phase : std::uint8_t {
     idle,
-    carried,
+    deferred,
     timers,
     records,
     mail,
@@ -122,11 +122,11 @@ class Executor {
 
   void begin(const BatchView& batch);
   [[nodiscard]] bool advance();
-  void run_carried();
+  void run_deferred();
   void run_timers();
   [[nodiscard]] bool run_records();
   void run_request(const RecordHeader& header, std::span<const std::byte> payload);
-  [[nodiscard]] bool run_mail();
+  [[nodiscard]] bool run_messages();
   [[nodiscard]] bool close_round();
   [[nodiscard]] bool meet();
   void carry();
@@ -141,15 +141,15 @@ class Executor {
   void report_nothing(std::uint64_t route, std::uint64_t request);
   [[nodiscard]] bool flush();
   [[nodiscard]] bool put(const EffectHeader& effect);
-  [[nodiscard]] bool put_session_answer(const EffectHeader& effect);
-  [[nodiscard]] bool put_frame(const SessionDesk::Recipient& to, const EffectHeader& effect);
-  [[nodiscard]] bool put_mail(const EffectHeader& effect);
+  [[nodiscard]] bool put_session_reply(const EffectHeader& effect);
+  [[nodiscard]] bool put_frame(const SessionManager::Recipient& to, const EffectHeader& effect);
+  [[nodiscard]] bool put_message(const EffectHeader& effect);
   void publish();
   void take_inbound();
 
   Options options_;
   ActorHost host_;
-  SessionDesk desk_;
+  SessionManager session_manager_;
   bool meets_;
   std::vector<Peer> peers_;
 
@@ -167,11 +167,11 @@ class Executor {
   // Rounds. Mail sent in round n waits in mail_[n mod 2] and is handled in round n + 1.
   std::uint64_t round_ = 0;
   Mailbox mail_[2] = {Mailbox(options_.genesis), Mailbox(options_.genesis)};
-  std::size_t next_mail_ = 0;
+  std::size_t next_message_ = 0;
   bool sent_ = false;
   std::size_t next_marker_ = 0;
-  std::size_t next_carry_ = 0;
-  std::vector<std::uint32_t> carried_;  // shards that carry mail into the next batch
+  std::size_t next_deferred_ = 0;
+  std::vector<std::uint32_t> deferred_;  // shards that carry mail into the next batch
 
   EffectHeader nothing_;
   std::span<const std::byte> outbox_;  // effects of the last handler that are not delivered yet

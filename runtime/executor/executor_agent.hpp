@@ -22,7 +22,7 @@ class ExecutorAgent final : public Agent {
 
  private:
   /// Batches of one turn, so that agents that share the thread get their turns.
-  static constexpr int batches_per_turn = 4;
+  static constexpr int batches_per_poll = 4;
 
   Executor& executor_;
   BatchPool& pool_;

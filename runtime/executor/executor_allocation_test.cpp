@@ -6,7 +6,7 @@
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
 #include "runtime/executor/executor.hpp"
-#include "replay/memory_history.hpp"
+#include "replay/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep {
@@ -50,7 +50,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   constexpr std::uint64_t messages = 1'000'000;
   const Genesis genesis{
       .application = application<Busy>().digest(), .checkpoint_interval = 1024, .shard_memory_bytes = 1U << 30U};
-  MemoryHistory history(genesis, 0, 0);
+  MemoryJournal history(genesis, 0, 0);
   MessageBuilder builder(4096);
   for (std::uint64_t i = 0; i < batches * per_batch; ++i) {
     history.add({.target = ref<Busy>(i % 100).address(),
@@ -60,8 +60,8 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
   ByteRing replies(1U << 20U);
-  CheckpointBoard board(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .board = &board});
+  CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
+  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
   LineCounter lines;
   executor.log_to(&lines);
   std::uint64_t while_running = 0;
@@ -73,7 +73,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
       while_running += heap_count().allocations - before;
       while (!replies.peek().empty()) replies.release();
     }
-    while (board.poll()) continue;
+    while (collector.poll()) continue;
   };
   for (std::size_t i = 0; i < history.size(); ++i) run(i);  // takes what it needs for good
   while_running = 0;
@@ -92,7 +92,7 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
   constexpr std::uint64_t batches = 60;
   const Genesis genesis{
       .application = application<Busy>().digest(), .checkpoint_interval = 1024, .shard_memory_bytes = 1U << 30U};
-  MemoryHistory history(genesis, 0, 0);
+  MemoryJournal history(genesis, 0, 0);
   std::vector<std::uint64_t> numbers;
   numbers.reserve(sessions);
   for (std::uint64_t i = 0; i < sessions; ++i) {
@@ -112,9 +112,9 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
   ByteRing replies(1U << 20U);
-  CheckpointBoard board(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .board = &board});
-  std::uint64_t answers = 0;
+  CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
+  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
+  std::uint64_t responses = 0;
   std::uint64_t while_running = 0;
   for (std::size_t i = 0; i < history.size(); ++i) {
     bool done = false;
@@ -123,12 +123,12 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
       done = executor.step(history.batch(i));
       // The first half takes what it needs for good.
       if (i > history.size() / 2) while_running += heap_count().allocations - before;
-      for (; !replies.peek().empty(); replies.release()) ++answers;
+      for (; !replies.peek().empty(); replies.release()) ++responses;
     }
-    while (board.poll()) continue;
+    while (collector.poll()) continue;
   }
   CHECK(while_running == 0);
-  CHECK(answers >= batches * per_batch);
+  CHECK(responses >= batches * per_batch);
 }
 
 }  // namespace

@@ -23,8 +23,8 @@ Outcome outcome_of(EffectKind kind) {
       return Outcome::reply;
     case EffectKind::trap:
       return Outcome::trapped;
-    case EffectKind::refusal:
-      return Outcome::refused;
+    case EffectKind::rejection:
+      return Outcome::rejected;
     case EffectKind::session:
       return Outcome::session;
     case EffectKind::nothing:
@@ -35,7 +35,7 @@ Outcome outcome_of(EffectKind kind) {
 }
 
 /// What is told of a session that answers a frame of the connection; other events come unasked.
-bool answers_a_frame(SessionEvent event) {
+bool replies_to_frame(SessionEvent event) {
   return event != SessionEvent::moved && event != SessionEvent::expired;
 }
 
@@ -54,29 +54,29 @@ bool Executor::flush() {
 }
 
 bool Executor::put(const EffectHeader& effect) {
-  if (effect.kind == EffectKind::send) return put_mail(effect);
+  if (effect.kind == EffectKind::send) return put_message(effect);
   if (effect.kind == EffectKind::session) {
-    const bool answers = answers_a_frame(static_cast<SessionEvent>(effect.detail));
-    return put_frame({.route = effect.request, .answers = answers ? 1U : 0U}, effect);
+    const bool responses = replies_to_frame(static_cast<SessionEvent>(effect.detail));
+    return put_frame({.route = effect.request, .responses = responses ? 1U : 0U}, effect);
   }
-  if (is_durable(effect.session)) return put_session_answer(effect);
-  return put_frame({.route = effect.session, .answers = 1}, effect);
+  if (is_durable(effect.session)) return put_session_reply(effect);
+  return put_frame({.route = effect.session, .responses = 1}, effect);
 }
 
 /// Only the shard that a request came to answers its client.
-bool Executor::put_session_answer(const EffectHeader& effect) {
+bool Executor::put_session_reply(const EffectHeader& effect) {
   if (effect.origin != outbox_shard_) {
     // What was dropped after the last round travels no more; its client is answered when no mail is carried.
-    return phase_ == Phase::carry || put_mail(effect);
+    return phase_ == Phase::carry || put_message(effect);
   }
-  const SessionDesk::Recipient* const to = desk_.recipient(effect);
+  const SessionManager::Recipient* const to = session_manager_.recipient(effect);
   if (to == nullptr) return true;
   if (!put_frame(*to, effect)) return false;
-  desk_.delivered();
+  session_manager_.delivered();
   return true;
 }
 
-bool Executor::put_frame(const SessionDesk::Recipient& to, const EffectHeader& effect) {
+bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
   if (to.route == 0 || options_.replies.empty()) return true;
   std::size_t perimeter = perimeter_of(to.route);
   if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // of a node that had more
@@ -91,14 +91,14 @@ bool Executor::put_frame(const SessionDesk::Recipient& to, const EffectHeader& e
                  .message_type = effect.message_type,
                  .length = effect.length,
                  .outcome = outcome_of(effect.kind),
-                 .answers = static_cast<std::uint16_t>(to.answers),
+                 .responses = static_cast<std::uint16_t>(to.responses),
                  .detail = effect.kind == EffectKind::trap ? static_cast<std::uint32_t>(effect.trap)
                                                            : std::uint32_t{effect.detail}};
   std::memcpy(room.data() + sizeof(ReplyFrame), &effect + 1, effect.length);
   return true;
 }
 
-bool Executor::put_mail(const EffectHeader& effect) {
+bool Executor::put_message(const EffectHeader& effect) {
   const std::span frame(reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length));
   const std::uint32_t shard = receiving_shard(effect, options_.genesis.shards);
   const std::uint32_t owner = executor_of(shard, options_.executors);

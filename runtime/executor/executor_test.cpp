@@ -9,7 +9,7 @@
 #include <vector>
 
 #include "runtime/core/frames.hpp"
-#include "replay/replica.hpp"
+#include "replay/inline_replayer.hpp"
 #include "runtime/testing/workload.hpp"
 
 namespace lockstep {
@@ -32,14 +32,14 @@ struct Reply {
 /// A replica whose replies are collected.
 struct Run {
   explicit Run(std::uint32_t executors, const Genesis& genesis = workload_genesis(),
-               std::size_t mail_bytes = tiny_ring_bytes)
-      : replica(workload(), genesis, {.executors = executors, .mail_ring_bytes = mail_bytes, .replies = &ring}) {}
+               std::size_t actor_message_bytes = tiny_ring_bytes)
+      : replica(workload(), genesis, {.executors = executors, .message_ring_bytes = actor_message_bytes, .replies = &ring}) {}
 
   void run(const BatchView& batch) {
     replica.run(batch, [this] { drain(); });
     drain();
   }
-  void run(const MemoryHistory& history) {
+  void run(const MemoryJournal& history) {
     for (std::size_t i = 0; i < history.size(); ++i) run(history.batch(i));
   }
   void drain() {
@@ -70,7 +70,7 @@ struct Run {
 
   alignas(16) mutable std::byte aligned[1024];
   ByteRing ring{1024};
-  Replica replica;
+  InlineReplayer replica;
   std::vector<Reply> replies;
 };
 
@@ -98,7 +98,7 @@ TEST_CASE("state, effects and replies do not depend on how many executors there 
 struct Single {
   explicit Single(const Genesis& genesis = workload_genesis()) : run(1, genesis) {
     run.run(load.history().batch(0));
-    ask(Op::answer);
+    ask(Op::response);
     before = run.replica.end();
   }
   void ask(Op op, std::uint64_t a = 0, std::uint64_t b = 0, std::string_view text = "text") {
@@ -171,7 +171,7 @@ TEST_CASE("an actor whose first handler traps was never created") {
   run.run(load.seal());
   CHECK(run.last_trap() == TrapKind::exception);
   CHECK(run.replica.end().root == empty);
-  load.add(Op::answer, 5, 0, 0);
+  load.add(Op::response, 5, 0, 0);
   run.run(load.seal());
   CHECK(run.last<Done>().a() == 2);  // start() and this
 }
@@ -181,7 +181,7 @@ TEST_CASE("a message to an unknown actor type, or one it does not receive, traps
   Workload load(1);
   run.run(load.history().batch(0));
   const Digest empty = run.replica.end().root;
-  MemoryHistory& history = load.history();
+  MemoryJournal& history = load.history();
   MessageBuilder builder(1024);
   history.add({.target = {name_id("nobody"), 0, 1},
                .message_type = message_id<Do>,
@@ -219,11 +219,11 @@ TEST_CASE("the shard's budget of a batch stops what single limits do not") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = genesis.handler_effects;
   Single test(genesis);
-  for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::answer, 1, 0, 0);
+  for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::response, 1, 0, 0);
   test.run.run(test.load.seal());
   CHECK(test.run.last_trap() == TrapKind::shard_budget);
   CHECK(test.run.replies[test.run.replies.size() - 2].outcome == Outcome::reply);
-  test.ask(Op::answer);
+  test.ask(Op::response);
   CHECK(test.run.replies.back().outcome == Outcome::reply);  // the next batch has its own
 }
 
@@ -232,18 +232,18 @@ TEST_CASE("messages that go round for ever are carried over, batch after batch, 
   load.add(Op::pass, 1, 20, 5);
   load.seal();
   for (int i = 0; i < 5; ++i) load.seal();
-  const std::int64_t carried = NextDue::mail_carried;
+  const std::int64_t deferred = NextDue::messages_deferred;
   for (const std::uint32_t executors : {1U, 2U, 4U}) {
     CAPTURE(executors);
     Run run(executors);
     run.run(load.history().batch(0));
     run.run(load.history().batch(1));
-    CHECK(run.replica.next_due_ns() == carried);
+    CHECK(run.replica.next_due_ns() == deferred);
     CHECK(run.replies.empty());
-    const Digest with_mail = run.replica.end().root;
+    const Digest with_messages = run.replica.end().root;
     run.run(load.history().batch(2));
-    CHECK(run.replica.end().root != with_mail);
-    CHECK(run.replica.next_due_ns() == carried);
+    CHECK(run.replica.end().root != with_messages);
+    CHECK(run.replica.next_due_ns() == deferred);
     run.run(load.history().batch(3));
     run.run(load.history().batch(4));
     CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
@@ -254,7 +254,7 @@ TEST_CASE("messages that go round for ever are carried over, batch after batch, 
 
 TEST_CASE("what a shard may not carry comes to nothing, and the client hears of it") {
   Genesis genesis = workload_genesis();
-  genesis.shard_mail_bytes = 4096;
+  genesis.shard_deferred_bytes = 4096;
   genesis.max_rounds = 4;
   genesis.shard_effects = 4096;
   genesis.shard_effect_bytes = 1U << 20U;
@@ -267,7 +267,7 @@ TEST_CASE("what a shard may not carry comes to nothing, and the client hears of 
     return reply.outcome == Outcome::trapped && reply.detail == static_cast<std::uint32_t>(TrapKind::shard_budget);
   });
   CHECK(dropped > 0);
-  CHECK(one.replica.next_due_ns() == NextDue::mail_carried);
+  CHECK(one.replica.next_due_ns() == NextDue::messages_deferred);
   Run two(2, genesis);
   two.run(load.history());
   CHECK(two.replica.end() == one.replica.end());
@@ -296,7 +296,7 @@ TEST_CASE("timers fire in the order of deadline, actor and id, once, and not whe
   Workload load(1);
   run.run(load.history().batch(0));
   const auto alarms = [&](std::uint64_t worker) {
-    load.add(Op::answer, worker, 0, 0);
+    load.add(Op::response, worker, 0, 0);
     run.run(load.seal());
     return run.last<Done>().a();
   };
@@ -329,7 +329,7 @@ TEST_CASE("a timer whose handler traps is gone") {
   CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
   CHECK(test.run.replica.end().effects != before.effects);
   CHECK(test.run.replica.end().root != before.root);  // the timer's slot is free again
-  test.ask(Op::answer);
+  test.ask(Op::response);
   CHECK(test.run.last<Done>().a() == 4);  // start and three requests
 }
 
@@ -368,7 +368,7 @@ struct Asked {
     std::memcpy(room.data(), &query, sizeof query);
     std::memcpy(room.data() + sizeof query, payload.data(), payload.size());
     queries.publish();
-    CHECK(replica.answer_queries() == 1);
+    CHECK(replica.serve_queries() == 1);
     const auto frame = replies.peek();
     REQUIRE_FALSE(frame.empty());
     return *reinterpret_cast<const ReplyFrame*>(frame.data());
@@ -381,7 +381,7 @@ struct Asked {
 
   ByteRing replies{4096};
   ByteRing queries{4096};
-  Replica replica{workload(), workload_genesis(), {.replies = &replies, .queries = &queries}};
+  InlineReplayer replica{workload(), workload_genesis(), {.replies = &replies, .queries = &queries}};
   Workload load{1};
   MessageBuilder builder{1024};
 };
@@ -423,17 +423,17 @@ TEST_CASE("a checkpoint is taken at the end of the first batch that reaches the 
 }
 
 TEST_CASE("a poller that is a board behind holds executors up, and nothing is lost") {
-  CheckpointBoard board(1, 1, {});
-  for (std::uint64_t i = 0; i < CheckpointBoard::slot_count; ++i) {
-    const auto slot = board.open(0);
+  CheckpointCollector collector(1, 1, {});
+  for (std::uint64_t i = 0; i < CheckpointCollector::slot_count; ++i) {
+    const auto slot = collector.open(0);
     REQUIRE(slot);
     slot->batch->index = i + 1;
-    board.publish(0);
+    collector.publish(0);
   }
-  CHECK_FALSE(board.open(0));
-  for (std::uint64_t i = 0; i < CheckpointBoard::slot_count; ++i) CHECK(board.poll()->batch == i + 1);
-  CHECK_FALSE(board.poll());
-  CHECK(board.open(0));
+  CHECK_FALSE(collector.open(0));
+  for (std::uint64_t i = 0; i < CheckpointCollector::slot_count; ++i) CHECK(collector.poll()->batch == i + 1);
+  CHECK_FALSE(collector.poll());
+  CHECK(collector.open(0));
 }
 
 }  // namespace

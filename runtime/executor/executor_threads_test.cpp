@@ -10,7 +10,7 @@
 
 #include "runtime/executor/executor.hpp"
 #include "runtime/core/frames.hpp"
-#include "replay/replica.hpp"
+#include "replay/inline_replayer.hpp"
 #include "runtime/testing/session_workload.hpp"
 
 namespace lockstep {
@@ -27,7 +27,7 @@ std::size_t drain(ByteRing& ring) {
 
 struct Node {
   Node(std::uint32_t executors, const Genesis& genesis)
-      : mail(executors, 2048), board(genesis.shards, executors, genesis_digest(genesis)) {
+      : mail(executors, 2048), collector(genesis.shards, executors, genesis_digest(genesis)) {
     for (std::uint32_t index = 0; index < executors; ++index) {
       replies.push_back(std::make_unique<ByteRing>(2048));
       hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &workload(),
@@ -36,12 +36,12 @@ struct Node {
                                                                    .executors = executors,
                                                                    .mail = &mail,
                                                                    .replies = {replies.back().get()},
-                                                                   .board = &board}));
+                                                                   .collector = &collector}));
     }
   }
 
   /// Runs the whole history, each executor at its own pace, while this thread takes replies and checkpoints.
-  void run(const MemoryHistory& history) {
+  void run(const MemoryJournal& history) {
     std::atomic<std::size_t> finished{0};
     std::vector<std::thread> threads;
     threads.reserve(hosts.size());
@@ -62,11 +62,11 @@ struct Node {
   }
   void take() {
     for (const auto& ring : replies) reply_count += drain(*ring);
-    while (const auto checkpoint = board.poll()) checkpoints.push_back(*checkpoint);
+    while (const auto checkpoint = collector.poll()) checkpoints.push_back(*checkpoint);
   }
 
-  MailRings mail;
-  CheckpointBoard board;
+  MessageRings mail;
+  CheckpointCollector collector;
   std::vector<std::unique_ptr<ByteRing>> replies;
   std::vector<std::unique_ptr<Executor>> hosts;
   std::size_t reply_count = 0;
@@ -74,10 +74,10 @@ struct Node {
 };
 
 /// The history on one executor on this thread, then on several, each on a thread of its own.
-void check(const MemoryHistory& history) {
+void check(const MemoryJournal& history) {
   ByteRing ring(2048);
   std::size_t reply_count = 0;
-  Replica one(workload(), workload_genesis(), {.replies = &ring});
+  InlineReplayer one(workload(), workload_genesis(), {.replies = &ring});
   for (std::size_t i = 0; i < history.size(); ++i) {
     one.run(history.batch(i), [&] { reply_count += drain(ring); });
     reply_count += drain(ring);

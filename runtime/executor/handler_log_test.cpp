@@ -9,8 +9,8 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "runtime/core/frames.hpp"
-#include "replay/memory_history.hpp"
-#include "replay/replica.hpp"
+#include "replay/memory_journal.hpp"
+#include "replay/inline_replayer.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep {
@@ -70,14 +70,14 @@ class History {
   Checkpoint run(LogSink* sink) {
     if (!sealed_) history_.seal(0);
     sealed_ = true;
-    Replica replica(application_, history_.genesis(), {.executors = 1, .log = sink});
+    InlineReplayer replica(application_, history_.genesis(), {.executors = 1, .log = sink});
     for (std::size_t i = 0; i < history_.size(); ++i) replica.run(history_.batch(i));
     return replica.end();
   }
 
  private:
   const Application& application_;
-  MemoryHistory history_;
+  MemoryJournal history_;
   MessageBuilder builder_;
   bool sealed_ = false;
 };

@@ -121,7 +121,7 @@ SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t 
     if (holds(session->requests, index, request)) {
       admission = admit_known(*session, index);
     } else {
-      admission.verdict = insert(*session, request) ? Verdict::fresh : Verdict::no_room;
+      admission.verdict = insert(*session, request) ? Verdict::fresh : Verdict::no_capacity;
     }
   }
   return admission;
@@ -130,8 +130,8 @@ SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t 
 SessionTable::Admission SessionTable::admit_known(Session& session, std::uint32_t index) {
   const SessionRequest& known = session.requests.peek(index);
   switch (known.state) {
-    case SessionRequest::State::answered:
-      return {Verdict::answered,
+    case SessionRequest::State::replied:
+      return {Verdict::replied,
               session.route,
               {known.kind, known.trap, known.message_type, {arena_.at(known.payload), known.length}}};
     case SessionRequest::State::lost:
@@ -153,7 +153,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
   Ring<SessionRequest>& requests = session.requests;
   if (requests.size() == requests.capacity()) {
     const std::uint64_t larger = std::max<std::uint64_t>(2 * std::uint64_t{requests.capacity()}, 2);
-    if (!has_room(larger * sizeof(SessionRequest), arena_.capacity_bytes() / 4 * 3)) return false;
+    if (!has_capacity(larger * sizeof(SessionRequest), arena_.capacity_bytes() / 4 * 3)) return false;
   }
   SessionRequest entry;
   entry.request = request;
@@ -175,8 +175,8 @@ void SessionTable::drop_oldest(Session& session) {
   session.requests.pop_front();
 }
 
-std::optional<SessionTable::Recipient> SessionTable::answer(std::uint64_t number, std::uint64_t request,
-                                                            const Answer& answer) {
+std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number, std::uint64_t request,
+                                                            const Reply& reply) {
   Session* const session = session_of(number);
   if (session == nullptr) return std::nullopt;
   const FinalStep step(arena_);
@@ -184,27 +184,27 @@ std::optional<SessionTable::Recipient> SessionTable::answer(std::uint64_t number
   if (!holds(session->requests, index, request)) return std::nullopt;
   if (session->requests.peek(index).state != SessionRequest::State::running) return std::nullopt;
   SessionRequest& entry = session->requests[index];
-  entry.state = keep(entry, answer) ? SessionRequest::State::answered : SessionRequest::State::lost;
+  entry.state = keep(entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
   return Recipient{session->route, entry.epoch == session->epoch ? entry.waiters : 0U};
 }
 
-bool SessionTable::keep(SessionRequest& entry, const Answer& answer) {
-  entry.kind = answer.kind;
-  entry.trap = answer.trap;
-  entry.message_type = answer.message_type;
-  if (answer.payload.empty()) return true;
-  const auto bytes = static_cast<std::uint32_t>(answer.payload.size());
-  if (!has_room(bytes, arena_.capacity_bytes() / 2)) return false;
+bool SessionTable::keep(SessionRequest& entry, const Reply& reply) {
+  entry.kind = reply.kind;
+  entry.trap = reply.trap;
+  entry.message_type = reply.message_type;
+  if (reply.payload.empty()) return true;
+  const auto bytes = static_cast<std::uint32_t>(reply.payload.size());
+  if (!has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
   entry.payload = arena_.allocate(bytes);
   entry.length = bytes;
   std::byte* const to = arena_.at(entry.payload);
   arena_.before_write(to, bytes);
-  std::memcpy(to, answer.payload.data(), bytes);
+  std::memcpy(to, reply.payload.data(), bytes);
   return true;
 }
 
 /// Whether a block can be had without the image growing beyond `limit_bytes`.
-bool SessionTable::has_room(std::uint64_t bytes, std::uint64_t limit_bytes) const {
+bool SessionTable::has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const {
   const std::uint32_t list = size_class(static_cast<std::uint32_t>(bytes));
   const ArenaHeader& header = std::as_const(arena_).header();
   return !header.free_blocks[list].is_null() || header.high_water_bytes + class_bytes(list) <= limit_bytes;
@@ -266,12 +266,12 @@ void SessionTable::add_place(const Place& place) {
 /// Closes the gap: moves back each place that the gap parts from its home.
 void SessionTable::remove_place(Place* place) {
   const std::size_t mask = places_.size() - 1;
-  auto hole = static_cast<std::size_t>(place - places_.data());
-  places_[hole] = last_ = {};
-  for (std::size_t at = (hole + 1) & mask; places_[at].number != 0; at = (at + 1) & mask) {
-    if (((at - home_of(places_[at].number)) & mask) < ((at - hole) & mask)) continue;
-    places_[hole] = std::exchange(places_[at], Place{});
-    hole = at;
+  auto gap = static_cast<std::size_t>(place - places_.data());
+  places_[gap] = last_ = {};
+  for (std::size_t at = (gap + 1) & mask; places_[at].number != 0; at = (at + 1) & mask) {
+    if (((at - home_of(places_[at].number)) & mask) < ((at - gap) & mask)) continue;
+    places_[gap] = std::exchange(places_[at], Place{});
+    gap = at;
   }
 }
 

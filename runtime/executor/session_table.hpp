@@ -38,7 +38,7 @@ namespace lockstep {
 struct SessionRequest {
   enum class State : std::uint8_t {
     running,   ///< accepted; no answer yet
-    answered,  ///< its answer is kept
+    replied,  ///< its answer is kept
     lost,      ///< answered, but there was no room to keep it
   };
   std::uint64_t request = 0;
@@ -69,12 +69,12 @@ static_assert(sizeof(Session) == 64);
 /// What becomes of a request.
 enum class Verdict : std::uint8_t {
   fresh,       ///< seen for the first time and recorded: it is to run, once
-  answered,    ///< it ran before; here is its answer
+  replied,    ///< it ran before; here is its answer
   attached,    ///< it was accepted before and is not answered yet
   lost,        ///< it ran before, its answer could not be kept
   stale,       ///< the client has said that it wants no answer to it any more; it does not run
   no_session,  ///< it does not run
-  no_room,     ///< there is no memory to remember it by; it does not run
+  no_capacity,     ///< there is no memory to remember it by; it does not run
 };
 
 class SessionTable {
@@ -103,7 +103,7 @@ class SessionTable {
   std::optional<std::uint64_t> close(std::uint64_t number);
 
   /// What an answer is made of; `payload` is valid until the table is next changed.
-  struct Answer {
+  struct Reply {
     EffectKind kind = EffectKind::nothing;
     TrapKind trap = TrapKind::none;
     std::uint32_t message_type = 0;
@@ -112,7 +112,7 @@ class SessionTable {
   struct Admission {
     Verdict verdict = Verdict::fresh;
     std::uint64_t route = 0;  ///< who is told; 0 when there is no session
-    Answer answer = {};       ///< if answered
+    Reply reply = {};       ///< if answered
   };
   /// A request on its way to one of this shard's actors; `ack_distance` as in its record.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
@@ -122,10 +122,10 @@ class SessionTable {
   /// that connection).
   struct Recipient {
     std::uint64_t route = 0;
-    std::uint32_t answers = 0;
+    std::uint32_t replies = 0;
   };
   /// Keeps the answer of a request that runs; nothing when it has one already, or nobody wants it any more.
-  [[nodiscard]] std::optional<Recipient> answer(std::uint64_t session, std::uint64_t request, const Answer& answer);
+  [[nodiscard]] std::optional<Recipient> reply(std::uint64_t session, std::uint64_t request, const Reply& reply);
 
   /// A fresh request whose handler gave no answer, so that it may come from elsewhere.
   void wait(std::uint64_t session, std::uint64_t request);
@@ -163,8 +163,8 @@ class SessionTable {
   [[nodiscard]] Admission admit_known(Session& session, std::uint32_t index);
   [[nodiscard]] bool insert(Session& session, std::uint64_t request);
   void drop_oldest(Session& session);
-  [[nodiscard]] bool keep(SessionRequest& entry, const Answer& answer);
-  [[nodiscard]] bool has_room(std::uint64_t bytes, std::uint64_t limit_bytes) const;
+  [[nodiscard]] bool keep(SessionRequest& entry, const Reply& reply);
+  [[nodiscard]] bool has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const;
   void add_place(const Place& place);
   void remove_place(Place* place);
   void grow_places();

@@ -20,12 +20,12 @@ namespace {
 constexpr std::uint64_t route_a = 0xA;
 constexpr std::uint64_t route_b = 0xB;
 
-SessionTable::Answer reply(std::string_view text) {
+SessionTable::Reply reply(std::string_view text) {
   return {EffectKind::reply, TrapKind::none, 7, std::as_bytes(std::span(text))};
 }
 
-std::string text_of(const SessionTable::Answer& answer) {
-  return {reinterpret_cast<const char*>(answer.payload.data()), answer.payload.size()};
+std::string text_of(const SessionTable::Reply& response) {
+  return {reinterpret_cast<const char*>(response.payload.data()), response.payload.size()};
 }
 
 /// A table with one session, number 5.
@@ -43,22 +43,22 @@ struct One {
 TEST_CASE("a request runs once, and its retry gets the answer it got") {
   One one;
   CHECK(one.ask(1) == Verdict::fresh);
-  const auto recipient = one.table.answer(5, 1, reply("first"));
+  const auto recipient = one.table.response(5, 1, reply("first"));
   REQUIRE(recipient);
   CHECK(recipient->route == route_a);
-  CHECK(recipient->answers == 1);
+  CHECK(recipient->replies == 1);
   const SessionTable::Admission again = one.table.admit(5, 1, 0, 30);
-  CHECK(again.verdict == Verdict::answered);
-  CHECK(text_of(again.answer) == "first");
-  CHECK(again.answer.message_type == 7);
+  CHECK(again.verdict == Verdict::replied);
+  CHECK(text_of(again.response) == "first");
+  CHECK(again.response.message_type == 7);
 }
 
 TEST_CASE("only the first answer counts") {
   One one;
   CHECK(one.ask(1) == Verdict::fresh);
-  CHECK(one.table.answer(5, 1, reply("first")));
-  CHECK_FALSE(one.table.answer(5, 1, reply("second")));
-  CHECK(text_of(one.table.admit(5, 1, 0, 30).answer) == "first");
+  CHECK(one.table.response(5, 1, reply("first")));
+  CHECK_FALSE(one.table.response(5, 1, reply("second")));
+  CHECK(text_of(one.table.admit(5, 1, 0, 30).response) == "first");
 }
 
 TEST_CASE("a retry of what still runs waits for its answer with the others") {
@@ -66,19 +66,19 @@ TEST_CASE("a retry of what still runs waits for its answer with the others") {
   CHECK(one.ask(1) == Verdict::fresh);
   CHECK(one.ask(1) == Verdict::attached);
   CHECK(one.ask(1) == Verdict::attached);
-  CHECK(one.table.answer(5, 1, reply("x"))->answers == 3);
+  CHECK(one.table.response(5, 1, reply("x"))->replies == 3);
 }
 
 TEST_CASE("what was acknowledged is forgotten and never runs again") {
   One one;
   for (std::uint64_t request = 1; request <= 3; ++request) {
     CHECK(one.ask(request) == Verdict::fresh);
-    CHECK(one.table.answer(5, request, reply("x")));
+    CHECK(one.table.response(5, request, reply("x")));
   }
   CHECK(one.ask(4, 1) == Verdict::fresh);  // 1 and 2 are done with
   CHECK(one.ask(2) == Verdict::stale);
-  CHECK(one.ask(3) == Verdict::answered);
-  CHECK_FALSE(one.table.answer(5, 2, reply("late")));
+  CHECK(one.ask(3) == Verdict::replied);
+  CHECK_FALSE(one.table.response(5, 2, reply("late")));
 }
 
 TEST_CASE("a request that comes late, below those that ran, is fresh all the same") {
@@ -99,10 +99,10 @@ TEST_CASE("a resumed session is answered where it resumed, for what was sent the
   CHECK_FALSE(one.table.resume(6, 99, route_b, 40));
   CHECK(one.table.resume(5, 99, route_b, 40) == route_a);
   CHECK(one.ask(2) == Verdict::attached);
-  CHECK(one.table.answer(5, 1, reply("x"))->route == route_b);
-  const auto second = one.table.answer(5, 2, reply("x"));
+  CHECK(one.table.response(5, 1, reply("x"))->route == route_b);
+  const auto second = one.table.response(5, 2, reply("x"));
   CHECK(second->route == route_b);
-  CHECK(second->answers == 1);  // not the copy that the lost connection sent
+  CHECK(second->replies == 1);  // not the copy that the lost connection sent
 }
 
 TEST_CASE("a closed session is unknown and leaves no memory behind") {
@@ -114,7 +114,7 @@ TEST_CASE("a closed session is unknown and leaves no memory behind") {
   CHECK(one.table.open(7, 1, route_a, 10));
   for (std::uint64_t request = 1; request <= 40; ++request) {
     CHECK(one.table.admit(7, request == 40 ? UINT64_MAX : request, 100, 20).verdict == Verdict::fresh);
-    CHECK(one.table.answer(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
+    CHECK(one.table.response(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
   }
   CHECK(one.table.close(7));
   CHECK_FALSE(one.table.close(7));
@@ -126,25 +126,25 @@ TEST_CASE("a closed session is unknown and leaves no memory behind") {
 TEST_CASE("answers that find no room are given, remembered as given, and not kept") {
   One one;
   std::uint64_t request = 0;
-  Verdict seen = Verdict::answered;
-  while (seen == Verdict::answered) {
+  Verdict seen = Verdict::replied;
+  while (seen == Verdict::replied) {
     REQUIRE(one.ask(++request, 1000) == Verdict::fresh);
-    CHECK(one.table.answer(5, request, reply(std::string(60'000, 'x'))));
+    CHECK(one.table.response(5, request, reply(std::string(60'000, 'x'))));
     seen = one.ask(request, 1000);
   }
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
   CHECK(one.arena.arena().header().high_water_bytes <= one.arena.arena().capacity_bytes() / 2);
   CHECK(one.ask(request + 1, 1) == Verdict::fresh);  // acknowledged: there is room again
-  CHECK(one.table.answer(5, request + 1, reply(std::string(60'000, 'y'))));
-  CHECK(one.ask(request + 1, 1) == Verdict::answered);
+  CHECK(one.table.response(5, request + 1, reply(std::string(60'000, 'y'))));
+  CHECK(one.ask(request + 1, 1) == Verdict::replied);
 }
 
 TEST_CASE("a request that could not be remembered does not run, and sessions still open") {
   One one(64U << 10U);
   std::uint64_t request = 0;
   while (one.ask(++request, UINT16_MAX) == Verdict::fresh) REQUIRE(request < 10'000);
-  CHECK(one.ask(request, UINT16_MAX) == Verdict::no_room);
+  CHECK(one.ask(request, UINT16_MAX) == Verdict::no_capacity);
   CHECK(one.ask(request - 1, UINT16_MAX) == Verdict::attached);
   std::uint64_t number = 100;
   while (one.table.open(number, 1, route_a, 10)) ++number;
@@ -162,7 +162,7 @@ TEST_CASE("requests that wait are named in the order of session and number, howe
   }
   CHECK(one.table.admit(4, 9, 0, 10).verdict == Verdict::fresh);
   one.table.wait(4, 9);
-  CHECK(one.table.answer(5, 2, reply("x")));
+  CHECK(one.table.response(5, 2, reply("x")));
   std::vector<SessionTable::Waiting> named;
   while (const auto waiting = one.table.take_waiting()) named.push_back(*waiting);
   CHECK(named == std::vector<SessionTable::Waiting>{{4, 9}, {5, 1}, {5, 3}});
@@ -172,7 +172,7 @@ TEST_CASE("requests that wait are named in the order of session and number, howe
 // The model: what a table promises, in plain containers.
 struct Model {
   struct Known {
-    bool answered = false;
+    bool replied = false;
     std::string text;
   };
   struct Client {
@@ -190,13 +190,13 @@ struct Model {
     if (request < client.ack_below) return Verdict::stale;
     const auto [known, is_new] = client.requests.try_emplace(request);
     if (is_new) return Verdict::fresh;
-    return known->second.answered ? Verdict::answered : Verdict::attached;
+    return known->second.replied ? Verdict::replied : Verdict::attached;
   }
-  bool answer(std::uint64_t session, std::uint64_t request, const std::string& text) {
+  bool response(std::uint64_t session, std::uint64_t request, const std::string& text) {
     const auto found = sessions.find(session);
     if (found == sessions.end()) return false;
     const auto known = found->second.requests.find(request);
-    if (known == found->second.requests.end() || known->second.answered) return false;
+    if (known == found->second.requests.end() || known->second.replied) return false;
     known->second = {true, text};
     return true;
   }
@@ -238,9 +238,9 @@ TEST_CASE("whatever is asked in whatever order, a table answers as its model, at
         case 4:
         case 5: {
           const std::string text(below(8) == 0 ? below(6000) : below(80), static_cast<char>('a' + below(26)));
-          const bool counts = model.answer(session, request, text);
-          CHECK(table.answer(session, request, reply(text)).has_value() == counts);
-          CHECK(twin->answer(session, request, reply(text)).has_value() == counts);
+          const bool counts = model.response(session, request, text);
+          CHECK(table.response(session, request, reply(text)).has_value() == counts);
+          CHECK(twin->response(session, request, reply(text)).has_value() == counts);
           break;
         }
         case 6: {
@@ -257,8 +257,8 @@ TEST_CASE("whatever is asked in whatever order, a table answers as its model, at
           const SessionTable::Admission admission = table.admit(session, request, distance, step);
           CHECK(admission.verdict == expected);
           CHECK(twin->admit(session, request, distance, step).verdict == expected);
-          if (expected == Verdict::answered) {
-            CHECK(text_of(admission.answer) == model.sessions[session].requests[request].text);
+          if (expected == Verdict::replied) {
+            CHECK(text_of(admission.response) == model.sessions[session].requests[request].text);
           }
         }
       }

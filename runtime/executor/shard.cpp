@@ -13,17 +13,17 @@ namespace {
 constexpr std::size_t first_directory_slots = 64;
 
 /// Powers of two, so that blocks of all sizes that were ever needed fit beside each other in twice the largest.
-std::uint32_t mail_block_bytes(std::uint64_t mail_bytes) {
-  return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(mail_bytes, page_bytes)));
+std::uint32_t message_block_bytes(std::uint64_t actor_message_bytes) {
+  return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(actor_message_bytes, page_bytes)));
 }
 
-std::uint64_t mail_arena_bytes(const Genesis& genesis) {
-  return 2 * std::uint64_t{mail_block_bytes(genesis.shard_mail_bytes)} + page_bytes;
+std::uint64_t message_arena_bytes(const Genesis& genesis) {
+  return 2 * std::uint64_t{message_block_bytes(genesis.shard_deferred_bytes)} + page_bytes;
 }
 
 /// Of the shard's own arenas.
 std::uint64_t own_bytes(const Genesis& genesis) {
-  return mail_arena_bytes(genesis) + genesis.shard_session_bytes;
+  return message_arena_bytes(genesis) + genesis.shard_session_bytes;
 }
 
 }  // namespace
@@ -34,8 +34,8 @@ Shard::Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier
       barrier_(barrier),
       memory_(or_stop(ShardMemory::make(own_bytes(genesis) + genesis.shard_memory_bytes, barrier, number))),
       directory_(first_directory_slots) {
-  static_cast<void>(or_stop(memory_->create_arena(mail_arena_bytes(genesis))));
-  static_cast<void>(own_arena().allocate(sizeof(MailHeader)));
+  static_cast<void>(or_stop(memory_->create_arena(message_arena_bytes(genesis))));
+  static_cast<void>(own_arena().allocate(sizeof(ActorMessageHeader)));
   barrier_.commit();
   static_cast<void>(or_stop(memory_->create_arena(genesis.shard_session_bytes)));
   sessions_.emplace(memory_->arena(session_arena));
@@ -85,8 +85,8 @@ void Shard::undo_create(std::uint64_t hash) {
   memory_->undo_create();
 }
 
-Shard::MailHeader& Shard::mail() const {
-  return *reinterpret_cast<MailHeader*>(own_arena().at(Arena::first_block));
+Shard::ActorMessageHeader& Shard::mail() const {
+  return *reinterpret_cast<ActorMessageHeader*>(own_arena().at(Arena::first_block));
 }
 
 void Shard::carry(std::span<const Mailbox::Entry> entries) {
@@ -94,27 +94,27 @@ void Shard::carry(std::span<const Mailbox::Entry> entries) {
   for (const Mailbox::Entry& entry : entries) bytes += effect_bytes(entry.effect->length);
   if (bytes == 0) return;
   Arena& arena = own_arena();
-  const Link frames = arena.allocate(mail_block_bytes(bytes));
+  const Link frames = arena.allocate(message_block_bytes(bytes));
   std::byte* to = arena.at(frames);
   arena.before_write(to, bytes);
   for (const Mailbox::Entry& entry : entries) {
     std::memcpy(to, entry.effect, effect_bytes(entry.effect->length));
     to += effect_bytes(entry.effect->length);
   }
-  arena.before_write(&mail(), sizeof(MailHeader));
+  arena.before_write(&mail(), sizeof(ActorMessageHeader));
   mail() = {frames, 0, bytes};
   barrier_.commit();
 }
 
-std::span<const std::byte> Shard::carried() const {
+std::span<const std::byte> Shard::deferred() const {
   if (mail().bytes == 0) return {};
   return {own_arena().at(mail().frames), mail().bytes};
 }
 
-void Shard::drop_carried() {
+void Shard::drop_deferred() {
   Arena& arena = own_arena();
-  arena.free(mail().frames, mail_block_bytes(mail().bytes));
-  arena.before_write(&mail(), sizeof(MailHeader));
+  arena.free(mail().frames, message_block_bytes(mail().bytes));
+  arena.before_write(&mail(), sizeof(ActorMessageHeader));
   mail() = {};
   barrier_.commit();
 }

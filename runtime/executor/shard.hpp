@@ -22,7 +22,7 @@
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/mail.hpp"
+#include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/memory/shard_memory.hpp"
 
@@ -73,11 +73,11 @@ class Shard {
   /// Running hash over the shard's effects.
   Digest effects;
 
-  /// Keeps `mail` (entries of this shard, in order) for the next batch. It must fit shard_mail_bytes.
+  /// Keeps `mail` (entries of this shard, in order) for the next batch. It must fit shard_deferred_bytes.
   void carry(std::span<const Mailbox::Entry> mail);
   /// The frames of the carried mail, one behind the other.
-  [[nodiscard]] std::span<const std::byte> carried() const;
-  void drop_carried();
+  [[nodiscard]] std::span<const std::byte> deferred() const;
+  void drop_deferred();
 
   [[nodiscard]] SessionTable& sessions() { return *sessions_; }
 
@@ -95,7 +95,7 @@ class Shard {
   [[nodiscard]] Digest state_digest() { return memory_->digest(); }
 
  private:
-  struct MailHeader {  // root of the shard's own arena
+  struct ActorMessageHeader {  // root of the shard's own arena
     Link frames;
     std::uint32_t zero = 0;
     std::uint64_t bytes = 0;
@@ -106,11 +106,11 @@ class Shard {
   };
 
   /// The shard's own arenas come before those of actors_[0], actors_[1], ...
-  static constexpr std::uint32_t mail_arena = 0;
+  static constexpr std::uint32_t message_arena = 0;
   static constexpr std::uint32_t session_arena = 1;
 
-  [[nodiscard]] Arena& own_arena() const { return memory_->arena(mail_arena); }
-  [[nodiscard]] MailHeader& mail() const;
+  [[nodiscard]] Arena& own_arena() const { return memory_->arena(message_arena); }
+  [[nodiscard]] ActorMessageHeader& mail() const;
   void insert(const Slot& slot);
   void grow();
 

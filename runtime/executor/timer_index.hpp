@@ -45,17 +45,17 @@ class TimerIndex {
   /// follows the timers there are, not those there were.
   template <class Alive>
   void sweep(Alive&& alive) {
-    if (heap_.size() < next_sweep_) return;
+    if (heap_.size() < next_capture_) return;
     std::erase_if(heap_, [&](const Entry& entry) { return !alive(entry); });
     std::ranges::make_heap(heap_, std::greater{});
-    next_sweep_ = std::max(first_capacity, 2 * heap_.size());
+    next_capture_ = std::max(first_capacity, 2 * heap_.size());
   }
 
  private:
   static constexpr std::size_t first_capacity = 1024;
 
   std::vector<Entry> heap_;
-  std::size_t next_sweep_ = first_capacity;
+  std::size_t next_capture_ = first_capacity;
 };
 
 }  // namespace lockstep

@@ -23,7 +23,7 @@ constexpr std::uint32_t looks_per_timeout = 4;
 
 }  // namespace
 
-Watchdog::Watchdog(std::span<const Breadcrumb> executors, std::uint32_t timeout_ms)
+Watchdog::Watchdog(std::span<const CrashMarker> executors, std::uint32_t timeout_ms)
     : executors_(executors), timeout_ms_(timeout_ms), thread_([this] { watch(); }) {}
 
 Watchdog::~Watchdog() {

@@ -14,14 +14,14 @@
 #include <span>
 #include <thread>
 
-#include "runtime/executor/breadcrumb.hpp"
+#include "runtime/executor/crash_marker.hpp"
 
 namespace lockstep {
 
 class Watchdog {
  public:
   /// `timeout_ms` is how long one handler may take; it is noticed within a quarter more.
-  Watchdog(std::span<const Breadcrumb> executors, std::uint32_t timeout_ms);
+  Watchdog(std::span<const CrashMarker> executors, std::uint32_t timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;
   Watchdog& operator=(const Watchdog&) = delete;
@@ -29,7 +29,7 @@ class Watchdog {
  private:
   void watch();
 
-  std::span<const Breadcrumb> executors_;
+  std::span<const CrashMarker> executors_;
   std::uint32_t timeout_ms_;
   std::mutex mutex_;
   std::condition_variable ended_;

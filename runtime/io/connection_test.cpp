@@ -101,7 +101,7 @@ TEST_CASE("a connection beyond the limit is closed at once, and a freed place is
     [[maybe_unused]] const ConnectionId kept = server.accept();
     [[maybe_unused]] const ConnectionId other = server.accept();
     const Descriptor third = connect_to(server.port());
-    server.until([&] { return server.reactor().counters().refused_connections == 1; });
+    server.until([&] { return server.reactor().counters().rejected_connections == 1; });
     CHECK(receive_exactly(third.get(), 1).empty());
     first.reset();
     server.until([&] { return server.closes == 1; });
@@ -224,8 +224,8 @@ TEST_CASE("listening where one cannot names the address and the remedy") {
 
   const auto first = network.listen({});
   REQUIRE(first);
-  const auto refused = network.listen(*first);
-  REQUIRE(!refused);
-  CHECK(refused.error().code == ErrorCode::busy);
-  CHECK(refused.error().message.find(first->text() + ": EADDRINUSE") != std::string::npos);
+  const auto rejected = network.listen(*first);
+  REQUIRE(!rejected);
+  CHECK(rejected.error().code == ErrorCode::busy);
+  CHECK(rejected.error().message.find(first->text() + ": EADDRINUSE") != std::string::npos);
 }

@@ -195,7 +195,7 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
     const auto owner = std::this_thread::get_id();
     const std::string path = directory.path + "/spare";
     std::thread::id worker;
-    const auto make_spare = [&](Disk& disk) -> Result<void> {
+    const auto preallocate_segment = [&](Disk& disk) -> Result<void> {
       worker = std::this_thread::get_id();
       auto file = disk.open(path, OpenMode::create_direct);
       if (!file) return std::unexpected(file.error());
@@ -203,7 +203,7 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
       disk.close(*file);
       return filled;
     };
-    reactor->disk().submit_background(make_spare, 7);
+    reactor->disk().submit_background(preallocate_segment, 7);
     std::int64_t result = -1;
     for (bool done = false; !done;) {
       reactor->turn();
@@ -219,7 +219,7 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
     CHECK(std::filesystem::file_size(path) == 64 << 10);
 
     // The file is there already.
-    reactor->disk().submit_background(make_spare, 8);
+    reactor->disk().submit_background(preallocate_segment, 8);
     CHECK(result_of(*reactor, 8) == -EIO);
   });
 }
@@ -290,10 +290,10 @@ TEST_CASE("a directory that somebody holds locked is busy") {
     const auto second = disk.open_directory(directory.path);
     REQUIRE((first && second));
     REQUIRE(disk.lock(*first));
-    const auto refused = disk.lock(*second);
-    REQUIRE(!refused);
-    CHECK(refused.error().code == ErrorCode::busy);
-    CHECK(refused.error().message.find(directory.path) != std::string::npos);
+    const auto rejected = disk.lock(*second);
+    REQUIRE(!rejected);
+    CHECK(rejected.error().code == ErrorCode::busy);
+    CHECK(rejected.error().message.find(directory.path) != std::string::npos);
     disk.close(*first);
     CHECK(disk.lock(*second).has_value());
     disk.close(*second);

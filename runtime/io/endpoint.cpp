@@ -10,19 +10,19 @@ namespace lockstep {
 
 Result<io::Endpoint> parse_endpoint(const std::string& text) {
   const auto colon = text.rfind(':');
-  const auto refuse = [&] {
+  const auto reject = [&] {
     return fail(ErrorCode::usage, fmt::format("'{}' is not an address; write HOST:PORT, as in 127.0.0.1:7070", text));
   };
-  if (colon == std::string::npos) return refuse();
+  if (colon == std::string::npos) return reject();
   const auto digits = text.substr(colon + 1);
   const auto port = parse_decimal<std::uint16_t>(digits);
   if (!port && !digits.empty() && digits.front() != '0' && digits.find_first_not_of("0123456789") == std::string::npos)
     return fail(ErrorCode::usage,
                 fmt::format("'{}': the port must be 0..65535; write HOST:PORT, as in 127.0.0.1:7070", text));
-  if (!port) return refuse();
+  if (!port) return reject();
   std::string host = text.substr(0, colon);
   if (host.size() >= 2 && host.front() == '[' && host.back() == ']') host = host.substr(1, host.size() - 2);
-  if (host.find_first_of(" /\\") != std::string::npos) return refuse();
+  if (host.find_first_of(" /\\") != std::string::npos) return reject();
   return io::Endpoint{host.empty() ? "127.0.0.1" : host, *port};
 }
 

@@ -32,8 +32,8 @@ class EventQueue {
   }
 
   /// Takes back a connection's events that nobody has been handed yet, where `take_back(event)` agrees.
-  template <class TakeBack>
-  void withdraw(ConnectionId connection, TakeBack&& take_back) {
+  template <class Truncation>
+  void withdraw(ConnectionId connection, Truncation&& take_back) {
     std::erase_if(gathered_,
                   [&](const NetworkEvent& event) { return event.connection == connection && take_back(event); });
   }

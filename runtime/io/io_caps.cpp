@@ -13,7 +13,7 @@
 #include "base/system_error.hpp"
 #include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/proc_files.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
 #include "runtime/io/uring/zero_copy.hpp"
 
@@ -81,13 +81,13 @@ class Trial {
     });
   }
 
-  Ring& ring() { return ring_; }
+  IoUring& ring() { return ring_; }
 
  private:
   ReceiveBuffers buffers_;
   BufferRing buffer_ring_;
   Descriptor near_, far_;
-  Ring ring_;
+  IoUring ring_;
 };
 
 Capability present(std::string feature, bool good, std::string instead, std::string remedy) {
@@ -97,7 +97,7 @@ Capability present(std::string feature, bool good, std::string instead, std::str
 
 constexpr const char* newer_kernel = "use Linux 6.1 or newer";
 
-void add_setup(std::vector<Capability>& rows, const Ring& ring) {
+void add_setup(std::vector<Capability>& rows, const IoUring& ring) {
   const unsigned flags = ring.setup_flags();
   rows.push_back({"io_uring", true, setup_flags_text(flags), "", ""});
   rows.push_back(present("deferred completions (DEFER_TASKRUN)", (flags & IORING_SETUP_DEFER_TASKRUN) != 0,
@@ -109,7 +109,7 @@ void add_setup(std::vector<Capability>& rows, const Ring& ring) {
                          (ring.features() & IORING_FEAT_NODROP) != 0, "a larger queue", newer_kernel));
 }
 
-void add_opcodes(std::vector<Capability>& rows, Ring& ring) {
+void add_opcodes(std::vector<Capability>& rows, IoUring& ring) {
   struct Use {
     int opcode;
     const char* feature;
@@ -127,7 +127,7 @@ void add_opcodes(std::vector<Capability>& rows, Ring& ring) {
 }
 
 /// Registered buffers are charged to the user's locked memory; lockstep does without.
-void add_locked_memory(std::vector<Capability>& rows, Ring& ring) {
+void add_locked_memory(std::vector<Capability>& rows, IoUring& ring) {
   constexpr std::size_t trial_bytes = std::size_t{16} << 20;
   const auto memory = std::make_unique<std::byte[]>(trial_bytes);
   const iovec buffer{memory.get(), trial_bytes};
@@ -168,7 +168,7 @@ Result<void> try_multishot_receive() {
 
 std::vector<Capability> probe_io_uring() {
   std::vector<Capability> rows;
-  Ring ring;
+  IoUring ring;
   if (const int result = ring.open(1024, 32768); result != 0) {
     const Error error = ring_unavailable(-result);
     rows.push_back({"io_uring", false, errno_text(-result), "epoll", error.message});

@@ -35,11 +35,11 @@ int in_child(const std::function<int()>& body) {
 
 /// Makes io_uring_setup fail with `error` for this process, as the profiles of container engines do.
 bool forbid_io_uring(int error) {
-  const auto answer = SECCOMP_RET_ERRNO | (static_cast<std::uint32_t>(error) & SECCOMP_RET_DATA);
+  const auto reply = SECCOMP_RET_ERRNO | (static_cast<std::uint32_t>(error) & SECCOMP_RET_DATA);
   sock_filter program[] = {
       {BPF_LD | BPF_W | BPF_ABS, 0, 0, offsetof(seccomp_data, nr)},
       {BPF_JMP | BPF_JEQ | BPF_K, 0, 1, __NR_io_uring_setup},
-      {BPF_RET | BPF_K, 0, 0, answer},
+      {BPF_RET | BPF_K, 0, 0, reply},
       {BPF_RET | BPF_K, 0, 0, SECCOMP_RET_ALLOW},
   };
   const sock_fprog filter{4, program};

@@ -14,12 +14,12 @@ namespace lockstep::io {
 
 Result<std::string> read_private_file(std::string_view what, const std::string& path) {
   constexpr std::size_t limit_bytes = 64U << 10U;
-  const auto refuse = [&](int error) {
+  const auto reject = [&](int error) {
     return fail(ErrorCode::usage, fmt::format("cannot read {} {}: {}", what, path, errno_text(error)));
   };
   const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
   struct stat about{};
-  if (!file.is_open() || ::fstat(file.get(), &about) != 0) return refuse(errno);
+  if (!file.is_open() || ::fstat(file.get(), &about) != 0) return reject(errno);
   if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0)
     return fail(ErrorCode::usage, fmt::format("{} {} may be read by others than its owner; chmod 600 it", what, path));
   std::string text(limit_bytes + 1, '\0');
@@ -27,7 +27,7 @@ Result<std::string> read_private_file(std::string_view what, const std::string& 
   while (got < text.size()) {
     const ssize_t part = ::read(file.get(), text.data() + got, text.size() - got);
     if (part < 0 && errno == EINTR) continue;
-    if (part < 0) return refuse(errno);
+    if (part < 0) return reject(errno);
     if (part == 0) break;
     got += static_cast<std::size_t>(part);
   }

@@ -28,7 +28,7 @@ struct ReactorCounters {
   std::uint64_t receives_rearmed = 0;     ///< multishot receives started again after the kernel ended them
   std::uint64_t partial_sends = 0;        ///< sends whose rest had to be sent again
   std::uint64_t accept_pauses = 0;        ///< times a listener rested because descriptors or memory ran out
-  std::uint64_t refused_connections = 0;  ///< closed at once because max_connections was reached
+  std::uint64_t rejected_connections = 0;  ///< closed at once because max_connections was reached
 };
 
 /// Destroyed by its owning thread, or by any thread once the owner has ended. Submitted writes have then finished.

@@ -16,7 +16,7 @@ struct ReactorCounts {
   Counter receives_rearmed;
   Counter partial_sends;
   Counter accept_pauses;
-  Counter refused_connections;
+  Counter rejected_connections;
 
   /// Without what a backend's own parts count.
   [[nodiscard]] ReactorCounters read() const {
@@ -27,7 +27,7 @@ struct ReactorCounts {
             .receives_rearmed = receives_rearmed.value(),
             .partial_sends = partial_sends.value(),
             .accept_pauses = accept_pauses.value(),
-            .refused_connections = refused_connections.value()};
+            .rejected_connections = rejected_connections.value()};
   }
 };
 

@@ -23,7 +23,7 @@ bool hand_over(int rounds, Wake wake, Sleep sleep) {
   std::atomic<int> given{0}, taken{0};
   int payload = 0;
   bool lost = false;
-  std::thread giver([&] {
+  std::thread source_peer([&] {
     std::mt19937 random(1);
     for (int i = 1; i <= rounds; ++i) {
       payload = i;
@@ -46,7 +46,7 @@ bool hand_over(int rounds, Wake wake, Sleep sleep) {
     if (lost) break;
   }
   if (lost) taken.store(rounds, std::memory_order_release);
-  giver.join();
+  source_peer.join();
   return !lost;
 }
 

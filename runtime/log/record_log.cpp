@@ -27,17 +27,17 @@ namespace {
 constexpr std::int64_t shortest_sleep_ns = 50'000;
 
 Result<void> check(const RecordLogOptions& options) {
-  const auto refuse = [&](std::string_view what) {
+  const auto reject = [&](std::string_view what) {
     return fail(ErrorCode::usage, fmt::format("record log {}: {}", options.path, what));
   };
   if (options.path.empty()) return fail(ErrorCode::usage, "a record log needs a path");
-  if (options.producers == 0) return refuse("producers is 0; it is the number of threads that append");
-  if (options.ring_bytes > ByteRing::max_capacity_bytes) return refuse("ring_bytes is more than 2 GiB");
-  if (options.batch_records == 0) return refuse("batch_records is 0; a write holds at least one");
-  if (options.batch_bytes == 0) return refuse("batch_bytes is 0; a write holds at least one");
+  if (options.producers == 0) return reject("producers is 0; it is the number of threads that append");
+  if (options.ring_bytes > ByteRing::max_capacity_bytes) return reject("ring_bytes is more than 2 GiB");
+  if (options.batch_records == 0) return reject("batch_records is 0; a write holds at least one");
+  if (options.batch_bytes == 0) return reject("batch_bytes is 0; a write holds at least one");
   if (options.sqpoll_cpu >= 0 && options.writer != RecordLogOptions::Writer::uring)
-    return refuse("sqpoll_cpu is for the io_uring writer");
-  if (options.sqpoll_cpu >= 0 && options.sqpoll_idle_ms == 0) return refuse("sqpoll_idle_ms is 0; give at least 1");
+    return reject("sqpoll_cpu is for the io_uring writer");
+  if (options.sqpoll_cpu >= 0 && options.sqpoll_idle_ms == 0) return reject("sqpoll_idle_ms is 0; give at least 1");
   return {};
 }
 
@@ -266,14 +266,14 @@ RecordLog::Append RecordLog::Producer::append_to_full_ring(std::span<const std::
     log_.wake();
     return Append::dropped;
   }
-  const std::span<std::byte> room = wait_for_room(record.size());
+  const std::span<std::byte> room = wait_for_capacity(record.size());
   if (room.empty()) return Append::failed;
   put(record, room);
   return Append::taken;
 }
 
 /// Empty when the log has ended.
-std::span<std::byte> RecordLog::Producer::wait_for_room(std::size_t bytes) {
+std::span<std::byte> RecordLog::Producer::wait_for_capacity(std::size_t bytes) {
   constexpr int spins = 100, yields = 100;
   constexpr auto nap = std::chrono::microseconds(50);
   const auto began = std::chrono::steady_clock::now();

@@ -176,7 +176,7 @@ class alignas(cache_line_bytes) RecordLog::Producer {
     appended_bytes_.add(record.size());
   }
   [[nodiscard]] Append append_to_full_ring(std::span<const std::byte> record);
-  [[nodiscard]] std::span<std::byte> wait_for_room(std::size_t bytes);
+  [[nodiscard]] std::span<std::byte> wait_for_capacity(std::size_t bytes);
 
   RecordLog& log_;
   bool drops_;

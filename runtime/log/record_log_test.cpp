@@ -174,18 +174,18 @@ TEST_CASE("a file belongs to one log at a time") {
 TEST_CASE("a log that cannot be made says why") {
   const ScratchDirectory directory;
   const std::string path = directory.file("log");
-  const auto refusal = [](const RecordLogOptions& options) {
+  const auto rejection = [](const RecordLogOptions& options) {
     const auto opened = RecordLog::open(options);
     return opened ? std::string() : opened.error().message;
   };
-  CHECK(refusal({}).find("path") != std::string::npos);
-  CHECK(refusal({.path = directory.file("none/log")}).find("ENOENT") != std::string::npos);
-  CHECK(refusal({.path = path, .producers = 0}).find("producers") != std::string::npos);
-  CHECK(refusal({.path = path, .batch_records = 0}).find("batch_records") != std::string::npos);
-  CHECK(refusal({.path = path, .batch_bytes = 0}).find("batch_bytes") != std::string::npos);
-  CHECK(refusal({.path = path, .ring_bytes = std::size_t{1} << 32U}).find("ring_bytes") != std::string::npos);
-  CHECK(refusal({.path = path, .sqpoll_cpu = 0}).find("io_uring writer") != std::string::npos);
-  CHECK(refusal({.path = path, .writer = RecordLogOptions::Writer::uring, .sqpoll_cpu = 0, .sqpoll_idle_ms = 0})
+  CHECK(rejection({}).find("path") != std::string::npos);
+  CHECK(rejection({.path = directory.file("none/log")}).find("ENOENT") != std::string::npos);
+  CHECK(rejection({.path = path, .producers = 0}).find("producers") != std::string::npos);
+  CHECK(rejection({.path = path, .batch_records = 0}).find("batch_records") != std::string::npos);
+  CHECK(rejection({.path = path, .batch_bytes = 0}).find("batch_bytes") != std::string::npos);
+  CHECK(rejection({.path = path, .ring_bytes = std::size_t{1} << 32U}).find("ring_bytes") != std::string::npos);
+  CHECK(rejection({.path = path, .sqpoll_cpu = 0}).find("io_uring writer") != std::string::npos);
+  CHECK(rejection({.path = path, .writer = RecordLogOptions::Writer::uring, .sqpoll_cpu = 0, .sqpoll_idle_ms = 0})
             .find("sqpoll_idle_ms") != std::string::npos);
 }
 

@@ -12,7 +12,7 @@
 
 #include "base/error.hpp"
 #include "base/aligned_buffer.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 #include "runtime/log/log_writer.hpp"
 
 namespace lockstep {
@@ -70,7 +70,7 @@ class UringLogWriter final : public LogWriter {
   std::uint64_t ended_ = 0;
   std::uint32_t in_flight_ = 0;
   int error_ = 0;
-  io::Ring ring_;
+  io::IoUring ring_;
 };
 
 /// Whether a kernel thread may poll on `cpu` beside `busy_threads` threads of this process, which may run on `allowed`.

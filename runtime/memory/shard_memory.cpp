@@ -92,7 +92,7 @@ ShardMemory::ShardMemory(Region images, Region tables, const Layout& layout, Wri
                    HashTree::storage_digests(layout.max_arenas)},
                   layout.max_arenas) {}
 
-Result<void> ShardMemory::check_room(std::uint64_t capacity_bytes) const {
+Result<void> ShardMemory::check_capacity(std::uint64_t capacity_bytes) const {
   if (capacity_bytes <= images_.size() - image_bytes_used_) return {};
   return fail(ErrorCode::full,
               fmt::format("an arena of {} bytes for a shard whose {} arenas have declared {} of {} bytes: give shards "
@@ -117,29 +117,29 @@ ShardMemory::Slot& ShardMemory::make_slot(std::uint64_t capacity_bytes) {
 }
 
 Result<std::uint32_t> ShardMemory::create_arena(std::uint64_t capacity_bytes) {
-  if (auto room = check_room(capacity_bytes); !room) return std::unexpected(room.error());
+  if (auto room = check_capacity(capacity_bytes); !room) return std::unexpected(room.error());
   static_cast<void>(make_slot(capacity_bytes));
   return arena_count_ - 1;
 }
 
 Result<void> ShardMemory::fill_image(std::byte* at, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                      const Fill& fill) const {
-  const auto refuse = [&] {
+  const auto reject = [&] {
     return fail(ErrorCode::corrupt, fmt::format("an image of a snapshot, of {} bytes, is not that of an arena of {} "
                                                 "bytes",
                                                 image_bytes, capacity_bytes));
   };
-  if (image_bytes > capacity_bytes) return refuse();
+  if (image_bytes > capacity_bytes) return reject();
   const std::span<std::byte> image(at, image_bytes);
   auto filled = fill(image);
-  if (filled && !Arena::is_image(image, capacity_bytes)) filled = refuse();
+  if (filled && !Arena::is_image(image, capacity_bytes)) filled = reject();
   if (!filled) std::ranges::fill(image, std::byte{0});
   return filled;
 }
 
 Result<std::uint32_t> ShardMemory::restore_arena(std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                                  const Fill& fill) {
-  if (auto room = check_room(capacity_bytes); !room) return std::unexpected(room.error());
+  if (auto room = check_capacity(capacity_bytes); !room) return std::unexpected(room.error());
   if (auto filled = fill_image(images_.data() + image_bytes_used_, capacity_bytes, image_bytes, fill); !filled)
     return std::unexpected(filled.error());
   static_cast<void>(make_slot(capacity_bytes));

@@ -82,7 +82,7 @@ class ShardMemory {
   [[nodiscard]] Result<void> fill_image(std::byte* at, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                         const Fill& fill) const;
   [[nodiscard]] Slot& make_slot(std::uint64_t capacity_bytes);
-  [[nodiscard]] Result<void> check_room(std::uint64_t capacity_bytes) const;
+  [[nodiscard]] Result<void> check_capacity(std::uint64_t capacity_bytes) const;
   static void prefetch(const Slot& slot);
   void update_pages(std::uint32_t index);
 

@@ -24,8 +24,8 @@ constexpr std::uint64_t small_shard_bytes = std::uint64_t{64} << 20;
 constexpr std::uint64_t arena_bytes = 600 * page_bytes;
 
 /// A shard's memory with a barrier of its own.
-struct Bench {
-  explicit Bench(std::uint64_t image_bytes = small_shard_bytes, std::uint32_t colour = 0)
+struct Fixture {
+  explicit Fixture(std::uint64_t image_bytes = small_shard_bytes, std::uint32_t colour = 0)
       : log(1 << 16), barrier(log), memory(std::move(*ShardMemory::make(image_bytes, barrier, colour))) {}
 
   Arena& create(std::uint64_t capacity = arena_bytes) {
@@ -73,11 +73,11 @@ struct Block {
 };
 
 /// One random step: creates, writes, allocates and frees; committed, or undone with all that it created.
-void random_step(Bench& bench, std::mt19937_64& random, std::vector<Block>& blocks) {
-  ShardMemory& memory = *bench.memory;
+void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& blocks) {
+  ShardMemory& memory = *fixture.memory;
   const std::vector<Block> before = blocks;
   const bool creates = memory.arena_count() == 0 || random() % 50 == 0;
-  if (creates) bench.create(random() % 2 == 0 ? page_bytes : arena_bytes);
+  if (creates) fixture.create(random() % 2 == 0 ? page_bytes : arena_bytes);
   const auto index = creates ? memory.arena_count() - 1 : static_cast<std::uint32_t>(random() % memory.arena_count());
   Arena& arena = memory.arena(index);
   bool trapped = random() % 4 == 0;
@@ -99,8 +99,8 @@ void random_step(Bench& bench, std::mt19937_64& random, std::vector<Block>& bloc
   } catch (const TrapError&) {
     trapped = true;
   }
-  if (!trapped) return bench.barrier.commit();
-  bench.barrier.undo();
+  if (!trapped) return fixture.barrier.commit();
+  fixture.barrier.undo();
   if (creates) memory.undo_create();
   blocks = before;
 }
@@ -110,7 +110,7 @@ void random_step(Bench& bench, std::mt19937_64& random, std::vector<Block>& bloc
 TEST_CASE("where a shard's memory starts within a page shows in no digest") {
   std::vector<Digest> digests;
   for (const std::uint32_t colour : {0U, 1U, 63U, 64U, 4095U}) {
-    Bench coloured(arena_bytes, colour);
+    Fixture coloured(arena_bytes, colour);
     Arena& arena = coloured.create();
     CHECK(reinterpret_cast<std::uintptr_t>(arena.at(Link{})) % page_bytes == colour % 64 * 64);
     const Link block = arena.allocate(3 * page_bytes);
@@ -125,8 +125,8 @@ TEST_CASE("where a shard's memory starts within a page shows in no digest") {
 
 TEST_CASE("the digest of changed pages equals the one from scratch, and is the same in two processes' memory") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
-    Bench one;
-    Bench other;
+    Fixture one;
+    Fixture other;
     std::mt19937_64 random(seed);
     std::mt19937_64 same_random(seed);
     std::vector<Block> blocks;
@@ -145,53 +145,53 @@ TEST_CASE("the digest of changed pages equals the one from scratch, and is the s
 }
 
 TEST_CASE("pages that were written and freed hash as pages never touched") {
-  Bench bench;
-  Arena& arena = bench.create();
+  Fixture fixture;
+  Arena& arena = fixture.create();
   const Link block = arena.allocate(100 * page_bytes);
-  bench.barrier.commit();
+  fixture.barrier.commit();
   arena.free(block, 100 * page_bytes);
-  bench.barrier.commit();
-  const Digest untouched = bench.memory->digest();
+  fixture.barrier.commit();
+  const Digest untouched = fixture.memory->digest();
   CHECK(arena.allocate(100 * page_bytes) == block);
   for (std::uint32_t at = 0; at < 100 * page_bytes; at += 512) store(arena, block, at, 1 + at);
-  bench.barrier.commit();
-  CHECK(bench.memory->digest() != untouched);
+  fixture.barrier.commit();
+  CHECK(fixture.memory->digest() != untouched);
   arena.free(block, 100 * page_bytes);
-  bench.barrier.commit();
-  CHECK(bench.memory->digest() == untouched);
-  CHECK(bench.memory->page_tree(0).leaf(50) == bench.memory->page_tree(0).leaf(51));
+  fixture.barrier.commit();
+  CHECK(fixture.memory->digest() == untouched);
+  CHECK(fixture.memory->page_tree(0).leaf(50) == fixture.memory->page_tree(0).leaf(51));
 }
 
 TEST_CASE("an undone creation leaves no trace in memory, digest or what comes next") {
-  Bench bench;
-  Bench never;
-  for (Bench* each : {&bench, &never}) {
+  Fixture fixture;
+  Fixture never;
+  for (Fixture* each : {&fixture, &never}) {
     static_cast<void>(each->create().allocate(100));
     each->barrier.commit();
   }
-  CHECK(bench.memory->digest() == never.memory->digest());
-  Arena& doomed = bench.create();
+  CHECK(fixture.memory->digest() == never.memory->digest());
+  Arena& doomed = fixture.create();
   const std::byte* const memory = doomed.at(Link{});
   store(doomed, doomed.allocate(40'000), 30'000, 7);
-  bench.barrier.undo();
-  bench.memory->undo_create();
-  CHECK(bench.memory->arena_count() == 1);
-  CHECK(bench.memory->declared_bytes() == arena_bytes);
+  fixture.barrier.undo();
+  fixture.memory->undo_create();
+  CHECK(fixture.memory->arena_count() == 1);
+  CHECK(fixture.memory->declared_bytes() == arena_bytes);
   CHECK(std::all_of(memory, memory + arena_bytes, [](std::byte byte) { return byte == std::byte{0}; }));
-  CHECK(bench.memory->digest() == never.memory->digest());
-  for (Bench* each : {&bench, &never}) {
+  CHECK(fixture.memory->digest() == never.memory->digest());
+  for (Fixture* each : {&fixture, &never}) {
     static_cast<void>(each->create(2 * arena_bytes).allocate(8));
     each->barrier.commit();
   }
-  CHECK(bench.memory->digest() == never.memory->digest());
+  CHECK(fixture.memory->digest() == never.memory->digest());
 }
 
 TEST_CASE("a difference is found down to the actor and the page") {
-  Bench one;
-  Bench other;
-  for (Bench* bench : {&one, &other}) {
-    for (int i = 0; i < 100; ++i) static_cast<void>(bench->create(100 * page_bytes).allocate(90 * page_bytes));
-    bench->barrier.commit();
+  Fixture one;
+  Fixture other;
+  for (Fixture* fixture : {&one, &other}) {
+    for (int i = 0; i < 100; ++i) static_cast<void>(fixture->create(100 * page_bytes).allocate(90 * page_bytes));
+    fixture->barrier.commit();
   }
   store(other.memory->arena(77), Arena::first_block, 50 * page_bytes, 1);
   other.barrier.commit();
@@ -209,49 +209,49 @@ ShardMemory::Fill copy_of(std::span<const std::byte> image) {
 }
 
 TEST_CASE("restored images give the digest of those they were copied from") {
-  Bench bench;
+  Fixture fixture;
   std::mt19937_64 random(9);
   std::vector<Block> blocks;
-  for (int step = 0; step < 300; ++step) random_step(bench, random, blocks);
-  Bench restored;
-  for (std::uint32_t index = 0; index < bench.memory->arena_count(); ++index) {
-    Arena& arena = bench.memory->arena(index);
+  for (int step = 0; step < 300; ++step) random_step(fixture, random, blocks);
+  Fixture restored;
+  for (std::uint32_t index = 0; index < fixture.memory->arena_count(); ++index) {
+    Arena& arena = fixture.memory->arena(index);
     REQUIRE(restored.memory->restore_arena(arena.capacity_bytes(), arena.image().size(), copy_of(arena.image())) ==
             index);
   }
-  CHECK(restored.memory->digest() == bench.memory->digest());
+  CHECK(restored.memory->digest() == fixture.memory->digest());
   for (int step = 0; step < 100; ++step) {
     std::mt19937_64 same_random = random;
     std::vector<Block> same_blocks = blocks;
-    random_step(bench, random, blocks);
+    random_step(fixture, random, blocks);
     random_step(restored, same_random, same_blocks);
   }
-  CHECK(restored.memory->digest() == bench.memory->digest());
+  CHECK(restored.memory->digest() == fixture.memory->digest());
 }
 
 TEST_CASE("an image that is none, or of another capacity, is refused") {
-  Bench bench;
-  const Arena& arena = bench.create();
+  Fixture fixture;
+  const Arena& arena = fixture.create();
   std::vector<std::byte> image(arena.image().begin(), arena.image().end());
-  CHECK(bench.memory->restore_arena(2 * arena_bytes, image.size(), copy_of(image)).error().code ==
+  CHECK(fixture.memory->restore_arena(2 * arena_bytes, image.size(), copy_of(image)).error().code ==
         lockstep::ErrorCode::corrupt);
   image.pop_back();
-  CHECK(bench.memory->restore_arena(arena_bytes, image.size(), copy_of(image)).error().code ==
+  CHECK(fixture.memory->restore_arena(arena_bytes, image.size(), copy_of(image)).error().code ==
         lockstep::ErrorCode::corrupt);
-  CHECK(bench.memory->arena_count() == 1);
+  CHECK(fixture.memory->arena_count() == 1);
 }
 
 TEST_CASE("an arena whose image is replaced is that of the image") {
-  Bench bench;
-  Arena& arena = bench.create();
+  Fixture fixture;
+  Arena& arena = fixture.create();
   static_cast<void>(arena.allocate(5000));
-  bench.barrier.commit();
-  Bench other;
+  fixture.barrier.commit();
+  Fixture other;
   static_cast<void>(other.create().allocate(64));
   other.barrier.commit();
   static_cast<void>(other.memory->digest());
   REQUIRE(other.memory->replace_image(0, arena.image().size(), copy_of(arena.image())));
-  CHECK(other.memory->digest() == bench.memory->digest());
+  CHECK(other.memory->digest() == fixture.memory->digest());
 }
 
 /// Remembers what it is told of.
@@ -263,41 +263,41 @@ struct Seen final : lockstep::PageObserver {
 };
 
 TEST_CASE("an observer is told of a page once, before it changes, and again when marks were cleared") {
-  Bench bench;
-  Arena& arena = bench.create();
+  Fixture fixture;
+  Arena& arena = fixture.create();
   const lockstep::Link link = arena.allocate(3 * page_bytes);
-  bench.barrier.commit();
-  static_cast<void>(bench.memory->digest());
+  fixture.barrier.commit();
+  static_cast<void>(fixture.memory->digest());
   Seen seen;
-  bench.barrier.set_observer(&seen);
+  fixture.barrier.set_observer(&seen);
   store(arena, link, page_bytes, 7);
   store(arena, link, page_bytes + 8, 7);
-  bench.barrier.commit();
+  fixture.barrier.commit();
   store(arena, link, page_bytes, 8);
-  bench.barrier.undo();
+  fixture.barrier.undo();
   CHECK(seen.pages == std::vector<std::uint64_t>{1});
-  static_cast<void>(bench.memory->digest());
+  static_cast<void>(fixture.memory->digest());
   store(arena, link, page_bytes, 9);
-  bench.barrier.commit();
-  bench.barrier.set_observer(nullptr);
+  fixture.barrier.commit();
+  fixture.barrier.set_observer(nullptr);
   store(arena, link, 2 * page_bytes, 9);
   CHECK(seen.pages == std::vector<std::uint64_t>{1, 1});
 }
 
 TEST_CASE("arenas beyond what the shard has room for are refused with the remedy") {
-  Bench bench(4 * page_bytes);
-  static_cast<void>(bench.create(3 * page_bytes));
-  const auto too_much = bench.memory->create_arena(2 * page_bytes);
+  Fixture fixture(4 * page_bytes);
+  static_cast<void>(fixture.create(3 * page_bytes));
+  const auto too_much = fixture.memory->create_arena(2 * page_bytes);
   REQUIRE_FALSE(too_much.has_value());
   CHECK(too_much.error().code == lockstep::ErrorCode::full);
-  CHECK(bench.memory->create_arena(page_bytes) == 1);
+  CHECK(fixture.memory->create_arena(page_bytes) == 1);
 }
 
 TEST_CASE("a shard of many arenas of one page fits its tables") {
-  Bench bench(2'000 * page_bytes);
+  Fixture fixture(2'000 * page_bytes);
   for (int i = 0; i < 2'000; ++i) {
-    static_cast<void>(bench.create(page_bytes).allocate(64));
-    bench.barrier.commit();
+    static_cast<void>(fixture.create(page_bytes).allocate(64));
+    fixture.barrier.commit();
   }
-  CHECK(bench.memory->digest() == digest_from_scratch(*bench.memory));
+  CHECK(fixture.memory->digest() == digest_from_scratch(*fixture.memory));
 }

@@ -5,7 +5,7 @@
 
 namespace lockstep {
 
-wire::WireError refusal(Admission admission) {
+wire::WireError rejection(Admission admission) {
   switch (admission) {
     case Admission::unknown_type:
       return wire::WireError::unknown_type;
@@ -18,14 +18,14 @@ wire::WireError refusal(Admission admission) {
     case Admission::not_leader:
       return wire::WireError::not_leader;
     case Admission::accepted:
-    case Admission::no_room:
+    case Admission::no_capacity:
       break;
   }
   LOCKSTEP_ASSERT(false, "an accepted message has no refusal");
   return {};
 }
 
-std::string_view refusal_text(wire::WireError error) {
+std::string_view rejection_text(wire::WireError error) {
   switch (error) {
     case wire::WireError::malformed:
       return "not a frame of this protocol";
@@ -53,7 +53,7 @@ std::string_view refusal_text(wire::WireError error) {
       return "the session has said that it is done with this number";
     case wire::WireError::no_session:
       return "there is no such session; it expired, or was closed";
-    case wire::WireError::answer_lost:
+    case wire::WireError::reply_lost:
       return "the request ran before, and its answer was too much to keep";
     case wire::WireError::not_leader:
       return "this node does not lead its cluster";

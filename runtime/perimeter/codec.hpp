@@ -20,8 +20,8 @@ namespace lockstep {
 struct Consumed {
   enum class Then : std::uint8_t {
     more,          ///< the rest is the start of something longer, or nothing is left
-    wait_room,     ///< the rest must be given again when the sequencer or an executor has room
-    wait_answers,  ///< the rest must be given again when requests of this connection have been answered
+    wait_capacity,     ///< the rest must be given again when the sequencer or an executor has room
+    wait_replies,  ///< the rest must be given again when requests of this connection have been answered
     drain,         ///< the client is done: answer what is in flight, then close
     close,         ///< close as soon as what was written is sent
   };
@@ -42,7 +42,7 @@ struct CodecLimits {
 struct PerimeterMetrics {
   Counter connections;  ///< open now
   Counter connections_total;
-  Counter connections_refused_total;  ///< beyond max_connections
+  Counter connections_rejected_total;  ///< beyond max_connections
   Counter cut_off_total;              ///< clients that did not read
   Counter overdue_total;              ///< clients that did not send the rest of a hello or a frame
   Counter received_bytes_total;
@@ -50,17 +50,17 @@ struct PerimeterMetrics {
   Counter requests_total;
   Counter queries_total;
   Counter session_records_total;  ///< sessions' beginnings, resumptions and ends that were stamped
-  Counter answers_total;
-  Counter unanswered_total;                      ///< requests in flight when a stop could wait no longer
+  Counter replies_total;
+  Counter outstanding_total;                      ///< requests in flight when a stop could wait no longer
   Counter orphans_total;                         ///< answers whose connection had gone
   Counter holds_total;                           ///< times a connection was not read, for want of room or of answers
   Counter errors_total[wire::wire_error_count];  ///< by WireError
 };
 
 /// A refusal as the wire names it.
-[[nodiscard]] wire::WireError refusal(Admission admission);
+[[nodiscard]] wire::WireError rejection(Admission admission);
 /// A readable sentence for a client's log.
-[[nodiscard]] std::string_view refusal_text(wire::WireError error);
+[[nodiscard]] std::string_view rejection_text(wire::WireError error);
 /// As docs/reference/determinism.md and TrapKind have it.
 [[nodiscard]] std::string_view trap_name(TrapKind kind);
 

@@ -52,7 +52,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (routes_.records != nullptr) return submit_to_ring(header, message.payload, *handler);
 
   std::byte* const at = routes_.sequencer->claim(message.payload.size());
-  if (at == nullptr) return Admission::no_room;
+  if (at == nullptr) return Admission::no_capacity;
   copy(at, message.payload);
   const std::span<const std::byte> payload{at, message.payload.size()};
   if (!handler->verify(payload)) return Admission::verification_failed;
@@ -66,7 +66,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std
   const std::span<std::byte> frame = routes_.records->claim(sizeof(RecordHeader) + payload.size());
   if (frame.empty()) {
     routes_.records->publish();
-    return Admission::no_room;
+    return Admission::no_capacity;
   }
   copy(frame.data() + sizeof(RecordHeader), payload);
   const std::span<const std::byte> aligned = frame.subspan(sizeof(RecordHeader));
@@ -93,7 +93,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
   header.check = record_check(header, payload);
   if (routes_.sequencer != nullptr) {
     std::byte* const at = routes_.sequencer->claim(payload.size());
-    if (at == nullptr) return Admission::no_room;
+    if (at == nullptr) return Admission::no_capacity;
     copy(at, payload);
     routes_.sequencer->commit(header, arrival_ns);
     return Admission::accepted;
@@ -101,7 +101,7 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
   const std::span<std::byte> frame = routes_.records->claim(sizeof header + payload.size());
   if (frame.empty()) {
     routes_.records->publish();
-    return Admission::no_room;
+    return Admission::no_capacity;
   }
   std::memcpy(frame.data(), &header, sizeof header);
   copy(frame.data() + sizeof header, payload);
@@ -122,7 +122,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + message.payload.size());
   if (frame.empty()) {
     ring.publish();
-    return Admission::no_room;
+    return Admission::no_capacity;
   }
   QueryFrame header;
   header.route = message.session;

@@ -38,7 +38,7 @@ struct InboundMessage {
 
 enum class Admission {
   accepted,
-  no_room,  ///< back-pressure: the same message again in a later turn
+  no_capacity,  ///< back-pressure: the same message again in a later turn
   halted,   ///< the node stores nothing more; see Routes::halted
   not_leader,
   unknown_type,
@@ -75,7 +75,7 @@ class Intake {
   int release_queries();
   /// Forgets those that wait: their clients ask elsewhere.
   void forget_queries();
-  /// A session's record: `kind` is session_open or session_close, `payload` what it carries. Accepted, no_room, halted
+  /// A session's record: `kind` is session_open or session_close, `payload` what it carries. Accepted, no_capacity, halted
   /// or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);

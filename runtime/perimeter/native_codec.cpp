@@ -34,7 +34,7 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
     const std::span<const std::byte> rest = bytes.subspan(consumed.bytes);
     FrameHeader header;
     std::memcpy(&header, rest.data(), sizeof header);
-    if (!is_sound(connection, header)) {
+    if (!is_valid(connection, header)) {
       consumed.then = end(connection, 0, WireError::malformed);
       return consumed;
     }
@@ -44,25 +44,25 @@ Consumed NativeCodec::consume(Connection& connection, std::span<const std::byte>
     }
     if (rest.size() < sizeof header + header.length) return consumed;
     consumed.then = take(connection, header, rest.subspan(sizeof header, header.length), arrival_ns);
-    if (consumed.then == Then::wait_room || consumed.then == Then::wait_answers) return consumed;
+    if (consumed.then == Then::wait_capacity || consumed.then == Then::wait_replies) return consumed;
     consumed.bytes += sizeof header + header.length;
     if (consumed.then != Then::more) return consumed;
   }
   return consumed;
 }
 
-bool NativeCodec::is_sound(const Connection& connection, const FrameHeader& header) const {
+bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& header) const {
   switch (header.kind) {
     case FrameKind::hello:
       return connection.durable == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
              header.request == 0;
     case FrameKind::request:
-      return connection.greeted && header.flags == 0 && header.request != 0 && header.ack_distance < header.request;
+      return connection.handshake_done && header.flags == 0 && header.request != 0 && header.ack_distance < header.request;
     case FrameKind::query:
-      return connection.greeted && (header.flags & ~wire::flag_stale) == 0 && header.request != 0 &&
+      return connection.handshake_done && (header.flags & ~wire::flag_stale) == 0 && header.request != 0 &&
              header.ack_distance == 0;
     case FrameKind::goodbye:
-      return connection.greeted && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
+      return connection.handshake_done && header.flags == 0 && header.ack_distance == 0 && header.request == 0;
     case FrameKind::hello_ok:
     case FrameKind::reply:
     case FrameKind::error:
@@ -80,9 +80,9 @@ std::uint32_t NativeCodec::max_length(FrameKind kind) const {
 Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& header, std::span<const std::byte> payload,
                                  std::int64_t arrival_ns) {
   if (header.kind == FrameKind::hello) return take_hello(connection, payload, arrival_ns);
-  if (connection.opening) return Then::wait_answers;
+  if (connection.opening) return Then::wait_replies;
   if (header.kind == FrameKind::goodbye) return take_goodbye(connection, arrival_ns);
-  if (connection.in_flight >= limits_.native_in_flight()) return Then::wait_answers;
+  if (connection.in_flight >= limits_.native_in_flight()) return Then::wait_replies;
   return take_message(connection, header, payload, arrival_ns);
 }
 
@@ -98,8 +98,8 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   connection.capabilities = hello.capabilities & wire::capability_queries;
   if (!intake_.takes_queries()) connection.capabilities = 0;
   if (hello.resume_session == 0 && (hello.capabilities & wire::capability_sessions) == 0) {
-    connection.greeted = true;
-    greet(connection);
+    connection.handshake_done = true;
+    send_handshake(connection);
     return Then::more;
   }
   connection.secret = hello.resume_session == 0 ? draw_secret_() : hello.resume_secret;
@@ -108,15 +108,15 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   const Admission admission =
       intake_.submit_session(RecordKind::session_open, hello.resume_session, connection.session,
                              std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
-  if (admission == Admission::no_room) return Then::wait_room;
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::not_leader) {
     redirect(connection);
     return Then::close;
   }
-  connection.greeted = true;
+  connection.handshake_done = true;
   if (admission == Admission::halted) {  // no session begins, but queries are answered
     connection.durable = hello.resume_session;
-    greet(connection);
+    send_handshake(connection);
     return Then::more;
   }
   connection.opening = true;
@@ -125,7 +125,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
   return Then::more;
 }
 
-void NativeCodec::greet(Connection& connection) {
+void NativeCodec::send_handshake(Connection& connection) {
   wire::HelloOk ok;
   ok.capabilities = connection.capabilities | (connection.durable != 0 ? wire::capability_sessions : 0U);
   ok.session = connection.durable;
@@ -145,14 +145,14 @@ void NativeCodec::greet(Connection& connection) {
 
 /// What is in flight is answered first, for with the session its answers would go.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
-  if (connection.in_flight != 0) return Then::wait_answers;
+  if (connection.in_flight != 0) return Then::wait_replies;
   if (connection.durable == 0) return Then::drain;
   flatbuffers::FlatBufferBuilder fbb;
   fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::goodbye));
   const Admission admission =
       intake_.submit_session(RecordKind::session_close, connection.durable, connection.session,
                              std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())), arrival_ns);
-  if (admission == Admission::no_room) return Then::wait_room;
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {
     ++connection.in_flight;
     metrics_.session_records_total.add();
@@ -188,7 +188,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   }
   const Admission admission =
       is_query ? intake_.query(message, (header.flags & wire::flag_stale) != 0) : intake_.submit(message, arrival_ns);
-  if (admission == Admission::no_room) return Then::wait_room;
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::not_leader) {
     redirect(connection);
     return Then::close;
@@ -197,19 +197,19 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
     ++connection.in_flight;
     (is_query ? metrics_.queries_total : metrics_.requests_total).add();
   } else {
-    write_error(connection, header.request, refusal(admission), 0);
+    write_error(connection, header.request, rejection(admission), 0);
   }
   return Then::more;
 }
 
-bool NativeCodec::answer(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
+bool NativeCodec::response(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
   switch (reply.outcome) {
     case Outcome::session:
       return take_event(connection, reply);
     case Outcome::trapped:
       write_error(connection, reply.request, WireError::trapped, reply.detail);
       return false;
-    case Outcome::refused:
+    case Outcome::rejected:
       write_error(connection, reply.request, static_cast<WireError>(reply.detail), 0);
       return false;
     case Outcome::reply:
@@ -233,11 +233,11 @@ bool NativeCodec::take_event(Connection& connection, const ReplyFrame& reply) {
     case SessionEvent::opened:
     case SessionEvent::resumed:
       connection.durable = reply.request;
-      greet(connection);
+      send_handshake(connection);
       return false;
     case SessionEvent::closed:
       return true;
-    case SessionEvent::refused:
+    case SessionEvent::rejected:
       write_error(connection, 0, WireError::overload, 0);
       return true;
     case SessionEvent::moved:
@@ -267,7 +267,7 @@ Consumed::Then NativeCodec::end(Connection& connection, std::uint64_t request, W
 }
 
 void NativeCodec::write_error(Connection& connection, std::uint64_t request, WireError error, std::uint32_t detail) {
-  const std::string_view text = refusal_text(error);
+  const std::string_view text = rejection_text(error);
   FrameHeader header;
   header.kind = FrameKind::error;
   header.length = static_cast<std::uint32_t>(sizeof(wire::ErrorBody) + text.size());

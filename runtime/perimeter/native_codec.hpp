@@ -36,7 +36,7 @@ class NativeCodec {
   /// Takes whole frames from the front of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
   /// Writes the answer to one of the connection's frames; whether the connection ends with it.
-  [[nodiscard]] bool answer(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  [[nodiscard]] bool response(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Tells the client that the node closes the connection.
   void goodbye(Connection& connection);
   /// Tells the client that another node leads, and that the connection ends.
@@ -50,10 +50,10 @@ class NativeCodec {
   [[nodiscard]] Then take_hello(Connection& connection, std::span<const std::byte> payload, std::int64_t arrival_ns);
   [[nodiscard]] Then take_goodbye(Connection& connection, std::int64_t arrival_ns);
   [[nodiscard]] bool take_event(Connection& connection, const ReplyFrame& reply);
-  void greet(Connection& connection);
+  void send_handshake(Connection& connection);
   [[nodiscard]] Then take_message(Connection& connection, const wire::FrameHeader& header,
                                   std::span<const std::byte> payload, std::int64_t arrival_ns);
-  [[nodiscard]] bool is_sound(const Connection& connection, const wire::FrameHeader& header) const;
+  [[nodiscard]] bool is_valid(const Connection& connection, const wire::FrameHeader& header) const;
   [[nodiscard]] std::uint32_t max_length(wire::FrameKind kind) const;
   Then end(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail = 0);
   void write_error(Connection& connection, std::uint64_t request, wire::WireError error, std::uint32_t detail);

@@ -54,7 +54,7 @@ void Perimeter::request_stop(std::int64_t deadline_ns) {
 
 int Perimeter::do_work(const Now& now) {
   now_ = now;
-  int done = drain_answers();
+  int done = drain_replies();
   follow_leadership();
   done += intake_.release_queries();
   done += retry_held();
@@ -69,9 +69,9 @@ int Perimeter::do_work(const Now& now) {
   return done;
 }
 
-int Perimeter::drain_answers() {
+int Perimeter::drain_replies() {
   int done = 0;
-  for (ByteRing* const ring : answers_) {
+  for (ByteRing* const ring : replies_) {
     for (std::span<const std::byte> frame = ring->peek(); !frame.empty(); frame = ring->peek()) {
       deliver(frame);
       ring->release();
@@ -90,20 +90,20 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
     metrics_.orphans_total.add();
     return;
   }
-  metrics_.answers_total.add();
+  metrics_.replies_total.add();
   bool ends = false;
-  std::uint32_t answered = reply.answers;
+  std::uint32_t replied = reply.replies;
   if (connection->codec == CodecKind::native)
-    ends = native_.answer(*connection, reply, frame.subspan(sizeof reply, reply.length));
-  else if (!resp_->answer(*connection, reply, frame.data() + sizeof reply))
-    answered = 0;
+    ends = native_.response(*connection, reply, frame.subspan(sizeof reply, reply.length));
+  else if (!resp_->response(*connection, reply, frame.data() + sizeof reply))
+    replied = 0;
   // A session that moved here may be answered what its last connection sent.
-  answered = std::min(answered, connection->in_flight);
-  connection->in_flight -= answered;
-  in_flight_ -= answered;
+  replied = std::min(replied, connection->in_flight);
+  connection->in_flight -= replied;
+  in_flight_ -= replied;
   const std::uint32_t limit =
       connection->codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
-  if (connection->hold == Hold::answers && connection->in_flight <= limit / 2) hold(*connection, Hold::room);
+  if (connection->hold == Hold::replies && connection->in_flight <= limit / 2) hold(*connection, Hold::room);
   if (ends || (connection->close_when_idle && connection->in_flight == 0)) end(*connection);
 }
 
@@ -149,7 +149,7 @@ int Perimeter::take_events() {
 void Perimeter::on_accepted(const io::NetworkEvent& event) {
   Connection* const connection = stop_ == Stop::no ? connections_.open(event.connection) : nullptr;
   if (connection == nullptr) {
-    metrics_.connections_refused_total.add();
+    metrics_.connections_rejected_total.add();
     network_.close(event.connection);
     return;
   }
@@ -184,11 +184,11 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
     case Consumed::Then::more:
       hold(connection, Hold::none);
       break;
-    case Consumed::Then::wait_room:
+    case Consumed::Then::wait_capacity:
       hold(connection, Hold::room);
       break;
-    case Consumed::Then::wait_answers:
-      hold(connection, Hold::answers);
+    case Consumed::Then::wait_replies:
+      hold(connection, Hold::replies);
       break;
     case Consumed::Then::drain:
       hold(connection, Hold::ended);
@@ -204,7 +204,7 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
 
 /// `anew`: it is not what was owed before. Who is held back owes nothing: the rest may lie unread.
 void Perimeter::note_what_is_owed(Connection& connection, bool anew) {
-  const bool unfinished = !connection.input.empty() || (connection.codec == CodecKind::native && !connection.greeted);
+  const bool unfinished = !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);
   if (connection.hold != Hold::none || !unfinished)
     frames_.stop(connection);
   else if (anew || connection.frame_by_ns == 0)
@@ -312,7 +312,7 @@ void Perimeter::step_stop() {
   }
   if (stop_ == Stop::draining && (in_flight_ == 0 || now_.steady_ns >= stop_by_ns)) {
     stop_ = Stop::closing;
-    metrics_.unanswered_total.add(in_flight_);
+    metrics_.outstanding_total.add(in_flight_);
     for (Connection& connection : connections_.all()) {
       if (connection.id == io::ConnectionId::none || connection.closing) continue;
       if (!connection.close_when_flushed && connection.codec == CodecKind::native) native_.goodbye(connection);

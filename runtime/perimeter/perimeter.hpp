@@ -15,7 +15,7 @@
 /// * Native clients have durable sessions, which records open and end: hello and goodbye are answered when theirs has
 ///   been executed. RESP connections have ephemeral ones (frames.hpp).
 ///
-/// One thread calls do_work(); listen(), add_answers() come before. request_stop(), stopped() and metrics() are for any
+/// One thread calls do_work(); listen(), add_replies() come before. request_stop(), stopped() and metrics() are for any
 /// thread.
 
 #include <atomic>
@@ -61,7 +61,7 @@ class Perimeter final : public Agent {
   /// Starts to accept clients that speak `codec`; the returned endpoint has the port that was bound.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, CodecKind codec);
   /// Answers of one executor: ReplyFrames.
-  void add_answers(ByteRing& ring) { answers_.push_back(&ring); }
+  void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
 
   /// Stops accepting and reading, waits for the answers of what is in flight until `deadline_ns` (steady), says goodbye
   /// and closes.
@@ -76,7 +76,7 @@ class Perimeter final : public Agent {
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
  private:
-  int drain_answers();
+  int drain_replies();
   void deliver(std::span<const std::byte> frame);
   int retry_held();
   int take_events();
@@ -104,7 +104,7 @@ class Perimeter final : public Agent {
   NativeCodec native_;
   std::optional<RespCodec> resp_;
   std::vector<CodecKind> listeners_;
-  std::vector<ByteRing*> answers_;
+  std::vector<ByteRing*> replies_;
 
   Now now_;                           ///< of the turn
   std::vector<Connection*> held_;     ///< Hold::room, in the order they were paused; some ended since

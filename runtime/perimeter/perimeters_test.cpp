@@ -29,10 +29,10 @@ struct Side {
   Side(std::uint8_t index, std::atomic<bool>& end)
       : reactor(io::make_reactor(io::Backend::epoll).value()),
         records(1U << 18),
-        answers(1U << 18),
+        replies(1U << 18),
         perimeter(reactor->network(), bank_application(), routes(records), options(index)),
         port(perimeter.listen({}, CodecKind::native).value().port) {
-    perimeter.add_answers(answers);
+    perimeter.add_replies(replies);
     thread = std::thread([this, &end] {
       SystemClock clock;
       while (!end.load(std::memory_order_relaxed)) {
@@ -54,7 +54,7 @@ struct Side {
 
   std::unique_ptr<io::Reactor> reactor;
   ByteRing records;
-  ByteRing answers;
+  ByteRing replies;
   Perimeter perimeter;
   std::uint16_t port;
   std::thread thread;
@@ -94,7 +94,7 @@ class EchoNode {
       pool_.written().publish(executed);
       pool_.committed().publish(executed);
       pool_.executed(0).publish(executed);
-      for (auto& side : sides) side->answers.publish();
+      for (auto& side : sides) side->replies.publish();
     }
   }
   void echo(const BatchView& batch) {
@@ -121,7 +121,7 @@ class EchoNode {
     }
   }
   void push(const ReplyFrame& reply, std::span<const std::byte> payload) {
-    ByteRing& ring = sides[perimeter_of(reply.route)]->answers;
+    ByteRing& ring = sides[perimeter_of(reply.route)]->replies;
     std::span<std::byte> frame = ring.claim(sizeof reply + payload.size());
     while (frame.empty()) {
       ring.publish();
@@ -164,8 +164,8 @@ TEST_CASE("perimeters on threads of their own share one order, and each client g
           ++wrong;
       }
       for (std::size_t n = 0; n != numbers.size(); ++n) {
-        const auto answer = client->collect(numbers[n]);
-        const Bump* const bump = answer ? answer->as<Bump>() : nullptr;
+        const auto response = client->collect(numbers[n]);
+        const Bump* const bump = response ? response->as<Bump>() : nullptr;
         if (bump == nullptr || bump->amount() != static_cast<std::int64_t>(n * 10 + i)) ++wrong;
       }
     });

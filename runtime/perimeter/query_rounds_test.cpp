@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "runtime/testing/perimeter_bench.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;
@@ -20,53 +20,53 @@ std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
 }
 
 /// A member's perimeter, and a client without a session that has been greeted.
-struct MemberBench {
-  explicit MemberBench(bool leads) {
+struct MemberFixture {
+  explicit MemberFixture(bool leads) {
     leadership.stamping = leads;
     leadership.leader = 3;
-    asker = greeted();
+    asker = handshake_done();
   }
-  io::ConnectionId greeted() {
-    const io::ConnectionId client = bench.network.connect();
-    bench.network.client_sends(client, hello_frame(wire::Hello{}));
-    bench.turns(2);
-    CHECK(bench.read(client).size() == 1);
+  io::ConnectionId handshake_done() {
+    const io::ConnectionId client = fixture.network.connect();
+    fixture.network.client_sends(client, hello_frame(wire::Hello{}));
+    fixture.iterations(2);
+    CHECK(fixture.read(client).size() == 1);
     return client;
   }
   void send(const std::string& frames) {
-    bench.network.client_sends(asker, frames);
-    bench.turns(2);
+    fixture.network.client_sends(asker, frames);
+    fixture.iterations(2);
   }
   /// The round that the replicator would begin now has a majority's yes.
   void pass_round() { leadership.reads.passed = ++leadership.reads.begun; }
 
   Leadership leadership;
-  PerimeterBench bench{{.leadership = &leadership}};
+  PerimeterFixture fixture{{.leadership = &leadership}};
   io::ConnectionId asker{};
 };
 
 }  // namespace
 
 TEST_CASE("a leader's query goes to its executor when a round has passed that began after it came") {
-  MemberBench member(true);
+  MemberFixture member(true);
   ReadRounds& reads = member.leadership.reads;
   ++reads.begun;  // under way when the first comes
   member.send(query_frame(1));
   CHECK(reads.wanted == 2);
   reads.passed = 1;
-  member.bench.turns(2);
-  CHECK(member.bench.execute_queries() == 0);
+  member.fixture.iterations(2);
+  CHECK(member.fixture.execute_queries() == 0);
   ++reads.begun;
   member.send(query_frame(2) + query_frame(3));
   CHECK(reads.wanted == 3);
   reads.passed = 2;
-  member.bench.turns(2);
-  CHECK(member.bench.execute_queries() == 1);
+  member.fixture.iterations(2);
+  CHECK(member.fixture.execute_queries() == 1);
   member.pass_round();
-  member.bench.turns(2);
-  CHECK(member.bench.execute_queries() == 2);
-  member.bench.turns(2);
-  const auto read = member.bench.read(member.asker);
+  member.fixture.iterations(2);
+  CHECK(member.fixture.execute_queries() == 2);
+  member.fixture.iterations(2);
+  const auto read = member.fixture.read(member.asker);
   REQUIRE(read.size() == 3);
   for (std::uint64_t i = 0; i < 3; ++i) CHECK(read[i].header.request == i + 1);
 }
@@ -74,55 +74,55 @@ TEST_CASE("a leader's query goes to its executor when a round has passed that be
 TEST_CASE("a query that may be stale is answered at once, whoever leads, and another sends its client to the leader") {
   for (const bool leads : {true, false}) {
     CAPTURE(leads);
-    MemberBench member(leads);
+    MemberFixture member(leads);
     member.send(query_frame(1, wire::flag_stale));
-    CHECK(member.bench.execute_queries() == 1);
-    member.bench.turns(2);
-    CHECK(member.bench.read(member.asker).size() == 1);
+    CHECK(member.fixture.execute_queries() == 1);
+    member.fixture.iterations(2);
+    CHECK(member.fixture.read(member.asker).size() == 1);
   }
-  MemberBench follower(false);
+  MemberFixture follower(false);
   follower.send(query_frame(1));
-  follower.bench.turn();
-  CHECK(follower.bench.execute_queries() == 0);
-  const auto read = follower.bench.read(follower.asker);
+  follower.fixture.turn();
+  CHECK(follower.fixture.execute_queries() == 0);
+  const auto read = follower.fixture.read(follower.asker);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
   CHECK(read[0].error().detail == 3);
-  CHECK_FALSE(follower.bench.network.is_open(follower.asker));
+  CHECK_FALSE(follower.fixture.network.is_open(follower.asker));
 }
 
 TEST_CASE("when leadership is lost, who waits for a query's answer is sent away, and the query is never run") {
-  MemberBench member(true);
-  const auto idle = member.greeted();
+  MemberFixture member(true);
+  const auto idle = member.handshake_done();
   member.send(query_frame(1));
   member.leadership.stamping = false;
-  member.bench.turns(3);
-  const auto read = member.bench.read(member.asker);
+  member.fixture.iterations(3);
+  const auto read = member.fixture.read(member.asker);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
-  CHECK_FALSE(member.bench.network.is_open(member.asker));
-  CHECK(member.bench.network.is_open(idle));
+  CHECK_FALSE(member.fixture.network.is_open(member.asker));
+  CHECK(member.fixture.network.is_open(idle));
   member.leadership.stamping = true;
   member.pass_round();
-  member.bench.turns(3);
-  CHECK(member.bench.execute_queries() == 0);
+  member.fixture.iterations(3);
+  CHECK(member.fixture.execute_queries() == 0);
 }
 
 TEST_CASE("as many queries wait as there is room for; who sends more is not read until a round has passed") {
-  MemberBench member(true);
+  MemberFixture member(true);
   constexpr std::uint64_t each = 1000;  // of some 80 bytes, in 256 KiB for all
   std::string frames;
   for (std::uint64_t request = 1; request <= each; ++request) frames += query_frame(request);
   std::vector<io::ConnectionId> askers{member.asker};
-  while (askers.size() < 4) askers.push_back(member.greeted());
-  for (const io::ConnectionId asker : askers) member.bench.network.client_sends(asker, frames);
-  member.bench.turns(5);
-  CHECK(std::ranges::count_if(askers, [&](auto id) { return member.bench.network.is_paused(id); }) == 1);
-  std::uint64_t answered = 0;
-  for (int turns = 0; turns < 10; ++turns) {
+  while (askers.size() < 4) askers.push_back(member.handshake_done());
+  for (const io::ConnectionId asker : askers) member.fixture.network.client_sends(asker, frames);
+  member.fixture.iterations(5);
+  CHECK(std::ranges::count_if(askers, [&](auto id) { return member.fixture.network.is_paused(id); }) == 1);
+  std::uint64_t replied = 0;
+  for (int iterations = 0; iterations < 10; ++iterations) {
     member.pass_round();
-    member.bench.turns(2);
-    answered += static_cast<std::uint64_t>(member.bench.execute_queries());
+    member.fixture.iterations(2);
+    replied += static_cast<std::uint64_t>(member.fixture.execute_queries());
   }
-  CHECK(answered == each * askers.size());
+  CHECK(replied == each * askers.size());
 }

@@ -44,19 +44,19 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   while (consumed.bytes != text.size()) {
     // Half, for they leave all at once, and whoever reads them is not to be cut off.
     if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
-      consumed.then = Then::wait_answers;
+      consumed.then = Then::wait_replies;
       return consumed;
     }
     const RespParsed parsed = parser_.parse(text.substr(consumed.bytes), session.scan);
     if (parsed.status == RespParsed::Status::incomplete) return consumed;
     if (parsed.status == RespParsed::Status::broken) {
       metrics_.errors_total[static_cast<std::size_t>(wire::WireError::malformed)].add();
-      answer_now(connection, fmt::format("-ERR {}\r\n", parsed.complaint));
+      reply_now(connection, fmt::format("-ERR {}\r\n", parsed.complaint));
       consumed.then = Then::drain;
       return consumed;
     }
     if (!parser_.arguments().empty()) consumed.then = run(connection, now);
-    if (consumed.then == Then::wait_room) return consumed;
+    if (consumed.then == Then::wait_capacity) return consumed;
     consumed.bytes += parsed.bytes;
     if (consumed.then != Then::more) return consumed;
   }
@@ -65,13 +65,13 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
 
 Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   const std::span<const std::string_view> arguments = parser_.arguments();
-  answer_.clear();
-  resp::Command command(capital_name(arguments[0]), arguments, connection.resp->database, builder_, answer_);
+  reply_.clear();
+  resp::Command command(capital_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
   try {
     application_.translate(command);
   } catch (const TrapError&) {  // the message would exceed the limit
-    answer_ = refusal_reply(wire::WireError::too_large);
-    answer_now(connection, answer_);
+    reply_ = rejection_reply(wire::WireError::too_large);
+    reply_now(connection, reply_);
     return Then::more;
   }
   return run_translated(connection, command, now);
@@ -80,19 +80,19 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
 Consumed::Then RespCodec::run_translated(Connection& connection, resp::Command& command, const Now& now) {
   if (command.is_asked()) return ask(connection, command, now);
   bool ends = false;
-  if (!command.is_answered()) {
+  if (!command.has_been_replied_to()) {
     const RespServerFacts facts{metrics_.connections.value(), metrics_.requests_total.value(),
                                 static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
                                 application_.databases, connection.session};
-    ends = answer_server_command(command, *connection.resp, facts);
+    ends = reply_to_server_command(command, *connection.resp, facts);
   }
-  if (!command.is_answered()) {
+  if (!command.has_been_replied_to()) {
     constexpr std::size_t longest_echo = 128;
     std::string name(parser_.arguments()[0].substr(0, longest_echo));
     std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
-    resp::Writer(answer_).error(fmt::format("ERR unknown command '{}'", name));
+    resp::Writer(reply_).error(fmt::format("ERR unknown command '{}'", name));
   }
-  answer_now(connection, answer_);
+  reply_now(connection, reply_);
   return ends ? Then::drain : Then::more;
 }
 
@@ -103,19 +103,19 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
       connection.session, session.first + session.count, static_cast<std::uint32_t>(session.count),
       command.payload()};
   const Admission admission = intake_.submit(message, now.real_ns);
-  if (admission == Admission::no_room) return Then::wait_room;
+  if (admission == Admission::no_capacity) return Then::wait_capacity;
   if (admission == Admission::accepted) {
     session.push(command.shape());
     ++connection.in_flight;
     metrics_.requests_total.add();
   } else {
-    answer_now(connection, refusal_reply(refusal(admission)));
+    reply_now(connection, rejection_reply(rejection(admission)));
   }
   return Then::more;
 }
 
 /// An answer that needs nobody still waits for those before it.
-void RespCodec::answer_now(Connection& connection, std::string_view text) {
+void RespCodec::reply_now(Connection& connection, std::string_view text) {
   RespSession& session = *connection.resp;
   if (session.count == 0) {
     outbox_.open(connection).append(text);
@@ -126,11 +126,11 @@ void RespCodec::answer_now(Connection& connection, std::string_view text) {
   session.keep(place);
 }
 
-bool RespCodec::answer(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
+bool RespCodec::response(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
   if (connection.resp == nullptr) return false;  // nothing was asked over it
   RespSession& session = *connection.resp;
   RespSession::Pending* const place = session.find(reply.request);
-  if (place == nullptr || place->answered) return false;
+  if (place == nullptr || place->replied) return false;
   if (place != &session.front()) {
     render(*place, reply, payload, place->early);
     session.keep(*place);
@@ -139,7 +139,7 @@ bool RespCodec::answer(Connection& connection, const ReplyFrame& reply, const st
   std::string& output = outbox_.open(connection);
   render(*place, reply, payload, output);
   session.pop();
-  for (; session.count != 0 && session.front().answered; session.pop()) output.append(session.front().early);
+  for (; session.count != 0 && session.front().replied; session.pop()) output.append(session.front().early);
   return true;
 }
 
@@ -152,11 +152,11 @@ void RespCodec::render(const RespSession::Pending& place, const ReplyFrame& repl
       break;
     case Outcome::trapped:
       metrics_.errors_total[static_cast<std::size_t>(wire::WireError::trapped)].add();
-      out.error(fmt::format("ERR {} (trap {})", refusal_text(wire::WireError::trapped),
+      out.error(fmt::format("ERR {} (trap {})", rejection_text(wire::WireError::trapped),
                             trap_name(static_cast<TrapKind>(reply.detail))));
       break;
     case Outcome::no_reply:
-    case Outcome::refused:  // of durable sessions only
+    case Outcome::rejected:  // of durable sessions only
     case Outcome::session:
       out.simple("OK");
       break;
@@ -170,9 +170,9 @@ std::string_view RespCodec::capital_name(std::string_view name) {
   return name_;
 }
 
-std::string RespCodec::refusal_reply(wire::WireError error) {
+std::string RespCodec::rejection_reply(wire::WireError error) {
   metrics_.errors_total[static_cast<std::size_t>(error)].add();
-  return fmt::format("-ERR {}\r\n", refusal_text(error));
+  return fmt::format("-ERR {}\r\n", rejection_text(error));
 }
 
 }  // namespace lockstep

@@ -34,7 +34,7 @@ class RespCodec {
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes, or keeps in its place, the answer to one of the connection's commands. False when it has been answered
   /// before: the first reply is the one that counts.
-  [[nodiscard]] bool answer(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
+  [[nodiscard]] bool response(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
 
  private:
   using Then = Consumed::Then;
@@ -42,11 +42,11 @@ class RespCodec {
   [[nodiscard]] Then run(Connection& connection, const Now& now);
   [[nodiscard]] Then run_translated(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] Then ask(Connection& connection, const resp::Command& command, const Now& now);
-  void answer_now(Connection& connection, std::string_view text);
+  void reply_now(Connection& connection, std::string_view text);
   void render(const RespSession::Pending& place, const ReplyFrame& reply, const std::byte* payload,
               std::string& output) const;
   [[nodiscard]] std::string_view capital_name(std::string_view name);
-  [[nodiscard]] std::string refusal_reply(wire::WireError error);
+  [[nodiscard]] std::string rejection_reply(wire::WireError error);
 
   Intake& intake_;
   Outbox& outbox_;
@@ -56,7 +56,7 @@ class RespCodec {
   RespParser parser_;
   MessageBuilder builder_;
   std::string name_;    ///< of the command in hand, in capitals
-  std::string answer_;  ///< to the command in hand, when it is answered on the spot
+  std::string reply_;  ///< to the command in hand, when it is answered on the spot
   std::int64_t started_ns_ = -1;
 };
 

@@ -21,6 +21,6 @@ struct RespServerFacts {
 };
 
 /// Answers `command` if it is one of them; true if the client asked to end.
-[[nodiscard]] bool answer_server_command(resp::Command& command, RespSession& session, const RespServerFacts& facts);
+[[nodiscard]] bool reply_to_server_command(resp::Command& command, RespSession& session, const RespServerFacts& facts);
 
 }  // namespace lockstep

@@ -20,7 +20,7 @@ namespace lockstep {
 struct RespSession {
   struct Pending {
     std::uint32_t shape = 0;
-    bool answered = false;
+    bool replied = false;
     std::string early;  ///< the answer, while older ones are missing
   };
 
@@ -29,7 +29,7 @@ struct RespSession {
     if (count == places.size()) grow();
     Pending& place = at(count++);
     place.shape = shape;
-    place.answered = false;
+    place.replied = false;
     return first + count - 1;
   }
   /// nullptr for a number that no pending command has.
@@ -39,7 +39,7 @@ struct RespSession {
   [[nodiscard]] Pending& front() { return at(0); }
   /// The answer is in `early`.
   void keep(Pending& place) {
-    place.answered = true;
+    place.replied = true;
     early_bytes += place.early.size();
   }
   void pop() {

@@ -28,7 +28,7 @@ constexpr int frames_per_round = 64;
 
 }  // namespace
 
-Sequencer::Sequencer(BatchPool& pool, const HistoryPosition& end, const Options& options)
+Sequencer::Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options)
     : pool_(pool),
       options_(options),
       end_(end),
@@ -110,7 +110,7 @@ void Sequencer::append_own(RecordKind kind, std::span<const std::byte> payload, 
 }
 
 void Sequencer::set_stamping(bool stamping) {
-  if (stamping_ && !stamping) go_back(end_);
+  if (stamping_ && !stamping) rewind_to(end_);
   stamping_ = stamping;
   clock_lead_ns_ = unknown_lead_ns;
 }
@@ -143,7 +143,7 @@ void Sequencer::follow() {
   pool_.publish_sealed(index_);
 }
 
-void Sequencer::go_back(const HistoryPosition& end) {
+void Sequencer::rewind_to(const JournalPosition& end) {
   base_ = nullptr;
   record_count_ = 0;
   claimed_bytes_ = nothing_claimed;
@@ -174,7 +174,7 @@ bool Sequencer::open_batch() {
 void Sequencer::seal() {
   const std::uint32_t padding = -used_bytes_ & 4095U;
   std::memset(base_ + used_bytes_, block_padding_byte, padding);
-  const HistoryPosition before{index_, seq_ - record_count_, time_ns_, chain_};
+  const JournalPosition before{index_, seq_ - record_count_, time_ns_, chain_};
   const BatchHeader header = seal_batch(before, {.payload = {base_, used_bytes_},
                                                  .record_count = record_count_,
                                                  .first_time_ns = record_count_ == 0 ? time_ns_ : first_time_ns_,

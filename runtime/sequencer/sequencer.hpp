@@ -54,7 +54,7 @@ class Sequencer final : public Agent {
   };
 
   /// Goes on behind `end`; the pool's cursors must stand at end.index.
-  Sequencer(BatchPool& pool, const HistoryPosition& end, const Options& options);
+  Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options);
 
   /// Records of a perimeter on another thread. Before the first do_work().
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
@@ -87,9 +87,9 @@ class Sequencer final : public Agent {
   /// The next batch is one that another node sealed: it lies in the slab, header and padding included.
   void follow();
   /// The batches behind `end` lost an election.
-  void go_back(const HistoryPosition& end);
+  void rewind_to(const JournalPosition& end);
   /// Behind the last batch sealed or followed.
-  [[nodiscard]] const HistoryPosition& end() const { return end_; }
+  [[nodiscard]] const JournalPosition& end() const { return end_; }
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
@@ -123,7 +123,7 @@ class Sequencer final : public Agent {
   BatchPool& pool_;
   Options options_;
   bool stamping_ = true;
-  HistoryPosition end_;  // behind the last sealed batch
+  JournalPosition end_;  // behind the last sealed batch
 
   // The end of the history as packed so far; the open batch is index_ + 1.
   std::uint64_t index_;

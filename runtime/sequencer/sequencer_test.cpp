@@ -29,8 +29,8 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
 }
 
 /// A sequencer with a pool of four 4 KiB slabs, and the readers played by the test.
-struct Bench {
-  explicit Bench(const HistoryPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0)
+struct Fixture {
+  explicit Fixture(const JournalPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0)
       : pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = end.index}),
         sequencer(pool, end, {.seal_depth = seal_depth, .spare_slabs = spare_slabs, .schema_id = 99}) {}
 
@@ -58,12 +58,12 @@ struct Bench {
 }  // namespace
 
 TEST_CASE("an idle sequencer seals the first record at once, as a batch that stands every check") {
-  Bench bench;
-  REQUIRE(bench.add("hello", 1000));
-  CHECK(bench.pool.sealed() == 0);
-  CHECK(bench.work() == 1);
-  REQUIRE(bench.pool.sealed() == 1);
-  const BatchView batch = bench.pool.view(1);
+  Fixture fixture;
+  REQUIRE(fixture.add("hello", 1000));
+  CHECK(fixture.pool.sealed() == 0);
+  CHECK(fixture.work() == 1);
+  REQUIRE(fixture.pool.sealed() == 1);
+  const BatchView batch = fixture.pool.view(1);
   CHECK(batch_defect(batch) == std::nullopt);
   CHECK(batch.header->first_seq == 1);
   CHECK(batch.header->record_count == 1);
@@ -73,77 +73,77 @@ TEST_CASE("an idle sequencer seals the first record at once, as a batch that sta
 }
 
 TEST_CASE("records that arrive while sealed batches await their commit are sealed together after it") {
-  Bench bench;
-  REQUIRE(bench.add("first", 1));
-  bench.work();
+  Fixture fixture;
+  REQUIRE(fixture.add("first", 1));
+  fixture.work();
   for (int i = 0; i != 3; ++i) {
-    REQUIRE(bench.add("next", 2 + i));
-    CHECK(bench.work() == 0);
+    REQUIRE(fixture.add("next", 2 + i));
+    CHECK(fixture.work() == 0);
   }
-  CHECK(bench.pool.sealed() == 1);
-  bench.finish(1);
-  CHECK(bench.work() == 1);
-  CHECK(bench.header(2).record_count == 3);
-  CHECK(bench.header(2).first_seq == 2);
-  CHECK(bench.header(2).prev_chain == bench.header(1).chain);
+  CHECK(fixture.pool.sealed() == 1);
+  fixture.finish(1);
+  CHECK(fixture.work() == 1);
+  CHECK(fixture.header(2).record_count == 3);
+  CHECK(fixture.header(2).first_seq == 2);
+  CHECK(fixture.header(2).prev_chain == fixture.header(1).chain);
 }
 
 TEST_CASE("a full batch is sealed without waiting, and a full pool refuses until every reader has passed a slab") {
-  Bench bench;
+  Fixture fixture;
   const std::string payload(1000, 'x');  // three records a batch
   int accepted = 0;
-  while (bench.add(payload, 5)) ++accepted;
+  while (fixture.add(payload, 5)) ++accepted;
   CHECK(accepted == 12);
-  CHECK(bench.pool.sealed() == 4);
-  for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(bench.pool.view(index)) == std::nullopt);
+  CHECK(fixture.pool.sealed() == 4);
+  for (std::uint64_t index = 1; index <= 4; ++index) CHECK(batch_defect(fixture.pool.view(index)) == std::nullopt);
 
-  bench.pool.written().publish(1);
-  bench.pool.committed().publish(1);
-  CHECK_FALSE(bench.add(payload, 6));  // the executor still reads batch 1
-  bench.pool.executed(0).publish(1);
-  CHECK(bench.add(payload, 6));
+  fixture.pool.written().publish(1);
+  fixture.pool.committed().publish(1);
+  CHECK_FALSE(fixture.add(payload, 6));  // the executor still reads batch 1
+  fixture.pool.executed(0).publish(1);
+  CHECK(fixture.add(payload, 6));
 }
 
 TEST_CASE("the largest payload fills a batch alone") {
-  Bench bench;
-  REQUIRE(bench.add("small", 1));
-  REQUIRE(bench.add(std::string(bench.sequencer.max_payload_bytes(), 'y'), 2));
-  CHECK(bench.pool.sealed() == 1);
-  bench.finish(1);
-  bench.work();
-  CHECK(bench.header(2).payload_bytes == small_batch_bytes);
-  CHECK(batch_defect(bench.pool.view(2)) == std::nullopt);
+  Fixture fixture;
+  REQUIRE(fixture.add("small", 1));
+  REQUIRE(fixture.add(std::string(fixture.sequencer.max_payload_bytes(), 'y'), 2));
+  CHECK(fixture.pool.sealed() == 1);
+  fixture.finish(1);
+  fixture.work();
+  CHECK(fixture.header(2).payload_bytes == small_batch_bytes);
+  CHECK(batch_defect(fixture.pool.view(2)) == std::nullopt);
 }
 
 TEST_CASE("a payload's last block is filled as the journal's reader expects") {
-  Bench bench;
-  REQUIRE(bench.add("hello", 1));
-  bench.work();
-  const auto padded = bench.pool.padded_payload(1);
+  Fixture fixture;
+  REQUIRE(fixture.add("hello", 1));
+  fixture.work();
+  const auto padded = fixture.pool.padded_payload(1);
   REQUIRE(padded.size() == 4096);
-  for (std::size_t i = bench.header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
+  for (std::size_t i = fixture.header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
 }
 
 TEST_CASE("stamped time never runs back, behind the recovered history neither") {
-  Bench bench({.index = 9, .seq = 70, .time_ns = 5000, .chain = {1, 2}}, 4);
-  REQUIRE(bench.add("a", 4000));
-  REQUIRE(bench.add("b", 6000));
-  REQUIRE(bench.add("c", 5500));
-  bench.work();
-  const BatchHeader& header = bench.header(10);
+  Fixture fixture({.index = 9, .seq = 70, .time_ns = 5000, .chain = {1, 2}}, 4);
+  REQUIRE(fixture.add("a", 4000));
+  REQUIRE(fixture.add("b", 6000));
+  REQUIRE(fixture.add("c", 5500));
+  fixture.work();
+  const BatchHeader& header = fixture.header(10);
   CHECK(header.first_seq == 71);
   CHECK(header.first_time_ns == 5000);
   CHECK(header.last_time_ns == 6000);
   CHECK(header.prev_chain == Digest{1, 2});
-  CHECK(batch_defect(bench.pool.view(10)) == std::nullopt);
+  CHECK(batch_defect(fixture.pool.view(10)) == std::nullopt);
 }
 
 TEST_CASE("genesis is the first record of batch 1, under the messages that came with it") {
-  Bench bench;
-  bench.sequencer.append_genesis(bytes_of("configuration"), 10);
-  REQUIRE(bench.add("hello", 11));
-  bench.work();
-  const BatchView batch = bench.pool.view(1);
+  Fixture fixture;
+  fixture.sequencer.append_genesis(bytes_of("configuration"), 10);
+  REQUIRE(fixture.add("hello", 11));
+  fixture.work();
+  const BatchView batch = fixture.pool.view(1);
   CHECK(batch_defect(batch) == std::nullopt);
   RecordCursor records(batch.payload);
   const auto genesis = records.next();
@@ -153,42 +153,42 @@ TEST_CASE("genesis is the first record of batch 1, under the messages that came 
 }
 
 TEST_CASE("an empty batch is stamped when a timer is due, once, and not before it is due") {
-  Bench bench({.index = 3, .seq = 5, .time_ns = 100, .chain = {}});
+  Fixture fixture({.index = 3, .seq = 5, .time_ns = 100, .chain = {}});
   NextDue due;
-  bench.sequencer.add_due(due);
-  CHECK(bench.work(200) == 0);
+  fixture.sequencer.add_due(due);
+  CHECK(fixture.work(200) == 0);
   due.time_ns.store(300);
-  CHECK(bench.work(200) == 0);
-  CHECK(bench.sequencer.deadline_ns() == 100 + 100);  // steady time is half of real time in this test
-  CHECK(bench.work(320) == 1);
-  const BatchView tick = bench.pool.view(4);
+  CHECK(fixture.work(200) == 0);
+  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // steady time is half of real time in this test
+  CHECK(fixture.work(320) == 1);
+  const BatchView tick = fixture.pool.view(4);
   CHECK(batch_defect(tick) == std::nullopt);
   CHECK(tick.header->record_count == 0);
   CHECK(tick.header->first_time_ns == 320);
   CHECK(tick.header->last_time_ns == 320);
   CHECK(tick.header->first_seq == 6);
-  CHECK(bench.work(330) == 0);  // not executed yet, so what is due is not known
+  CHECK(fixture.work(330) == 0);  // not executed yet, so what is due is not known
   due.time_ns.store(NextDue::nothing_due);
-  bench.finish(4);
-  CHECK(bench.work(340) == 0);
-  CHECK(bench.sequencer.deadline_ns() == INT64_MAX);
+  fixture.finish(4);
+  CHECK(fixture.work(340) == 0);
+  CHECK(fixture.sequencer.deadline_ns() == INT64_MAX);
 }
 
 TEST_CASE("mail carried over asks for a tick at once, at a time that does not run back") {
-  Bench bench({.index = 3, .seq = 5, .time_ns = 1000, .chain = {}});
+  Fixture fixture({.index = 3, .seq = 5, .time_ns = 1000, .chain = {}});
   NextDue due;
-  due.time_ns.store(NextDue::mail_carried);
-  bench.sequencer.add_due(due);
-  CHECK(bench.work(200) == 1);
-  CHECK(bench.header(4).first_time_ns == 1000);
+  due.time_ns.store(NextDue::messages_deferred);
+  fixture.sequencer.add_due(due);
+  CHECK(fixture.work(200) == 1);
+  CHECK(fixture.header(4).first_time_ns == 1000);
 }
 
 TEST_CASE("records of several perimeters are merged into one order with one monotone time") {
-  Bench bench({}, 4);
+  Fixture fixture({}, 4);
   ByteRing left(4096);
   ByteRing right(4096);
-  bench.sequencer.add_inbound(left);
-  bench.sequencer.add_inbound(right);
+  fixture.sequencer.add_inbound(left);
+  fixture.sequencer.add_inbound(right);
   const auto push = [](ByteRing& ring, std::string_view payload, std::int64_t arrival_ns, bool is_void = false) {
     RecordHeader header = header_for(payload, 1);
     header.timestamp_ns = arrival_ns;
@@ -199,12 +199,12 @@ TEST_CASE("records of several perimeters are merged into one order with one mono
     ring.publish();
   };
   push(left, "l1", 50);
-  push(left, "refused", 55, true);
+  push(left, "rejected", 55, true);
   push(left, "l2", 60);
   push(right, "r1", 40);
   push(right, "r2", 70);
-  CHECK(bench.work() == 6);
-  const BatchView batch = bench.pool.view(1);
+  CHECK(fixture.work() == 6);
+  const BatchView batch = fixture.pool.view(1);
   CHECK(batch_defect(batch) == std::nullopt);
   CHECK(batch.header->record_count == 4);
   RecordCursor records(batch.payload);
@@ -216,9 +216,9 @@ TEST_CASE("records of several perimeters are merged into one order with one mono
 }
 
 TEST_CASE("a full pool leaves the records in the perimeters' rings") {
-  Bench bench;
+  Fixture fixture;
   ByteRing ring(1U << 16);
-  bench.sequencer.add_inbound(ring);
+  fixture.sequencer.add_inbound(ring);
   const std::string payload(3000, 'z');
   const RecordHeader header = header_for(payload, 1);
   for (int i = 0; i != 6; ++i) {
@@ -227,32 +227,32 @@ TEST_CASE("a full pool leaves the records in the perimeters' rings") {
     std::memcpy(frame.data() + sizeof header, payload.data(), payload.size());
   }
   ring.publish();
-  while (bench.work() != 0) continue;
-  CHECK(bench.pool.sealed() == 4);
+  while (fixture.work() != 0) continue;
+  CHECK(fixture.pool.sealed() == 4);
   CHECK_FALSE(ring.is_empty());
-  bench.finish(4);
-  while (bench.work() != 0) bench.finish(bench.pool.sealed());
+  fixture.finish(4);
+  while (fixture.work() != 0) fixture.finish(fixture.pool.sealed());
   CHECK(ring.is_empty());
-  CHECK(bench.sequencer.last_seq() == 6);
+  CHECK(fixture.sequencer.last_seq() == 6);
 }
 
 TEST_CASE("a sequencer that does not stamp drops what was open, and lets nothing in") {
-  Bench bench;
-  REQUIRE(bench.add("sealed", 1000));
-  bench.work();
-  REQUIRE(bench.add("open", 2000));  // one sealed batch awaits its commit already
-  bench.work();
-  bench.sequencer.set_stamping(false);
-  CHECK(bench.pool.sealed() == 1);
-  CHECK(bench.sequencer.last_seq() == 1);
-  CHECK_FALSE(bench.sequencer.has_open_records());
-  bench.finish(1);
-  CHECK(bench.work(1'000'000) == 0);
-  bench.sequencer.set_stamping(true);
-  REQUIRE(bench.add("next", 500));
-  bench.work();
-  CHECK(bench.header(2).first_seq == 2);
-  CHECK(bench.header(2).first_time_ns == 1000);  // never behind what is in the history
+  Fixture fixture;
+  REQUIRE(fixture.add("sealed", 1000));
+  fixture.work();
+  REQUIRE(fixture.add("open", 2000));  // one sealed batch awaits its commit already
+  fixture.work();
+  fixture.sequencer.set_stamping(false);
+  CHECK(fixture.pool.sealed() == 1);
+  CHECK(fixture.sequencer.last_seq() == 1);
+  CHECK_FALSE(fixture.sequencer.has_open_records());
+  fixture.finish(1);
+  CHECK(fixture.work(1'000'000) == 0);
+  fixture.sequencer.set_stamping(true);
+  REQUIRE(fixture.add("next", 500));
+  fixture.work();
+  CHECK(fixture.header(2).first_seq == 2);
+  CHECK(fixture.header(2).first_time_ns == 1000);  // never behind what is in the history
 }
 
 TEST_CASE("a session has its whole time again once its node leads, and when the clock was set forward") {
@@ -287,36 +287,36 @@ TEST_CASE("a session is closed again when the batch that closed it lost an elect
   CHECK_FALSE(closes_at(10));
   CHECK(closes_at(100));
   CHECK_FALSE(closes_at(1000));
-  sequencer.go_back({});
+  sequencer.rewind_to({});
   CHECK(closes_at(1001));
 }
 
 TEST_CASE("a record of the node's own gets a batch of its own, at the last stamp") {
-  Bench bench({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
-  bench.sequencer.set_stamping(false);
-  REQUIRE(bench.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK(bench.header(5).record_count == 1);
-  CHECK(bench.header(5).last_time_ns == 700);
-  CHECK(batch_defect(bench.pool.view(5)) == std::nullopt);
-  CHECK(RecordCursor(bench.pool.view(5).payload).next()->header->kind == RecordKind::barrier);
-  for (int slabs = 0; slabs < 3; ++slabs) REQUIRE(bench.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK_FALSE(bench.sequencer.seal_control(RecordKind::barrier, {}));  // all slabs are in use
+  Fixture fixture({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
+  fixture.sequencer.set_stamping(false);
+  REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
+  CHECK(fixture.header(5).record_count == 1);
+  CHECK(fixture.header(5).last_time_ns == 700);
+  CHECK(batch_defect(fixture.pool.view(5)) == std::nullopt);
+  CHECK(RecordCursor(fixture.pool.view(5).payload).next()->header->kind == RecordKind::barrier);
+  for (int slabs = 0; slabs < 3; ++slabs) REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
+  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));  // all slabs are in use
 }
 
 TEST_CASE("what is stamped leaves room for the barriers of those who lead next") {
-  Bench bench({}, 1, 2);
-  while (bench.add(std::string(1000, 'x'), 5)) {
+  Fixture fixture({}, 1, 2);
+  while (fixture.add(std::string(1000, 'x'), 5)) {
   }
-  CHECK(bench.pool.sealed() == 2);
-  bench.sequencer.set_stamping(false);
-  CHECK(bench.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK(bench.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK_FALSE(bench.sequencer.seal_control(RecordKind::barrier, {}));
+  CHECK(fixture.pool.sealed() == 2);
+  fixture.sequencer.set_stamping(false);
+  CHECK(fixture.sequencer.seal_control(RecordKind::barrier, {}));
+  CHECK(fixture.sequencer.seal_control(RecordKind::barrier, {}));
+  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
 }
 
 TEST_CASE("a sequencer follows what others sealed, and goes back where it lost an election") {
-  Bench leader;
-  Bench follower;
+  Fixture leader;
+  Fixture follower;
   follower.sequencer.set_stamping(false);
   const auto copy = [&](std::uint64_t index) {
     const BatchView batch = leader.pool.view(index);
@@ -332,7 +332,7 @@ TEST_CASE("a sequencer follows what others sealed, and goes back where it lost a
   }
   CHECK(follower.sequencer.end() == leader.sequencer.end());
   CHECK(follower.pool.sealed() == 3);
-  follower.sequencer.go_back(position_after(leader.header(1)));
+  follower.sequencer.rewind_to(position_after(leader.header(1)));
   CHECK(follower.pool.sealed() == 1);
   follower.sequencer.set_stamping(true);
   follower.finish(1);

@@ -43,16 +43,16 @@ void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns
 }
 
 std::optional<std::int64_t> SessionDirectory::remove(std::uint64_t session) {
-  std::size_t hole = find(session);
-  if (places_[hole].session == 0) return std::nullopt;
-  const std::int64_t last_activity_ns = places_[hole].last_activity_ns;
+  std::size_t gap = find(session);
+  if (places_[gap].session == 0) return std::nullopt;
+  const std::int64_t last_activity_ns = places_[gap].last_activity_ns;
   const std::size_t mask = places_.size() - 1;
-  places_[hole] = {};
+  places_[gap] = {};
   // Closes the gap: moves back each place that the gap parts from its home.
-  for (std::size_t at = (hole + 1) & mask; places_[at].session != 0; at = (at + 1) & mask) {
-    if (((at - home_of(places_[at].session)) & mask) < ((at - hole) & mask)) continue;
-    places_[hole] = std::exchange(places_[at], Place{});
-    hole = at;
+  for (std::size_t at = (gap + 1) & mask; places_[at].session != 0; at = (at + 1) & mask) {
+    if (((at - home_of(places_[at].session)) & mask) < ((at - gap) & mask)) continue;
+    places_[gap] = std::exchange(places_[at], Place{});
+    gap = at;
   }
   --size_;
   last_session_ = nobody;

@@ -30,7 +30,7 @@ Checkpoint checkpoint_of(const SnapshotHeader& header) {
 
 int CheckpointAgent::do_work(const Now&) {
   int taken = 0;
-  while (const auto checkpoint = board_.poll()) {
+  while (const auto checkpoint = collector_.poll()) {
     ++taken;
     remember(*checkpoint);
     if (listener_) listener_(*checkpoint);

@@ -33,8 +33,8 @@ class CheckpointAgent final : public Agent {
 
   /// `durable`: the journal is, on this disk, up to where it stands; null when that is not to be vouched for. A batch
   /// may be executed before: the disks of a cluster's other members commit it too.
-  CheckpointAgent(CheckpointBoard& board, HashLog& log, const Cursor* durable)
-      : board_(board), log_(log), durable_(durable) {}
+  CheckpointAgent(CheckpointCollector& collector, HashLog& log, const Cursor* durable)
+      : collector_(collector), log_(log), durable_(durable) {}
 
   [[nodiscard]] std::string_view name() const override { return "checkpoints"; }
   int do_work(const Now& now) override;
@@ -53,7 +53,7 @@ class CheckpointAgent final : public Agent {
   [[nodiscard]] std::optional<Checkpoint> find(std::uint64_t batch) const;
 
  private:
-  CheckpointBoard& board_;
+  CheckpointCollector& collector_;
   HashLog& log_;
   const Cursor* durable_;                            // may be null
   std::function<void(const Checkpoint&)> listener_;  // may be empty

@@ -18,8 +18,8 @@ namespace {
 constexpr std::int64_t idle_ns = 100'000'000;
 constexpr std::int64_t busy_ns = 1'000'000;
 
-const SweepFrame& frame_at(std::span<const std::byte> bytes) {
-  return *reinterpret_cast<const SweepFrame*>(bytes.data());
+const CaptureFrame& frame_at(std::span<const std::byte> bytes) {
+  return *reinterpret_cast<const CaptureFrame*>(bytes.data());
 }
 
 }  // namespace
@@ -35,7 +35,7 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, const CheckpointA
       ended_(execution.executors()) {
   LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "a genesis record too long for a snapshot");
   metrics_.last_index.set(newest_index_);
-  answer_.last_index = newest_index_;
+  reply_.last_index = newest_index_;
 }
 
 int SnapshotAgent::do_work(const Now& now) {
@@ -70,7 +70,7 @@ Result<int> SnapshotAgent::work(const Now& now) {
 }
 
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
-  if (asked_.load(std::memory_order_relaxed) != answers_) return true;
+  if (asked_.load(std::memory_order_relaxed) != replies_) return true;
   if (now_ns < not_before_ns_) return false;
   if (newest_index_ == 0 && control_.needed.load(std::memory_order_relaxed)) return true;
   return options_.every_bytes != 0 && control_.sealed_bytes.load(std::memory_order_relaxed) >= next_at_bytes_;
@@ -78,7 +78,7 @@ bool SnapshotAgent::is_due(std::int64_t now_ns) const {
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
   asked_at_ns_ = now_ns;
-  answers_ = asked_.load(std::memory_order_relaxed);
+  replies_ = asked_.load(std::memory_order_relaxed);
   checkpoint_.reset();
   shard_ = 0;
   shard_begun_ = false;
@@ -92,9 +92,9 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
 Result<int> SnapshotAgent::take() {
   // Whoever asks before its batch is chosen is answered by this one.
   const std::uint64_t asked = asked_.load(std::memory_order_acquire);  // before `wanted` is read
-  if (stage_ == Stage::asked && control_.wanted.load(std::memory_order_relaxed)) answers_ = asked;
+  if (stage_ == Stage::asked && control_.wanted.load(std::memory_order_relaxed)) replies_ = asked;
   int taken = 0;
-  while (taken < frames_per_turn && shard_ < options_.shards) {
+  while (taken < frames_per_poll && shard_ < options_.shards) {
     ByteRing& ring = execution_.swept(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
     if (frame.empty()) break;
@@ -111,9 +111,9 @@ Result<int> SnapshotAgent::take() {
 
 /// A frame that only says that a shard is over stays for the next one, or for the end.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
-  const SweepFrame& frame = frame_at(bytes);
+  const CaptureFrame& frame = frame_at(bytes);
   switch (frame.kind) {
-    case SweepFrame::Kind::begin:
+    case CaptureFrame::Kind::begin:
       if (stage_ == Stage::asked) {
         index_ = frame.key;
         stage_ = Stage::taking;
@@ -122,20 +122,20 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
         writer_.emplace(std::move(*writer));
       }
       break;
-    case SweepFrame::Kind::shard:
+    case CaptureFrame::Kind::shard:
       if (std::exchange(shard_begun_, frame.key == shard_)) {
         ++shard_;
         return true;
       }
       writer_->begin_shard(frame.effects);
       break;
-    case SweepFrame::Kind::arena:
+    case CaptureFrame::Kind::arena:
       writer_->begin_arena(frame.actor_type, frame.key, frame.image_bytes);
       break;
-    case SweepFrame::Kind::pages:
+    case CaptureFrame::Kind::pages:
       if (auto added = writer_->add_pages(bytes.subspan(sizeof frame)); !added) return std::unexpected(added.error());
       break;
-    case SweepFrame::Kind::end:
+    case CaptureFrame::Kind::end:
       shard_begun_ = false;
       ++shard_;
       return true;
@@ -150,11 +150,11 @@ Result<int> SnapshotAgent::wait() {
     ByteRing& ring = execution_.swept(i);
     // One that has no shards begins and ends at once.
     while (!ended_[i] && !ring.peek().empty()) {
-      const SweepFrame::Kind kind = frame_at(ring.peek()).kind;
-      LOCKSTEP_ASSERT(kind == SweepFrame::Kind::begin || kind == SweepFrame::Kind::end,
+      const CaptureFrame::Kind kind = frame_at(ring.peek()).kind;
+      LOCKSTEP_ASSERT(kind == CaptureFrame::Kind::begin || kind == CaptureFrame::Kind::end,
                       "a snapshot went on behind its last shard");
       ring.release();
-      ended_[i] = kind == SweepFrame::Kind::end;
+      ended_[i] = kind == CaptureFrame::Kind::end;
     }
     ring.flush();
     if (!ended_[i]) return 0;
@@ -234,7 +234,7 @@ int SnapshotAgent::drain(std::int64_t now_ns) {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
     ByteRing& ring = execution_.swept(i);
     while (!ended_[i] && !ring.peek().empty()) {
-      ended_[i] = frame_at(ring.peek()).kind == SweepFrame::Kind::end;
+      ended_[i] = frame_at(ring.peek()).kind == CaptureFrame::Kind::end;
       ring.release();
       ++drained;
     }
@@ -250,12 +250,12 @@ void SnapshotAgent::finish(const std::string& failure) {
   control_.abandoned.store(false, std::memory_order_relaxed);
   stage_ = Stage::idle;
   const std::lock_guard lock(mutex_);
-  answer_ = {answers_, newest_index_, failure};
+  reply_ = {replies_, newest_index_, failure};
 }
 
-SnapshotAgent::Answer SnapshotAgent::answer() const {
+SnapshotAgent::Reply SnapshotAgent::reply() const {
   const std::lock_guard lock(mutex_);
-  return answer_;
+  return reply_;
 }
 
 }  // namespace lockstep

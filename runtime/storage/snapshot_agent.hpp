@@ -65,12 +65,12 @@ class SnapshotAgent final : public Agent {
   /// Wants a snapshot at the next checkpoint; returns how many were asked for with this one.
   std::uint64_t ask() { return asked_.fetch_add(1, std::memory_order_relaxed) + 1; }
   /// Of the requests that ask() counts, those that are done with; and why the last one failed, if it did.
-  struct Answer {
+  struct Reply {
     std::uint64_t done = 0;
     std::uint64_t last_index = 0;
     std::string failure;
   };
-  [[nodiscard]] Answer answer() const;
+  [[nodiscard]] Reply reply() const;
 
   [[nodiscard]] const SnapshotMetrics& metrics() const { return metrics_; }
 
@@ -89,7 +89,7 @@ class SnapshotAgent final : public Agent {
   void finish(const std::string& failure);
   [[nodiscard]] Result<int> work(const Now& now);
 
-  static constexpr int frames_per_turn = 16;
+  static constexpr int frames_per_poll = 16;
 
   Disk& disk_;
   Execution& execution_;
@@ -106,7 +106,7 @@ class SnapshotAgent final : public Agent {
   std::uint64_t newest_index_;
 
   // The one under way.
-  std::uint64_t answers_ = 0;  // requests that it answers
+  std::uint64_t replies_ = 0;  // requests that it answers
   std::uint64_t index_ = 0;
   std::optional<Checkpoint> checkpoint_;
   std::optional<SnapshotWriter> writer_;
@@ -116,8 +116,8 @@ class SnapshotAgent final : public Agent {
   std::string why_;
 
   std::atomic<std::uint64_t> asked_{0};
-  mutable std::mutex mutex_;  // guards answer_; taken once a snapshot, and by who asks
-  Answer answer_;
+  mutable std::mutex mutex_;  // guards reply_; taken once a snapshot, and by who asks
+  Reply reply_;
 };
 
 }  // namespace lockstep

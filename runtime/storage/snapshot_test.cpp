@@ -20,16 +20,16 @@ const std::string directory = "data";
 
 /// Executors, and what takes snapshots of them, turned by the test; where a node has a sequencer and a journal, it
 /// flags and acknowledges itself.
-class Bench {
+class Fixture {
  public:
   struct Layout {
     std::uint32_t executors = 1;
-    std::size_t pages_per_turn = 64;
+    std::size_t pages_per_poll = 64;
     std::uint64_t quota_bytes = 8U << 20U;
     std::uint64_t from = 0;  ///< the batch whose snapshot is restored
   };
 
-  explicit Bench(const Layout& layout, MemoryDisk& disk)
+  explicit Fixture(const Layout& layout, MemoryDisk& disk)
       : disk_(disk),
         layout_(layout),
         execution_(workload(), workload_genesis(),
@@ -38,10 +38,10 @@ class Bench {
                     .max_batch_bytes = 64U << 10U,
                     .sweep = {.quota_bytes = layout.quota_bytes,
                               .ring_bytes = 512U << 10U,
-                              .pages_per_turn = layout.pages_per_turn},
+                              .pages_per_poll = layout.pages_per_poll},
                     .last_index = layout.from}),
         log_(std::move(*HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
-        checkpoints_(execution_.board(), log_, &execution_.pool().written()),
+        checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
         agent_(disk, execution_, checkpoints_,
                {.directory = directory,
                 .genesis = encode(workload_genesis()),
@@ -133,12 +133,12 @@ MemoryDisk data_directory() {
 constexpr std::size_t batches = 160;
 
 /// Runs the history, with a snapshot asked for before each batch in `asked`.
-void run(Bench& bench, MemoryHistory& history, std::size_t from, std::size_t every) {
+void run(Fixture& fixture, MemoryJournal& history, std::size_t from, std::size_t every) {
   for (std::size_t i = from; i < history.size(); ++i) {
-    if (every != 0 && i % every == every - 1) bench.ask();
-    bench.run(history.batch(i));
+    if (every != 0 && i % every == every - 1) fixture.ask();
+    fixture.run(history.batch(i));
   }
-  bench.settle();
+  fixture.settle();
 }
 
 TEST_CASE("snapshots under load are equal byte for byte whatever the executors, and what follows them is as ever") {
@@ -146,23 +146,23 @@ TEST_CASE("snapshots under load are equal byte for byte whatever the executors, 
     CAPTURE(seed);
     Workload load(seed);
     for (std::size_t i = 0; i < batches; ++i) load.random_batch();
-    MemoryHistory& history = load.history();
+    MemoryJournal& history = load.history();
     MemoryDisk plain_disk = data_directory();
-    Bench plain({}, plain_disk);
+    Fixture plain({}, plain_disk);
     run(plain, history, 0, 0);
 
     std::map<std::uint64_t, std::vector<std::byte>> files;
     for (const auto& [executors, pages] : {std::pair{1U, 64U}, {1U, 1U}, {2U, 1U}, {4U, 3U}, {3U, 16U}}) {
       CAPTURE(executors);
       MemoryDisk disk = data_directory();
-      Bench bench({.executors = executors, .pages_per_turn = pages}, disk);
-      run(bench, history, 0, 12);
-      CHECK(bench.end() == plain.end());
-      CHECK(bench.checkpoints() == plain.checkpoints());
-      CHECK(bench.agent().metrics().abandoned_total.value() == 0);
-      CHECK(bench.files().size() >= 8);
-      if (files.empty()) files = bench.files();
-      CHECK(bench.files() == files);
+      Fixture fixture({.executors = executors, .pages_per_poll = pages}, disk);
+      run(fixture, history, 0, 12);
+      CHECK(fixture.end() == plain.end());
+      CHECK(fixture.checkpoints() == plain.checkpoints());
+      CHECK(fixture.agent().metrics().abandoned_total.value() == 0);
+      CHECK(fixture.files().size() >= 8);
+      if (files.empty()) files = fixture.files();
+      CHECK(fixture.files() == files);
       CHECK(list_snapshots(disk, directory)->size() == 2);
     }
     for (const auto& [index, bytes] : files) {
@@ -170,7 +170,7 @@ TEST_CASE("snapshots under load are equal byte for byte whatever the executors, 
       for (const std::uint32_t executors : {1U, 2U, 4U}) {
         MemoryDisk disk = data_directory();
         disk.put(directory + "/" + snapshot_name(index), bytes);
-        Bench restored({.executors = executors, .from = index}, disk);
+        Fixture restored({.executors = executors, .from = index}, disk);
         run(restored, history, index, executors == 2 ? 12 : 0);
         if (index < history.size()) CHECK(restored.end() == plain.end());
         CHECK(restored.next_due_ns() == plain.next_due_ns());
@@ -187,31 +187,31 @@ TEST_CASE("one snapshot answers all who asked for one before its batch was chose
   Workload load(7);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
-  Bench bench({}, disk);
-  bench.ask();
-  const std::uint64_t impatient = bench.agent().ask();
-  bench.turn();
+  Fixture fixture({}, disk);
+  fixture.ask();
+  const std::uint64_t impatient = fixture.agent().ask();
+  fixture.turn();
   std::size_t next = 0;
-  while (bench.control().wanted.load()) bench.run(load.history().batch(next++));
-  const std::uint64_t late = bench.agent().ask();
-  while (bench.agent().answer().done < impatient) REQUIRE(bench.turn());
-  CHECK(bench.agent().answer().done == impatient);
-  CHECK(bench.files().size() == 1);
-  while (next < load.history().size()) bench.run(load.history().batch(next++));
-  bench.settle();
-  CHECK(bench.agent().answer().done == late);
-  CHECK(bench.files().size() == 2);
+  while (fixture.control().wanted.load()) fixture.run(load.history().batch(next++));
+  const std::uint64_t late = fixture.agent().ask();
+  while (fixture.agent().reply().done < impatient) REQUIRE(fixture.turn());
+  CHECK(fixture.agent().reply().done == impatient);
+  CHECK(fixture.files().size() == 1);
+  while (next < load.history().size()) fixture.run(load.history().batch(next++));
+  fixture.settle();
+  CHECK(fixture.agent().reply().done == late);
+  CHECK(fixture.files().size() == 2);
 }
 
 TEST_CASE("a node whose first snapshot another member needs takes that one unasked, and no other") {
   Workload load(7);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
-  Bench bench({}, disk);
-  bench.control().needed.store(true);
-  run(bench, load.history(), 0, 0);
-  CHECK(bench.files().size() == 1);
-  CHECK(bench.agent().answer().done == 0);
+  Fixture fixture({}, disk);
+  fixture.control().needed.store(true);
+  run(fixture, load.history(), 0, 0);
+  CHECK(fixture.files().size() == 1);
+  CHECK(fixture.agent().reply().done == 0);
 }
 
 TEST_CASE("a snapshot for which the quota does not suffice is abandoned, and the next one is taken") {
@@ -220,21 +220,21 @@ TEST_CASE("a snapshot for which the quota does not suffice is abandoned, and the
     Workload load(7);
     for (std::size_t i = 0; i < batches; ++i) load.random_batch();
     MemoryDisk plain_disk = data_directory();
-    Bench plain({}, plain_disk);
+    Fixture plain({}, plain_disk);
     run(plain, load.history(), 0, 0);
     MemoryDisk disk = data_directory();
-    Bench bench({.executors = executors, .pages_per_turn = 1, .quota_bytes = 4096}, disk);
-    run(bench, load.history(), 0, 12);
-    CHECK(bench.agent().metrics().abandoned_total.value() > 3);
-    CHECK(bench.agent().answer().failure.find("quota_bytes") != std::string::npos);
-    CHECK(bench.end() == plain.end());
+    Fixture fixture({.executors = executors, .pages_per_poll = 1, .quota_bytes = 4096}, disk);
+    run(fixture, load.history(), 0, 12);
+    CHECK(fixture.agent().metrics().abandoned_total.value() > 3);
+    CHECK(fixture.agent().reply().failure.find("quota_bytes") != std::string::npos);
+    CHECK(fixture.end() == plain.end());
     // Without load it suffices; the checkpoint comes with the batches of another round.
-    bench.ask();
-    for (int i = 0; i < 20 && bench.control().wanted.load(); ++i) bench.run(load.random_batch());
-    bench.settle();
-    CHECK(bench.agent().answer().failure.empty());
-    CHECK(bench.files().size() >= 1);
-    CHECK(list_snapshots(disk, directory)->size() == std::min<std::size_t>(bench.files().size(), 2));
+    fixture.ask();
+    for (int i = 0; i < 20 && fixture.control().wanted.load(); ++i) fixture.run(load.random_batch());
+    fixture.settle();
+    CHECK(fixture.agent().reply().failure.empty());
+    CHECK(fixture.files().size() >= 1);
+    CHECK(list_snapshots(disk, directory)->size() == std::min<std::size_t>(fixture.files().size(), 2));
   }
 }
 
@@ -242,20 +242,20 @@ TEST_CASE("a disk that fails ends the snapshot and leaves the executors as they 
   Workload load(8);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk plain_disk = data_directory();
-  Bench plain({}, plain_disk);
+  Fixture plain({}, plain_disk);
   run(plain, load.history(), 0, 0);
   for (std::uint64_t at = 1; at <= 7; ++at) {
     CAPTURE(at);
     MemoryDisk disk = data_directory();
-    Bench bench({.executors = 2}, disk);
-    for (std::size_t i = 0; i < 40; ++i) bench.run(load.history().batch(i));
-    bench.ask();
+    Fixture fixture({.executors = 2}, disk);
+    for (std::size_t i = 0; i < 40; ++i) fixture.run(load.history().batch(i));
+    fixture.ask();
     disk.fail_at(at, MemoryDisk::Fault::error, ENOSPC);
-    run(bench, load.history(), 40, 0);
-    const auto answer = bench.agent().answer();
-    CHECK(answer.done == 1);
-    CHECK(bench.agent().metrics().taken_total.value() + bench.agent().metrics().abandoned_total.value() == 1);
-    CHECK(bench.end() == plain.end());
+    run(fixture, load.history(), 40, 0);
+    const auto reply = fixture.agent().reply();
+    CHECK(reply.done == 1);
+    CHECK(fixture.agent().metrics().taken_total.value() + fixture.agent().metrics().abandoned_total.value() == 1);
+    CHECK(fixture.end() == plain.end());
   }
 }
 

@@ -18,7 +18,7 @@ namespace lockstep::testing {
 class SessionWorkload {
  public:
   struct Request {
-    Op op = Op::answer;
+    Op op = Op::reply;
     std::uint64_t worker = 0;
     std::uint64_t a = 0;
     std::uint64_t b = 0;
@@ -35,7 +35,7 @@ class SessionWorkload {
 
   explicit SessionWorkload(std::uint64_t seed) : load_(seed) {}
 
-  [[nodiscard]] const MemoryHistory& history() { return load_.history(); }
+  [[nodiscard]] const MemoryJournal& history() { return load_.history(); }
   [[nodiscard]] const std::vector<Client>& clients() const { return clients_; }
 
   /// A batch of it; a tick now and then.

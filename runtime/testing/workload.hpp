@@ -12,13 +12,13 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "runtime/core/frames.hpp"
-#include "replay/memory_history.hpp"
+#include "replay/memory_journal.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::testing {
 
 enum class Op : std::uint32_t {
-  answer,      ///< reply
+  response,      ///< reply
   pass,        ///< a chain of `a` messages, starting at worker `b`
   spread,      ///< as pass, but every hop goes to two workers
   fail,        ///< throw after changing state, sending, replying and setting a timer
@@ -125,7 +125,7 @@ inline void Worker::on(const Pass& m, Context& cx) {
 inline void Worker::on(const Do& m, Context& cx) {
   see(cx, m.a());
   switch (static_cast<Op>(m.op())) {
-    case Op::answer:
+    case Op::response:
       return cx.reply<Done>(m.op(), handled, digest);
     case Op::pass:
       return cx.send<Pass>(ref<Worker>(m.b()), static_cast<std::uint32_t>(m.a()), m.b() + 1, 0U);
@@ -194,14 +194,14 @@ inline Genesis workload_genesis() {
           .shard_effects = 256,
           .shard_effect_bytes = 65536,
           .shard_memory_bytes = 16U << 20U,
-          .shard_mail_bytes = 8192};
+          .shard_deferred_bytes = 8192};
 }
 
 class Workload {
  public:
   explicit Workload(std::uint64_t seed) : random_(seed), history_(workload_genesis(), workload().schema_id(), 1000) {}
 
-  [[nodiscard]] MemoryHistory& history() { return history_; }
+  [[nodiscard]] MemoryJournal& history() { return history_; }
 
   /// Of one of three ephemeral sessions.
   void add(Op op, std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
@@ -245,7 +245,7 @@ class Workload {
 
  private:
   std::mt19937_64 random_;
-  MemoryHistory history_;
+  MemoryJournal history_;
   MessageBuilder builder_{65536};
   std::int64_t time_ns_ = 1000;
   std::uint64_t request_ = 0;

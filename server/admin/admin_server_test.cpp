@@ -67,9 +67,9 @@ TEST_CASE("connections that keep quiet do not make others wait") {
   std::vector<int> quiet;
   for (int i = 0; i < 20; ++i) quiet.push_back(quiet_client((*server)->endpoint(), sent));
   const auto begun = std::chrono::steady_clock::now();
-  const auto answer = admin_get((*server)->endpoint(), "/status", 5000);
+  const auto reply = admin_get((*server)->endpoint(), "/status", 5000);
   CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // less than one of them is given
-  CHECK(answer.value_or("") == "x");
+  CHECK(reply.value_or("") == "x");
   for (const int client : quiet) ::close(client);
 }
 
@@ -117,18 +117,18 @@ TEST_CASE("addresses are HOST:PORT, and a bad one is refused with what one looks
   for (const char* address : {"[::1]:80", "127.0.0.1:80", "example.org:80"})
     CHECK(parse_endpoint(address)->text() == address);
   for (const char* bad : {"", "7070", "host:", "host:70700", "host:7x", "a b:1", "/tmp:1", "host:010", "host:00"}) {
-    const auto refused = parse_endpoint(bad);
-    REQUIRE_FALSE(refused.has_value());
-    CHECK(refused.error().message.find("HOST:PORT") != std::string::npos);
+    const auto rejected = parse_endpoint(bad);
+    REQUIRE_FALSE(rejected.has_value());
+    CHECK(rejected.error().message.find("HOST:PORT") != std::string::npos);
   }
 }
 
 TEST_CASE("a port that is none is refused as one, and what is loopback is known") {
   CHECK(parse_endpoint("127.0.0.1:65535")->port == 65535);
   for (const char* bad : {"127.0.0.1:65536", "127.0.0.1:99999", ":99999999999999999999"}) {
-    const auto refused = parse_endpoint(bad);
-    REQUIRE_FALSE(refused.has_value());
-    CHECK(refused.error().message.find("port must be 0..65535") != std::string::npos);
+    const auto rejected = parse_endpoint(bad);
+    REQUIRE_FALSE(rejected.has_value());
+    CHECK(rejected.error().message.find("port must be 0..65535") != std::string::npos);
   }
   for (const char* here : {"127.0.0.1", "127.1.2.3", "::1", "localhost"}) CHECK(is_loopback({here, 1}));
   for (const char* there : {"0.0.0.0", "10.0.0.1", "127.evil.example", "::", "example.org", "128.0.0.1"})

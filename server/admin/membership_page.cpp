@@ -18,19 +18,19 @@ namespace lockstep::cluster {
 namespace {
 
 using Kind = MembershipRequest::Kind;
-using Outcome = MembershipAnswer::Outcome;
+using Outcome = MembershipReply::Outcome;
 using Parameters = std::map<std::string, std::string>;
 
 constexpr std::pair<std::string_view, Kind> verbs[] = {
     {"add", Kind::add}, {"promote", Kind::promote}, {"remove", Kind::remove}, {"transfer", Kind::transfer}};
 
-std::string print(std::uint64_t wish, const MembershipAnswer& answer) {
+std::string print(std::uint64_t wish, const MembershipReply& reply) {
   return json_text(nlohmann::json{{"schema", "lockstep.cluster.change/1"},
                                   {"change", wish},
-                                  {"outcome", outcome_name(answer.outcome)},
-                                  {"message", answer.message},
-                                  {"leader", answer.leader},
-                                  {"batch", answer.index}});
+                                  {"outcome", outcome_name(reply.outcome)},
+                                  {"message", reply.message},
+                                  {"leader", reply.leader},
+                                  {"batch", reply.index}});
 }
 
 Result<consensus::NodeId> node_in(const Parameters& parameters, const std::string& name, bool may_be_missing) {
@@ -45,7 +45,7 @@ Result<consensus::NodeId> node_in(const Parameters& parameters, const std::strin
 }  // namespace
 
 std::string_view outcome_name(Outcome outcome) {
-  constexpr std::string_view names[] = {"waiting", "done", "refused", "not_leader", "unknown"};
+  constexpr std::string_view names[] = {"waiting", "done", "rejected", "not_leader", "unknown"};
   return names[static_cast<std::size_t>(outcome)];
 }
 
@@ -72,24 +72,24 @@ Result<MembershipRequest> read_membership_request(const std::string& verb, const
   return request;
 }
 
-std::string membership_page(MembershipDesk& desk, const std::string& verb, const Parameters& parameters) {
-  const auto refuse = [](std::string why) { return print(0, {Outcome::refused, std::move(why), 0, 0}); };
+std::string membership_page(MembershipChanger& changer, const std::string& verb, const Parameters& parameters) {
+  const auto reject = [](std::string why) { return print(0, {Outcome::rejected, std::move(why), 0, 0}); };
   if (verb.empty()) {
-    const std::uint64_t last = desk.last();
-    return print(last, desk.answer(last).value_or(MembershipAnswer{}));
+    const std::uint64_t last = changer.last();
+    return print(last, changer.reply(last).value_or(MembershipReply{}));
   }
   auto request = read_membership_request(verb, parameters);
-  if (!request) return refuse(request.error().message);
-  const auto wish = desk.post(std::move(*request));
-  if (!wish) return refuse(wish.error().message);
+  if (!request) return reject(request.error().message);
+  const auto wish = changer.post(std::move(*request));
+  if (!wish) return reject(wish.error().message);
   constexpr int step_ms = 5;
   for (int waited_ms = 0; waited_ms < membership_page_wait_ms; waited_ms += step_ms) {
-    const auto answer = desk.answer(*wish);
-    if (!answer || answer->outcome != Outcome::waiting) break;
+    const auto reply = changer.reply(*wish);
+    if (!reply || reply->outcome != Outcome::waiting) break;
     std::this_thread::sleep_for(std::chrono::milliseconds(step_ms));
   }
-  return print(*wish, desk.answer(*wish).value_or(
-                          MembershipAnswer{Outcome::unknown, "another change has been asked for since", 0, 0}));
+  return print(*wish, changer.reply(*wish).value_or(
+                          MembershipReply{Outcome::unknown, "another change has been asked for since", 0, 0}));
 }
 
 }  // namespace lockstep::cluster

@@ -12,21 +12,21 @@
 #include <map>
 #include <string>
 
-#include "runtime/cluster/membership/membership_desk.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 
 namespace lockstep::cluster {
 
 /// Less than the admin server gives an answer.
 inline constexpr int membership_page_wait_ms = 1'000;
 
-[[nodiscard]] std::string_view outcome_name(MembershipAnswer::Outcome outcome);
+[[nodiscard]] std::string_view outcome_name(MembershipReply::Outcome outcome);
 
 /// Reads what is wanted. Refuses an unknown verb, a parameter that it does not have, and a value that cannot be meant.
 [[nodiscard]] Result<MembershipRequest> read_membership_request(const std::string& verb,
                                                                 const std::map<std::string, std::string>& parameters);
 
 /// Asks the desk; an empty verb asks for what became of the last change.
-[[nodiscard]] std::string membership_page(MembershipDesk& desk, const std::string& verb,
+[[nodiscard]] std::string membership_page(MembershipChanger& changer, const std::string& verb,
                                           const std::map<std::string, std::string>& parameters);
 
 }  // namespace lockstep::cluster

@@ -34,10 +34,10 @@ TEST_CASE("what cannot be meant is refused, and never taken for something else")
 }
 
 TEST_CASE("a wish that nobody works on is answered as waiting, and the page tells of it later") {
-  MembershipDesk desk(1);
-  CHECK(membership_page(desk, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
-  CHECK(membership_page(desk, "promote", {{"node", "0"}}).find(R"("outcome":"refused")") != std::string::npos);
-  CHECK(membership_page(desk, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
-  CHECK(membership_page(desk, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
-  CHECK(membership_page(desk, "remove", {{"node", "4"}}).find("another change is under way") != std::string::npos);
+  MembershipChanger changer(1);
+  CHECK(membership_page(changer, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
+  CHECK(membership_page(changer, "promote", {{"node", "0"}}).find(R"("outcome":"rejected")") != std::string::npos);
+  CHECK(membership_page(changer, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
+  CHECK(membership_page(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
+  CHECK(membership_page(changer, "remove", {{"node", "4"}}).find("another change is under way") != std::string::npos);
 }

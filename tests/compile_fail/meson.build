@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # What must not compile, and what the user is told then. Each file compiles as it is; with -DFAIL it must be refused by
 # a message that matches. A case is: file's name, what the message must say (rule, then remedy), arguments of its own.
-expect_refusal = find_program('expect_refusal.sh')
+expect_error = find_program('expect_error.sh')
 compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
   '-I' + meson.project_source_root(), '-I' + meson.project_source_root() / 'actors']
 
@@ -34,6 +34,6 @@ compile_fail_cases = [
 ]
 
 foreach case : compile_fail_cases
-  test(case[0], expect_refusal, suite: 'compile_fail', depends: test_messages,
+  test(case[0], expect_error, suite: 'compile_fail', depends: test_messages,
     args: [files(case[0] + '.cpp'), case[1]] + compile_only + case[2])
 endforeach

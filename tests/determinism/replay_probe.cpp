@@ -13,13 +13,13 @@
 
 #include "bank.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/history_run.hpp"
+#include "replay/replay.hpp"
 
 namespace {
 
 using namespace lockstep;
 
-Result<HistoryRun> replay(const char* directory, std::uint32_t executors, bool own_threads) {
+Result<ReplayResult> replay(const char* directory, std::uint32_t executors, bool own_threads) {
   PosixDisk disk;
   const auto genesis = read_genesis(disk, directory);
   if (!genesis) return std::unexpected(genesis.error());
@@ -32,9 +32,9 @@ Result<HistoryRun> replay(const char* directory, std::uint32_t executors, bool o
   if (!reader) return std::unexpected(reader.error());
   Execution execution(actors, **genesis, {.executors = executors, .max_batch_bytes = 1U << 20});
   SystemClock clock;
-  HistoryRunOptions options;
+  ReplaySettings options;
   options.own_threads = own_threads;
-  return run_history(*reader, execution, clock, options);
+  return replay_journal(*reader, execution, clock, options);
 }
 
 }  // namespace

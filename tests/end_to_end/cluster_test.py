@@ -64,7 +64,7 @@ def check_metrics(cluster):
             pages.append(answer.read().decode())
     values = [dict(line.rsplit(" ", 1) for line in page.splitlines() if not line.startswith("#")) for page in pages]
     leader = cluster.leader()
-    assert [float(page["lockstep_cluster_takes_requests"]) for page in values] == [i == leader for i in range(3)], values
+    assert [float(page["lockstep_cluster_accepts_requests"]) for page in values] == [i == leader for i in range(3)], values
     for i, page in enumerate(values):
         for other in (1, 2, 3):
             labels = f'{{node="{other}"}}'

@@ -37,7 +37,7 @@ def refused(status, words, *command):
 def load(node, requests=20000, *more):
     out = run(bank, "bench", "--connect", node.addresses["listen"], "--requests", str(requests), "--json", *more)
     report = json.loads(out)
-    assert report["answered"] == requests and report["lost"] == 0, report
+    assert report["replied"] == requests and report["lost"] == 0, report
 
 
 def page(node, path):
@@ -161,7 +161,7 @@ def live_pages_and_compare():
         load(node)
         # A node that serves is held against others while it does; its journal may be read meanwhile.
         info = json.loads(run(lockstep, "journal", "info", first, "--json"))
-        assert info["last_seq"] > 0 and info["sound"], info
+        assert info["last_seq"] > 0 and info["valid"], info
         run(lockstep, "journal", "dump", first, "--limit", "5", "--json")
         refused(7, ["lock", first], bank, "serve", "--data", first, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
         assert json.loads(page(node, "/status"))["durability"] == "fsync"
@@ -398,7 +398,7 @@ def damage_is_refused():
         byte = file.read(1)
         file.seek(3 * 4096 + 300)
         file.write(bytes([byte[0] ^ 1]))
-    refused(3, [segment, "DAMAGED"], lockstep, "journal", "verify", damaged)
+    refused(3, [segment, "CORRUPT"], lockstep, "journal", "verify", damaged)
     refused(3, [segment], bank, "serve", "--data", damaged, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
     refused(3, [segment], bank, "replay", "run", "--data", damaged)
     what_is_sound_beside_damage_is_shown(damaged, segment)

@@ -22,7 +22,7 @@ header_bytes = 256
 
 def load(node, requests):
     report = json.loads(run(bank, "bench", "--connect", node.addresses["listen"], "--requests", str(requests), "--json"))
-    assert report["answered"] == requests, report
+    assert report["replied"] == requests, report
 
 
 def tree(directory):

@@ -76,21 +76,21 @@ def serve_import_replay(work, *arguments):
         refused(7, ["no message yet"], engine, "depth", "--connect", listen, "--symbol", "3")
 
         summary, depth = import_and_compare(node, sample, "3")
-        assert summary["execution"] == {"lines": 5, "sent": 5, "refused": 0}, summary
+        assert summary["execution"] == {"lines": 5, "sent": 5, "rejected": 0}, summary
         assert (summary["executed_named"], summary["executed_others"], summary["executed_none"]) == (5, 0, 0), summary
-        assert summary["deletion"] == {"lines": 3, "sent": 3, "refused": 1}, summary  # one names an order of before
-        assert summary["halt"]["sent"] == 3 and summary["cross"] == {"lines": 1, "sent": 0, "refused": 0}, summary
+        assert summary["deletion"] == {"lines": 3, "sent": 3, "rejected": 1}, summary  # one names an order of before
+        assert summary["halt"]["sent"] == 3 and summary["cross"] == {"lines": 1, "sent": 0, "rejected": 0}, summary
         assert not depth["halted"], depth
         assert "with the order named" in run(engine, "import", sample, "--connect", listen, "--symbol", "9")
 
         summary, depth = import_and_compare(node, made, "4")
-        assert all(summary[kind]["refused"] == 0 for kind in ("new_order", "partial_cancel", "deletion", "execution"))
+        assert all(summary[kind]["rejected"] == 0 for kind in ("new_order", "partial_cancel", "deletion", "execution"))
         assert summary["executed_named"] == summary["execution"]["lines"] > 2500, summary
         assert depth["orders"] > 500, depth
         assert "bid" in run(engine, "depth", "--connect", listen, "--symbol", "4")
 
         load = json.loads(run(engine, "bench", "--connect", listen, "--requests", "100000", "--json"))
-        assert load["answered"] == 100000 and load["trapped"] == 0, load
+        assert load["replied"] == 100000 and load["trapped"] == 0, load
         node.stop()
     for executors in ("1", "2", "4"):
         run(engine, "replay", "verify", "--data", data, "--executors", executors)

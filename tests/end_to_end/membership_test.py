@@ -64,9 +64,9 @@ with tempfile.TemporaryDirectory() as work:
         cluster.change("transfer", str(to + 1))
         cluster.wait("leadership is handed over", lambda: cluster.leader() == to, patience_s=60)
         refused = cluster.change("remove", "3", status=5)
-        assert refused["outcome"] == "refused" and "--force-below-three" in refused["message"], refused
+        assert refused["outcome"] == "rejected" and "--force-below-three" in refused["message"], refused
         refused = cluster.change("promote", "4", status=5)
-        assert refused["outcome"] == "refused" and "add it first" in refused["message"], refused
+        assert refused["outcome"] == "rejected" and "add it first" in refused["message"], refused
 
         address = cluster.join()
         added = cluster.change("add", "4", address)

@@ -24,8 +24,8 @@ if get_option('cluster')
     'cluster': [bank, lockstep, customer],
     'membership': [bank, lockstep, customer],
     'procedures': [poison, lockstep],
-    'rescue': [bank, lockstep, customer],
-    'storing_member': [poison, lockstep],
+    'force_reconfigure': [bank, lockstep, customer],
+    'log_only_member': [poison, lockstep],
     'two_builds': [bank, lockstep, customer],
   }
 endif

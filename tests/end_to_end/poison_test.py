@@ -54,7 +54,7 @@ def check(work, value, expected):
     crashing_start(data, expected)
 
     with serve(data) as node:  # the third start halts instead
-        assert status(node)["halted"] == {"before_seq": seq, "deaths": 2}, status(node)
+        assert status(node)["halted"] == {"before_seq": seq, "crashes": 2}, status(node)
         assert f"lockstep skip {seq} --data {data}" in node.log_text(), node.log_text()
         assert total(node) == 6
         refused = Redis(node.port("resp")).ask("ADD", 1)

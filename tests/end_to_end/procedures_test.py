@@ -125,7 +125,7 @@ def restore(cluster, copy, node, i):
     run("cp", "-aT", copy, cluster.data(i))
     home = f"{node}={cluster.peers[i]}"
     write_file(cluster, i, node, home, "")
-    run(lockstep, "cluster", "rescue", "--data", cluster.data(i), "--address", cluster.peers[i])
+    run(lockstep, "cluster", "force-reconfigure", "--data", cluster.data(i), "--address", cluster.peers[i])
     cluster.start(i)
     assert cluster.leader() == i
     for new, other in zip((4, 5), {0, 1, 2} - {i}):

@@ -43,7 +43,7 @@ with tempfile.TemporaryDirectory() as work:
         with open(counts) as file:
             summary = file.read()
         node.stop()
-    assert report["answered"] == requests, report
+    assert report["replied"] == requests, report
     calls = sum(int(line.split()[3]) for line in summary.splitlines() if re.match(r"\s*[\d.]+\s+[\d.]+\s+\d+\s+\d+", line)
                 and not line.rstrip().endswith("total"))
     print(f"{calls} system calls over {requests} messages")

@@ -42,14 +42,14 @@ def bench_tells_what_was_not_sent():
         time.sleep(1)
         node.stop()
         end_of(load, 7, r"INCOMPLETE: of 300000000 requests [1-9]\d* were answered, .* and \d+ never sent: \S")
-    end_of(start(bank, "bench", "--connect", node.addresses["listen"]), 7, "refused")
+    end_of(start(bank, "bench", "--connect", node.addresses["listen"]), 7, "rejected")
 
 
 def bench_says_it_in_json():
     with Node(bank, work + "/served") as node:
         at = ["--connect", node.addresses["listen"], "--json"]
         report = json.loads(run(bank, "bench", *at, "--requests", "2000"))
-        assert report["schema"] == "lockstep.bench/1" and report["requests"] == report["answered"] == 2000, report
+        assert report["schema"] == "lockstep.bench/1" and report["requests"] == report["replied"] == 2000, report
         assert report["unsent"] == report["lost"] == 0 and report["ended_by"] == "", report
         end_of(start(bank, "bench", *at, "--rate", "nan"), 2, "rate")
         node.stop()

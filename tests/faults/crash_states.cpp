@@ -9,7 +9,7 @@
 
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
-#include "tests/faults/promises.hpp"
+#include "tests/faults/invariants.hpp"
 
 namespace {
 

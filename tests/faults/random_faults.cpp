@@ -15,7 +15,7 @@
 #include "journal/write/recovery.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "tests/faults/campaign.hpp"
-#include "tests/faults/promises.hpp"
+#include "tests/faults/invariants.hpp"
 
 namespace {
 
@@ -73,8 +73,8 @@ void Fate::plan_faults() {
 }
 
 void Fate::live(JournalRun& run) {
-  const int turns = static_cast<int>(random_() % 60);
-  for (int turn = 0; turn < turns && !run.writer().failure(); ++turn) {
+  const int iterations = static_cast<int>(random_() % 60);
+  for (int turn = 0; turn < iterations && !run.writer().failure(); ++turn) {
     disk_.complete_only(chance(6) ? random_() % 3 : UINT64_MAX);
     if (!chance(3) && run.writer().can_append()) run.append_random();
     if (chance(12)) run.advance(2'000'000);
@@ -126,7 +126,7 @@ Result<std::string> Fate::restart_unreadable() {
   const auto recovered = recover(worn, {.directory = data_directory, .seed = 1 + random_() % 1000});
   if (!recovered) {
     if (!worn.has_files_of(disk_)) return fail(ErrorCode::diverged, "a start refused for a read error changed files");
-    return "refused";
+    return "rejected";
   }
   if (recovered->position.index < vouched_)
     return fail(ErrorCode::diverged,
@@ -152,13 +152,13 @@ Result<std::string> Fate::run() {
       if (const auto worn = restart_unreadable(); !worn) return worn;
     Owed owed = owed_;
     owed.acknowledged = lied_ ? std::min(vouched_, owed_.acknowledged) : owed_.acknowledged;
-    owed.may_refuse = lied_;
+    owed.may_reject = lied_;
     // Looked at in a copy: the next life is to meet what this one left.
     MemoryDisk looked_at = disk_.copy();
     auto outcome = check_restart(looked_at, owed);
     if (!outcome) return fail(outcome.error().code, fmt::format("life {}: {}", life + 1, outcome.error().message));
     verdict = *outcome;
-    if (verdict.starts_with("refused")) return verdict;
+    if (verdict.starts_with("rejected")) return verdict;
     if (lied_) {
       // What was lost unseen is no longer owed; and it is found by now or never.
       const auto kept = recover(looked_at = disk_.copy(), {.directory = data_directory, .seed = 77});

@@ -8,7 +8,7 @@
 
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/read/holes.hpp"
+#include "journal/read/gaps.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/write/recovery.hpp"
 #include "journal/repair/repair.hpp"
@@ -26,7 +26,7 @@ std::vector<std::byte> bytes_of(const MemoryDisk& disk, const std::string& path)
   return {bytes.begin(), bytes.end()};
 }
 
-Result<std::string> check_promises(const Situation& at, MemoryDisk& left) {
+Result<std::string> check_invariants(const Situation& at, MemoryDisk& left) {
   return check_restart(left, at.owed);
 }
 
@@ -93,7 +93,7 @@ bool prepare_ambiguous(Situation& at) {
   for (int sector = 0; sector < 2; ++sector)
     at.disk.overwrite(path, used->used_bytes + static_cast<std::uint64_t>(sector) * disk_block_bytes,
                       std::vector<std::byte>(disk_block_bytes, static_cast<std::byte>(0x70 + sector)));
-  at.damaged = bytes_of(at.disk, path);
+  at.corrupt = bytes_of(at.disk, path);
   at.owed.accept_tail = true;
   return true;
 }
@@ -108,7 +108,7 @@ Result<std::string> check_copy_kept(const Situation& at, MemoryDisk& left) {
   if (!verdict) return verdict;
   const auto names = left.list(data_directory);
   const bool kept = std::ranges::any_of(*names, [&](const std::string& name) {
-    return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == at.damaged;
+    return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == at.corrupt;
   });
   if (!kept) return broken("the damaged tail was cut, and no whole copy of it is left");
   return verdict;
@@ -116,7 +116,7 @@ Result<std::string> check_copy_kept(const Situation& at, MemoryDisk& left) {
 
 // Repair of what can be derived: two SEALs.
 
-bool prepare_damaged(Situation& at) {
+bool prepare_corrupt(Situation& at) {
   if (!at.start(2) || !at.append(26)) return false;
   at.run.reset();
   if (!at.start(3) || !at.append(4)) return false;
@@ -127,7 +127,7 @@ bool prepare_damaged(Situation& at) {
     const std::uint64_t seal = info->segments[segment].used_bytes - seal_block_bytes;
     at.disk.flip_bit(path_of(info->segments[segment].segment_id), (seal + 300) * 8);
   }
-  at.damaged = bytes_of(at.disk, path_of(1));
+  at.corrupt = bytes_of(at.disk, path_of(1));
   return true;
 }
 
@@ -148,7 +148,7 @@ Result<std::string> check_repaired(const Situation& at, MemoryDisk& left) {
 
 const std::string other_copy = "peer";
 
-bool prepare_hole(Situation& at) {
+bool prepare_gap(Situation& at) {
   if (!at.start(2) || !at.append(26)) return false;
   at.run.reset();
   const auto names = at.disk.list(data_directory);
@@ -158,16 +158,16 @@ bool prepare_hole(Situation& at) {
   const std::string path = path_of(1);
   const std::uint64_t half = at.disk.bytes(path).size() / 2 / disk_block_bytes * disk_block_bytes;
   at.disk.overwrite(path, half, std::vector<std::byte>(2 * disk_block_bytes, std::byte{0x33}));
-  at.damaged = bytes_of(at.disk, path);
+  at.corrupt = bytes_of(at.disk, path);
   return true;
 }
 
 /// The batches of a hole, of the other copy.
-Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Hole& hole) {
-  auto reader = JournalReader::open(disk, other_copy, hole.before.index + 1);
+Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
+  auto reader = JournalReader::open(disk, other_copy, gap.before.index + 1);
   if (!reader) return std::unexpected(reader.error());
   std::vector<OwnedBatch> batches;
-  while (hole.lacks_batches() && reader->position().index < hole.last_index) {
+  while (gap.lacks_batches() && reader->position().index < gap.last_index) {
     const auto batch = reader->next();
     if (!batch) return std::unexpected(batch.error());
     if (!*batch) return broken("the other copy lacks a batch");
@@ -179,26 +179,26 @@ Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Hole& hole) {
 }
 
 /// How many holes were filled.
-Result<int> fill_holes(Disk& disk) {
+Result<int> fill_gaps(Disk& disk) {
   for (int filled = 0;; ++filled) {
-    const auto holes = find_holes(disk, data_directory);
-    if (!holes) return std::unexpected(holes.error());
-    if (holes->empty()) return filled;
-    const auto batches = missing_batches(disk, holes->front());
+    const auto gaps = find_gaps(disk, data_directory);
+    if (!gaps) return std::unexpected(gaps.error());
+    if (gaps->empty()) return filled;
+    const auto batches = missing_batches(disk, gaps->front());
     if (!batches) return std::unexpected(batches.error());
     std::vector<StoredBatch> views;
     for (const OwnedBatch& batch : *batches) views.push_back({batch.view()});
-    const auto done = fill_hole(disk, data_directory, holes->front(), views);
+    const auto done = fill_gap(disk, data_directory, gaps->front(), views);
     if (!done) return std::unexpected(done.error());
   }
 }
 
 void fill(Situation& at) {
-  static_cast<void>(fill_holes(at.disk));
+  static_cast<void>(fill_gaps(at.disk));
 }
 
 Result<std::string> check_filled(const Situation& at, MemoryDisk& left) {
-  const auto filled = fill_holes(left);
+  const auto filled = fill_gaps(left);
   if (!filled) return broken("a hole cannot be filled after a crash: " + filled.error().message);
   return check_copy_kept(at, left);
 }
@@ -310,15 +310,15 @@ Result<std::string> check_hash_log(const Situation& at, MemoryDisk& left) {
 }
 
 constexpr Scenario table[] = {
-    {"a new journal", prepare_nothing, start_only, check_promises},
-    {"segments made, filled and sealed", prepare_start, make_segments_and_roll, check_promises},
-    {"closing", prepare_batches, close, check_promises},
-    {"a start over spare segments", prepare_killed, start_and_append, check_promises},
-    {"a start over a torn tail", prepare_torn, start_and_append, check_promises},
+    {"a new journal", prepare_nothing, start_only, check_invariants},
+    {"segments made, filled and sealed", prepare_start, make_segments_and_roll, check_invariants},
+    {"closing", prepare_batches, close, check_invariants},
+    {"a start over spare segments", prepare_killed, start_and_append, check_invariants},
+    {"a start over a torn tail", prepare_torn, start_and_append, check_invariants},
     {"an ambiguous tail accepted", prepare_ambiguous, accept_tail, check_copy_kept},
-    {"a repair", prepare_damaged, repair, check_repaired},
-    {"a repair with another copy's batches", prepare_hole, fill, check_filled},
-    {"pruning", prepare_long, prune, check_promises},
+    {"a repair", prepare_corrupt, repair, check_repaired},
+    {"a repair with another copy's batches", prepare_gap, fill, check_filled},
+    {"pruning", prepare_long, prune, check_invariants},
     {"a vote", prepare_killed, vote, check_vote},
     {"a skip", prepare_killed, skip, check_skip},
     {"the hash log", prepare_hash_log, follow_hash_log, check_hash_log},

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "journal/testing/journal_run.hpp"
-#include "tests/faults/promises.hpp"
+#include "tests/faults/invariants.hpp"
 
 namespace lockstep::faults {
 
@@ -19,7 +19,7 @@ struct Situation {
   MemoryDisk disk;
   Owed owed;
   std::unique_ptr<JournalRun> run;  ///< of the process that is about to be hit
-  std::vector<std::byte> damaged;   ///< a file as it was before it was cut or repaired
+  std::vector<std::byte> corrupt;   ///< a file as it was before it was cut or repaired
   std::uint64_t snapshot = 0;       ///< the batch of the newest one that its maker was told of
   bool done = false;                ///< whoever asked was told that all is done
   std::uint64_t entries = 0;        ///< of the hash log, appended

@@ -22,7 +22,7 @@ constexpr std::uint64_t snapshot_batches[] = {14, 25, 38};
 ExampleSnapshot snapshot_of(const Situation& at, std::uint64_t index, const ClusterId& cluster) {
   static const ExampleSnapshot images({}, {}, {{600}, {5000, 1'100'000}});
   ExampleSnapshot snapshot = images;
-  const HistoryPosition position = position_after(at.owed.history[index - 1]);
+  const JournalPosition position = position_after(at.owed.history[index - 1]);
   snapshot.header.cluster_id = cluster;
   snapshot.header.index = position.index;
   snapshot.header.seq = position.seq;
@@ -147,9 +147,9 @@ Result<std::string> check_made(const Situation& at, MemoryDisk& left, std::uint6
   if (at.done && !whole) return broken("what was made is gone");
   if (files && files->half_made()) {
     Owed owed = at.owed;
-    owed.may_refuse = true;
+    owed.may_reject = true;
     auto verdict = check_restart(left, owed);
-    if (verdict && !verdict->starts_with("refused")) return broken("a start goes on from what was half made");
+    if (verdict && !verdict->starts_with("rejected")) return broken("a start goes on from what was half made");
     return verdict;
   }
   Owed owed = at.owed;

@@ -40,7 +40,7 @@ count() {
   fi
 }
 
-for name in crash_states crash_steps damage random_faults; do
+for name in crash_states crash_steps corruption random_faults; do
   processes=()
   for ((part = 1; part <= parts; ++part)); do
     "$build/tests/faults/$name" "$form" --seed "$seed" --part "$part/$parts" >"$results/$part" & processes+=($!)

@@ -21,11 +21,11 @@ expect() {
     { printf 'torture.sh %s: status %d, not %d, and\n%s\nwhere the last line should be: %s\n' "$*" "$status" "$wanted" "$out" "$line"; exit 1; }
 }
 
-for name in crash_states crash_steps damage random_faults; do campaign $name '10 cases passed, 0 failed' 0; done
+for name in crash_states crash_steps corruption random_faults; do campaign $name '10 cases passed, 0 failed' 0; done
 expect 0 '40 passed, 0 failed' --short "$work"
 expect 0 "$((40 * $(nproc))) passed, 0 failed" "$work"
-campaign damage '9 cases passed, 1 failed' 1
+campaign corruption '9 cases passed, 1 failed' 1
 expect 1 '39 passed, 1 failed' --short "$work"
-campaign damage 'killed' 137
+campaign corruption 'killed' 137
 expect 1 '30 passed, 1 failed' --short "$work"
 expect 2 "torture.sh: '$work/none' is no build directory of lockstep" --short "$work/none"

@@ -8,7 +8,7 @@
 
 #include "base/assert.hpp"
 #include "runtime/testing/bank_resp.hpp"
-#include "runtime/testing/perimeter_bench.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::testing {
 namespace {
@@ -16,14 +16,14 @@ namespace {
 /// One node for all inputs, with a well-behaved client of either kind. Small limits, so that they are met often.
 class Victim {
  public:
-  Victim() : bench_(options()) {
-    LOCKSTEP_ASSERT(bench_.perimeter.listen({}, CodecKind::resp).has_value(), "a fake network can listen");
-    native_ = bench_.greeted();
-    resp_ = bench_.network.connect(1);
+  Victim() : fixture_(options()) {
+    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(), "a fake network can listen");
+    native_ = fixture_.handshake_done();
+    resp_ = fixture_.network.connect(1);
   }
 
   void attack(CodecKind codec, std::string_view bytes, std::size_t chunk_bytes) {
-    FakeNetwork& network = bench_.network;
+    FakeNetwork& network = fixture_.network;
     const auto attacker = network.connect(codec == CodecKind::native ? 0 : 1);
     network.set_chunk_bytes(chunk_bytes);
     network.client_sends(attacker, bytes);
@@ -41,8 +41,8 @@ class Victim {
   }
 
  private:
-  static PerimeterBench::Options options() {
-    PerimeterBench::Options made;
+  static PerimeterFixture::Options options() {
+    PerimeterFixture::Options made;
     made.pool = {.slabs = 4, .max_batch_bytes = 8192, .executors = 1, .last_index = 0};
     made.perimeter.max_payload_bytes = 2048;
     made.perimeter.max_connections = 4;
@@ -55,10 +55,10 @@ class Victim {
   /// Turns until nothing happens any more.
   void settle() {
     for (int idle = 0; idle != 2;) {
-      int done = bench_.turn();
-      done += bench_.execute();  // checks every batch
-      done += bench_.execute_queries();
-      bench_.steady_ns += 1;
+      int done = fixture_.turn();
+      done += fixture_.execute();  // checks every batch
+      done += fixture_.execute_queries();
+      fixture_.steady_ns += 1;
       idle = done == 0 ? idle + 1 : 0;
     }
   }
@@ -66,19 +66,19 @@ class Victim {
   void check_others() {
     ++requests_;
     const auto amount = static_cast<std::int64_t>(requests_);
-    bench_.network.client_sends(native_, deposit_frame(requests_, 3, amount));
-    bench_.network.client_sends(resp_, "DEPOSIT 3 " + std::to_string(amount) + "\r\n");
+    fixture_.network.client_sends(native_, deposit_frame(requests_, 3, amount));
+    fixture_.network.client_sends(resp_, "DEPOSIT 3 " + std::to_string(amount) + "\r\n");
     settle();
-    const auto answers = bench_.read(native_);
-    LOCKSTEP_ASSERT(answers.size() == 1 && answers[0].header.kind == wire::FrameKind::reply &&
-                        answers[0].header.request == requests_ &&
-                        answers[0].payload == payload_of<Deposit>(std::uint64_t{3}, amount),
+    const auto replies = fixture_.read(native_);
+    LOCKSTEP_ASSERT(replies.size() == 1 && replies[0].header.kind == wire::FrameKind::reply &&
+                        replies[0].header.request == requests_ &&
+                        replies[0].payload == payload_of<Deposit>(std::uint64_t{3}, amount),
                     "a client beside the attacker got another answer");
-    LOCKSTEP_ASSERT(bench_.network.client_reads(resp_) == ":" + std::to_string(amount) + "\r\n",
+    LOCKSTEP_ASSERT(fixture_.network.client_reads(resp_) == ":" + std::to_string(amount) + "\r\n",
                     "a RESP client beside the attacker got another answer");
   }
 
-  PerimeterBench bench_;
+  PerimeterFixture fixture_;
   io::ConnectionId native_{};
   io::ConnectionId resp_{};
   std::uint64_t requests_ = 0;
@@ -94,10 +94,10 @@ std::string_view text_of(std::span<const std::uint8_t> bytes) {
 }
 
 /// Sound bytes with some overwritten: pairs of offset and value, so that a fuzzer need not find the protocol by itself.
-std::string patched(std::string sound, std::span<const std::uint8_t> patches) {
+std::string patched(std::string valid, std::span<const std::uint8_t> patches) {
   for (std::size_t i = 0; i + 1 < patches.size(); i += 2)
-    sound[patches[i] % sound.size()] = static_cast<char>(patches[i + 1]);
-  return sound;
+    valid[patches[i] % valid.size()] = static_cast<char>(patches[i + 1]);
+  return valid;
 }
 
 std::size_t chunk_of(std::uint8_t control) {
@@ -137,21 +137,21 @@ std::uint64_t depth_of(const Node& node) {
 
 void drive_native(std::span<const std::uint8_t> input) {
   if (input.empty()) return;
-  static const std::string sound =
+  static const std::string valid =
       deposit_frame(1) +
       message_frame<GetBalance>(wire::FrameKind::query, 2, 1, payload_of<GetBalance>(std::uint64_t{7})) +
       deposit_frame(3, 2);
   std::string bytes = (input[0] & 1U) != 0 ? hello_frame() : std::string();
-  bytes += (input[0] & 2U) != 0 ? patched(sound, input.subspan(1)) : text_of(input.subspan(1));
+  bytes += (input[0] & 2U) != 0 ? patched(valid, input.subspan(1)) : text_of(input.subspan(1));
   victim().attack(CodecKind::native, bytes, chunk_of(input[0]));
 }
 
 void drive_resp(std::span<const std::uint8_t> input) {
   if (input.empty()) return;
-  static const std::string sound =
+  static const std::string valid =
       "*3\r\n$7\r\nDEPOSIT\r\n$1\r\n1\r\n$2\r\n10\r\nECHO \"a\\x41\" \r\n*2\r\n$3\r\nBIG\r\n$3\r\n300\r\nPING\r\n";
   const auto rest = input.subspan(1);
-  victim().attack(CodecKind::resp, (input[0] & 2U) != 0 ? patched(sound, rest) : std::string(text_of(rest)),
+  victim().attack(CodecKind::resp, (input[0] & 2U) != 0 ? patched(valid, rest) : std::string(text_of(rest)),
                   chunk_of(input[0]));
 }
 

@@ -183,7 +183,7 @@ std::string batch_of(std::span<const std::byte> input) {
 
 /// One of each kind, with some of their bytes overwritten: triples of which, where and by what.
 std::string patched_messages(std::span<const std::byte> patches) {
-  static const auto sound = [] {
+  static const auto valid = [] {
     const consensus::Membership members{{1, "10.0.0.1:7100", consensus::MemberRole::voter}};
     const std::vector<std::byte> listed = encode(members);
     std::vector<std::byte> record(record_bytes(listed.size()));
@@ -209,7 +209,7 @@ std::string patched_messages(std::span<const std::byte> patches) {
     add(PeerFrameKind::snapshot_piece, SnapshotPiece{{1, 2}, 7, 0, 0, {}});
     return bodies;
   }();
-  auto bodies = sound;
+  auto bodies = valid;
   for (; patches.size() >= 3; patches = patches.subspan(3)) {
     std::string& body = bodies[std::to_integer<std::size_t>(patches[0]) % bodies.size()].second;
     body[std::to_integer<std::size_t>(patches[1]) % body.size()] = static_cast<char>(patches[2]);

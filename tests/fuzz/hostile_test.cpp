@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "runtime/testing/perimeter_bench.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;

@@ -10,29 +10,29 @@
 #include <string>
 
 #include "tests/simulation/cluster_checks.hpp"
-#include "tests/simulation/disk_damage.hpp"
+#include "tests/simulation/disk_corruption.hpp"
 
 namespace lockstep::testing {
 
 struct CampaignFigures {
-  std::uint64_t answered = 0;
+  std::uint64_t replied = 0;
   std::uint64_t queries = 0;  ///< answered, too
   std::uint64_t terms = 0;
   std::uint64_t roots = 0;  ///< compared
-  std::uint64_t deaths = 0;
+  std::uint64_t crashes = 0;
   std::uint64_t failures = 0;  ///< of disks, of which a member died
-  std::uint64_t damaged = 0;   ///< disks from which a member started nevertheless
+  std::uint64_t corrupt = 0;   ///< disks from which a member started nevertheless
   std::uint64_t mended = 0;    ///< members that had their journals mended by the others
 
   void add(const CampaignFigures& other) {
-    answered += other.answered, queries += other.queries, terms += other.terms, roots += other.roots;
-    deaths += other.deaths, failures += other.failures, damaged += other.damaged, mended += other.mended;
+    replied += other.replied, queries += other.queries, terms += other.terms, roots += other.roots;
+    crashes += other.crashes, failures += other.failures, corrupt += other.corrupt, mended += other.mended;
   }
   [[nodiscard]] std::string text() const {
     return fmt::format(
         "{} answers, {} more to queries, {} terms, {} roots compared, {} deaths, {} failed disks, {} damaged ones, {} "
         "journals mended by other members",
-        answered, queries, terms, roots, deaths, failures, damaged, mended);
+        replied, queries, terms, roots, crashes, failures, corrupt, mended);
   }
 };
 
@@ -47,7 +47,7 @@ class ClusterCampaign {
                   std::uint64_t snapshot_every_bytes = 0)
       : random_(seed),
         members_(application, 3, seed, std::move(faults), snapshot_every_bytes),
-        customers_(members_, 3, seed, 3, 3) {}
+        test_clients_(members_, 3, seed, 3, 3) {}
 
   [[nodiscard]] SimulatedMembers& members() { return members_; }
   [[nodiscard]] const CampaignFigures& figures() const { return figures_; }
@@ -58,20 +58,20 @@ class ClusterCampaign {
       if (below(300) == 0) trouble();
       for (std::uint32_t i = 0; i < members_.size(); ++i)
         if (members_.is_up(i) && members_.has_failed(i)) ++figures_.failures, die(i);
-      figures_.mended += reopen_who_wants(members_, customers_);
-      customers_.act();
+      figures_.mended += reopen_who_wants(members_, test_clients_);
+      test_clients_.act();
       members_.step();
     }
     if (members_.complaint().empty()) make_peace();
-    if (members_.complaint().empty()) check_in_peace(members_, customers_);
-    figures_.answered = customers_.answered();
-    figures_.queries = customers_.queries_answered();
+    if (members_.complaint().empty()) check_in_peace(members_, test_clients_);
+    figures_.replied = test_clients_.replied();
+    figures_.queries = test_clients_.queries_served();
     figures_.terms = members_.oracle().terms();
     figures_.roots = members_.oracle().roots_compared();
   }
 
  private:
-  using Death = SimulatedMembers::Death;
+  using Crash = SimulatedMembers::Crash;
   using Pace = SimulatedMembers::Pace;
   static constexpr std::int64_t second_ns = 1'000'000'000;
 
@@ -82,10 +82,10 @@ class ClusterCampaign {
     return leader && below(2) == 0 ? *leader : static_cast<std::uint32_t>(below(members_.size()));
   }
   void die(std::uint32_t member) {
-    ++figures_.deaths;
-    customers_.member_dies(member);
+    ++figures_.crashes;
+    test_clients_.member_dies(member);
     const std::uint64_t how = below(6);
-    members_.kill(member, how == 0 ? Death::silent_cut : how < 3 ? Death::process_dies : Death::power_cut);
+    members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_dies : Crash::power_cut);
   }
 
   void trouble() {
@@ -111,7 +111,7 @@ class ClusterCampaign {
       if (!members_.is_up(i)) start(i);
   }
   void start(std::uint32_t member) {
-    if (below(2) == 0 && others_have_all(member)) return start_damaged(member);
+    if (below(2) == 0 && others_have_all(member)) return start_corrupt(member);
     members_.start(member);
   }
 
@@ -196,7 +196,7 @@ class ClusterCampaign {
     for (std::uint32_t i = 0; i < members_.size(); ++i) {
       if (i == member) continue;
       const auto status = members_.is_up(i) ? members_.status(i) : std::nullopt;
-      if (!status || status->limbo || status->durable_index < members_.oracle().committed_index() ||
+      if (!status || status->recovering || status->durable_index < members_.oracle().committed_index() ||
           status->commit_index < members_.oracle().committed_index())
         return false;
     }
@@ -204,7 +204,7 @@ class ClusterCampaign {
   }
   /// What it stored is not what it was: one bit, some sectors, or a segment. It starts all the same, and has from the
   /// others what it lacks.
-  void start_damaged(std::uint32_t member) {
+  void start_corrupt(std::uint32_t member) {
     MemoryDisk disk = members_.disk_of(member).copy();
     const std::vector<std::string> segments = used_segments(disk);
     if (segments.empty()) return static_cast<void>(members_.start(member));
@@ -219,7 +219,7 @@ class ClusterCampaign {
                    : how == 1 ? overwrite_sectors(disk, path, random_)
                               : remove_segment(disk, path));
     members_.replace_disk(member, std::move(disk));
-    ++figures_.damaged;
+    ++figures_.corrupt;
     members_.start(member);
   }
 
@@ -239,7 +239,7 @@ class ClusterCampaign {
 
   std::mt19937_64 random_;
   SimulatedMembers members_;
-  Customers customers_;
+  TestClients test_clients_;
   CampaignFigures figures_;
 };
 

@@ -26,7 +26,7 @@ namespace lockstep::testing {
 namespace promise {
 inline constexpr std::string_view one_leader = "one leader a term";
 inline constexpr std::string_view one_vote = "one vote a term";
-inline constexpr std::string_view one_history = "one entry at one index";
+inline constexpr std::string_view same_journal = "one entry at one index";
 inline constexpr std::string_view commit_stays = "the commit index never falls";
 inline constexpr std::string_view time_goes_on = "stamps never run back";
 inline constexpr std::string_view equal_states = "equal roots at each checkpoint";
@@ -66,7 +66,7 @@ class ClusterOracle {
   void committed(consensus::NodeId node, consensus::Index index, const Entry& entry) {
     const auto [known, first] = history_.emplace(index, entry);
     if (known->second != entry)
-      return complain(promise::one_history, fmt::format("node {} has another entry than others committed at {}: of "
+      return complain(promise::same_journal, fmt::format("node {} has another entry than others committed at {}: of "
                                                         "term {}, not {}",
                                                         node, index, entry.term, known->second.term));
     if (!first || entry.kind != consensus::EntryKind::batch) return;

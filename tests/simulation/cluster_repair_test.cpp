@@ -11,7 +11,7 @@
 #include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
-#include "tests/simulation/disk_damage.hpp"
+#include "tests/simulation/disk_corruption.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;
@@ -23,7 +23,7 @@ struct Scene {
   explicit Scene(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0, std::uint32_t clients = 3)
       : random(seed),
         members(application<bank::Branch>(), 3, seed, {}, snapshot_every_bytes),
-        customers(members, clients, seed) {
+        test_clients(members, clients, seed) {
     for (std::uint32_t round = 0; round < 6; ++round) {
       work(30);
       kill(round % 3);
@@ -33,24 +33,24 @@ struct Scene {
     work(30);
   }
 
-  void work(std::uint64_t answers) {
-    const std::uint64_t before = customers.answered();
-    REQUIRE_MESSAGE(wait([&] { return customers.act(), customers.answered() > before + answers; }), members.describe());
+  void work(std::uint64_t replies) {
+    const std::uint64_t before = test_clients.replied();
+    REQUIRE_MESSAGE(wait([&] { return test_clients.act(), test_clients.replied() > before + replies; }), members.describe());
   }
   template <class Condition>
   bool wait(Condition holds) {
     return members.wait([&] {
-      reopened += reopen_who_wants(members, customers);
+      reopened += reopen_who_wants(members, test_clients);
       return holds();
     });
   }
   void kill(std::uint32_t member) {
-    customers.member_dies(member);
+    test_clients.member_dies(member);
     members.kill(member);
   }
   /// While it is down.
-  template <class Damage>
-  void damage(std::uint32_t member, Damage how) {
+  template <class Corruption>
+  void corruption(std::uint32_t member, Corruption how) {
     MemoryDisk disk = members.disk_of(member).copy();
     const std::string done = how(disk, used_segments(disk));
     REQUIRE_FALSE(done.empty());
@@ -60,10 +60,10 @@ struct Scene {
   /// It is up, and has nothing to say: it neither votes nor acknowledges.
   bool is_repairing(std::uint32_t member) { return members.is_up(member) && !members.status(member); }
   void check_all() {
-    check_in_peace(members, customers);
+    check_in_peace(members, test_clients);
     REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
   }
-  void start_and_mend(std::uint32_t member) {
+  void start_and_repair(std::uint32_t member) {
     members.start(member);
     CHECK(is_repairing(member));
     work(50);
@@ -80,11 +80,11 @@ struct Scene {
   void lose_what_others_prune(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
-      customers.act();
+      test_clients.act();
       return oldest_segment_of((member + 1) % 3) > 1 && oldest_segment_of((member + 2) % 3) > 1;
     };
     REQUIRE_MESSAGE(members.wait(have_pruned, 200'000'000'000), members.describe());
-    damage(member, [](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    corruption(member, [](MemoryDisk& disk, const std::vector<std::string>& segments) {
       return remove_segment(disk, segments.front());
     });
   }
@@ -94,7 +94,7 @@ struct Scene {
 
   std::mt19937_64 random;
   SimulatedMembers members;
-  Customers customers;
+  TestClients test_clients;
   std::uint64_t reopened = 0;
 };
 
@@ -106,7 +106,7 @@ TEST_CASE("sectors of a sealed segment are overwritten: the others have its batc
     Scene scene(seed);
     const auto member = static_cast<std::uint32_t>(seed % 3);
     scene.kill(member);
-    scene.damage(member, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    scene.corruption(member, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       REQUIRE(segments.size() >= 2);
       return overwrite_sectors(disk, segments[scene.random() % (segments.size() - 1)], scene.random);
     });
@@ -122,10 +122,10 @@ TEST_CASE("a segment is gone, and comes back") {
     CAPTURE(seed);
     Scene scene(seed);
     scene.kill(0);
-    scene.damage(0, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    scene.corruption(0, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       return remove_segment(disk, segments[seed - 1]);
     });
-    scene.start_and_mend(0);
+    scene.start_and_repair(0);
     CHECK(scene.reopened == 1);
     CHECK(scene.state_of(0) == RecoveryState::normal);
   }
@@ -137,7 +137,7 @@ TEST_CASE("two members with damage at different places mend each other, while th
     Scene scene(seed);
     for (std::uint32_t i = 0; i < 3; ++i) scene.kill(i);
     for (std::uint32_t i = 0; i < 2; ++i)
-      scene.damage(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+      scene.corruption(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
         REQUIRE(segments.size() >= 2);
         return remove_segment(disk, segments[i]);
       });
@@ -155,12 +155,12 @@ TEST_CASE("a member that has lost the end of its journal is brought up by the le
     CAPTURE(seed);
     Scene scene(seed);
     scene.kill(1);
-    scene.damage(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    scene.corruption(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       std::string last;
       for (std::size_t i = segments.size() - seed; i < segments.size(); ++i) last = remove_segment(disk, segments[i]);
       return last;
     });
-    scene.start_and_mend(1);
+    scene.start_and_repair(1);
     CHECK(scene.state_of(1) == RecoveryState::normal);
   }
 }
@@ -168,7 +168,7 @@ TEST_CASE("a member that has lost the end of its journal is brought up by the le
 TEST_CASE("a member that had stood for election unheard is mended by a leader of its own term or a later one") {
   Scene scene(1);
   scene.kill(1);
-  scene.damage(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+  scene.corruption(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
     auto state = HardStateFile::open(disk, "/node");
     REQUIRE(state);
     HardState next = state->value();
@@ -177,7 +177,7 @@ TEST_CASE("a member that had stood for election unheard is mended by a leader of
     REQUIRE(state->store(next));
     return remove_segment(disk, segments.back());
   });
-  scene.start_and_mend(1);
+  scene.start_and_repair(1);
   CHECK(scene.state_of(1) == RecoveryState::normal);
 }
 
@@ -239,18 +239,18 @@ TEST_CASE("batches are missing that lost an election meanwhile: what was committ
     const std::size_t behind = round_up_to_block(used_bytes(disk.bytes(path)));
     scene.cut_off(first);
     // What it stamps now gets to its own disk alone.
-    scene.members.wait([&] { return scene.customers.act(), false; }, 100'000'000);
+    scene.members.wait([&] { return scene.test_clients.act(), false; }, 100'000'000);
     scene.kill(first);
     const auto batches = find_blocks(scene.members.disk_of(first), path, behind, BlockType::batch);
     bool& seen = batches.size() > 1 ? was_first : was_alone;
     if (batches.empty() || std::exchange(seen, true)) continue;
     scene.members.fabric().heal();
     scene.work(50);
-    scene.damage(first, [&](MemoryDisk& damaged, const std::vector<std::string>&) {
-      damaged.overwrite(path, batches.front().offset, std::vector<std::byte>(512, std::byte{0x33}));
+    scene.corruption(first, [&](MemoryDisk& corrupt, const std::vector<std::string>&) {
+      corrupt.overwrite(path, batches.front().offset, std::vector<std::byte>(512, std::byte{0x33}));
       return std::string("a batch that nobody else has is damaged");
     });
-    scene.start_and_mend(first);
+    scene.start_and_repair(first);
   }
   CHECK(was_alone);
   CHECK(was_first);
@@ -261,11 +261,11 @@ TEST_CASE("all die, and two have damage where nobody knows what was committed: t
   const std::uint32_t leader = scene.members.leader().value();
   // What it stamps now gets to all disks, and it does not hear of that.
   for (std::uint32_t other = 0; other < 3; ++other) scene.members.fabric().cut(other, leader);
-  scene.members.wait([&] { return scene.customers.act(), false; }, 100'000'000);
+  scene.members.wait([&] { return scene.test_clients.act(), false; }, 100'000'000);
   for (std::uint32_t i = 0; i < 3; ++i) scene.kill(i);
   scene.members.fabric().heal();
   for (std::uint32_t i = 0; i < 2; ++i)
-    scene.damage(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+    scene.corruption(i, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
       const FoundBlock place = find_blocks(disk, segments.back(), 0, BlockType::batch).end()[-1 - std::ptrdiff_t{i}];
       disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
       return fmt::format("its last batch but {} is damaged", i);
@@ -284,16 +284,16 @@ TEST_CASE("what is damaged had been taken back, or is the order that did it: the
     const std::string path = used_segments(scene.members.at(first).disk()).back();
     const std::size_t behind = round_up_to_block(used_bytes(scene.members.at(first).disk().bytes(path)));
     scene.cut_off(first);
-    REQUIRE(scene.wait([&] { return scene.customers.act(), scene.members.leader().value_or(first) != first; }));
+    REQUIRE(scene.wait([&] { return scene.test_clients.act(), scene.members.leader().value_or(first) != first; }));
     scene.members.fabric().heal();
     scene.work(300);
     scene.kill(first);
-    scene.damage(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
+    scene.corruption(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
       const FoundBlock place = find_blocks(disk, path, behind, lost).at(lost == BlockType::batch ? 1 : 0);
       disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
       return std::string("a block of what was taken back is damaged");
     });
-    scene.start_and_mend(first);
+    scene.start_and_repair(first);
   }
 }
 
@@ -323,18 +323,18 @@ TEST_CASE("the order that took batches back is damaged, and they went further th
     const auto status = [&] { return scene.members.status(first).value(); };
     const std::uint64_t kept = status().last_index;
     scene.cut_off(first);
-    scene.members.wait([&] { return scene.customers.act(), false; }, 100'000'000);
+    scene.members.wait([&] { return scene.test_clients.act(), false; }, 100'000'000);
     const std::uint64_t lost = status().last_index;
     REQUIRE(scene.wait([&] { return scene.members.leader().value_or(first) != first; }));
     scene.members.fabric().heal();
     const auto last_root = [&] { return read_hash_log(scene.members.at(first).disk(), "/node")->entries.back().index; };
-    REQUIRE(scene.wait([&] { return scene.customers.act(), last_root() > kept; }));
+    REQUIRE(scene.wait([&] { return scene.test_clients.act(), last_root() > kept; }));
     // None where the disk had not got any of them yet.
     if (status().last_index >= lost || orders_back(scene.members.at(first).disk()).empty()) continue;
     was_so = true;
-    scene.customers.member_dies(first);
-    scene.members.kill(first, SimulatedMembers::Death::process_dies);
-    scene.damage(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
+    scene.test_clients.member_dies(first);
+    scene.members.kill(first, SimulatedMembers::Crash::process_dies);
+    scene.corruption(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
       call_durable(disk);
       const FoundBlock place = orders_back(disk).back();
       disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
@@ -352,57 +352,57 @@ TEST_CASE("the order that took batches back is damaged, and they went further th
 TEST_CASE("a segment is gone, and the end of the one before it") {
   Scene scene(2);
   scene.kill(1);
-  scene.damage(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
+  scene.corruption(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
     const std::string& before = segments[segments.size() - 2];
     const std::size_t end = round_up_to_block(used_bytes(disk.bytes(before)));
     disk.overwrite(before, end - disk_block_bytes, std::vector<std::byte>(disk_block_bytes, std::byte{0x33}));
     return remove_segment(disk, segments.back());
   });
-  scene.start_and_mend(1);
+  scene.start_and_repair(1);
 }
 
 TEST_CASE("of a young history that no snapshot holds yet, the very first batch is damaged, and all behind it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
+  TestClients test_clients(members, 3, 1);
   REQUIRE(members.wait([&] { return members.leader() && members.are_level(); }));
-  customers.member_dies(1);
+  test_clients.member_dies(1);
   members.kill(1);
   MemoryDisk disk = members.disk_of(1).copy();
   const std::string path = used_segments(disk).front();
   disk.overwrite(path, 2 * disk_block_bytes, std::vector<std::byte>(8 * disk_block_bytes, std::byte{0x33}));
   members.replace_disk(1, std::move(disk));
   members.start(1);
-  REQUIRE_MESSAGE(members.wait([&] { return reopen_who_wants(members, customers) == 1; }), members.describe());
-  check_in_peace(members, customers);
+  REQUIRE_MESSAGE(members.wait([&] { return reopen_who_wants(members, test_clients) == 1; }), members.describe());
+  check_in_peace(members, test_clients);
   REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
 }
 
 TEST_CASE("where nobody has the missing batches any more, another member's snapshot takes the journal's place") {
   Scene scene(1, 1'200'000);
   scene.lose_what_others_prune(1);
-  scene.start_and_mend(1);
+  scene.start_and_repair(1);
   CHECK(scene.oldest_segment_of(1) > 1);
 }
 
 TEST_CASE("the member that gives a damaged one its snapshot dies, and the other has one too") {
-  for (const std::uint32_t giver : {0U, 2U}) {
-    CAPTURE(giver);
+  for (const std::uint32_t source_peer : {0U, 2U}) {
+    CAPTURE(source_peer);
     Scene scene(1, 1'200'000);
     scene.lose_what_others_prune(1);
     scene.members.start(1);
     REQUIRE(scene.wait([&] {
       return std::ranges::count(scene.members.at(1).disk().list("/node").value(), install_snapshot_name) != 0;
     }));
-    scene.kill(giver);
+    scene.kill(source_peer);
     scene.work(50);
-    scene.members.start(giver);
+    scene.members.start(source_peer);
     scene.check_all();
   }
 }
 
 TEST_CASE("the snapshot that takes a damaged journal's place may be the one that this member has, too") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
-  Customers customers(members, 3, 1);
+  TestClients test_clients(members, 3, 1);
   const auto state_of = [&](std::uint32_t member) {
     return look_at_hard_state(members.at(member).disk(), "/node").value();
   };
@@ -410,8 +410,8 @@ TEST_CASE("the snapshot that takes a damaged journal's place may be the one that
     return state_of(1).oldest_segment_id > 1 && state_of(0).snapshot_index == state_of(1).snapshot_index &&
            state_of(1).snapshot_index == state_of(2).snapshot_index;
   };
-  REQUIRE_MESSAGE(members.wait([&] { return customers.act(), have_the_same(); }, 200'000'000'000), members.describe());
-  customers.member_dies(1);
+  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_the_same(); }, 200'000'000'000), members.describe());
+  test_clients.member_dies(1);
   members.kill(1);
   MemoryDisk disk = members.disk_of(1).copy();
   disk.overwrite(used_segments(disk).front(), disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
@@ -419,11 +419,11 @@ TEST_CASE("the snapshot that takes a damaged journal's place may be the one that
   members.start(1);
   std::uint64_t reopened = 0;
   REQUIRE_MESSAGE(members.wait([&] {
-    reopened += reopen_who_wants(members, customers);
+    reopened += reopen_who_wants(members, test_clients);
     return reopened != 0 && members.are_level();
   }),
                   members.describe());
   CHECK(reopened == 1);
-  check_in_peace(members, customers);
+  check_in_peace(members, test_clients);
   REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
 }

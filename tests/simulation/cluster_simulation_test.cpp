@@ -17,8 +17,8 @@ namespace {
 
 constexpr std::uint64_t snapshots_often = 100'000;  ///< a snapshot for so many bytes of journal
 
-void check_all(SimulatedMembers& members, Customers& customers) {
-  check_in_peace(members, customers);
+void check_all(SimulatedMembers& members, TestClients& test_clients) {
+  check_in_peace(members, test_clients);
   REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
 }
 
@@ -55,10 +55,10 @@ std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
 TEST_CASE("three nodes elect a leader, and what it acknowledges all have executed alike") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
-  Customers customers(members, 3, 1);
-  members.wait([&] { return customers.act(), customers.answered() > 300; });
-  CHECK(customers.answered() > 300);
-  check_all(members, customers);
+  TestClients test_clients(members, 3, 1);
+  members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
+  CHECK(test_clients.replied() > 300);
+  check_all(members, test_clients);
   CHECK(members.oracle().roots_compared() > 6);
 }
 
@@ -66,30 +66,30 @@ TEST_CASE("when the leader dies another goes on, and nothing acknowledged is los
   for (std::uint64_t seed = 1; seed <= 5; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
-    Customers customers(members, 3, seed);
-    for (std::uint64_t deaths = 1; deaths <= 2; ++deaths) {
-      members.wait([&] { return customers.act(), customers.answered() > 150 * deaths; });
+    TestClients test_clients(members, 3, seed);
+    for (std::uint64_t crashes = 1; crashes <= 2; ++crashes) {
+      members.wait([&] { return test_clients.act(), test_clients.replied() > 150 * crashes; });
       const auto first = members.leader();
       REQUIRE_MESSAGE(first, members.describe());
-      customers.member_dies(*first);
+      test_clients.member_dies(*first);
       members.kill(*first);
       REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
       CHECK(members.leader() != first);
-      members.wait([&] { return customers.act(), customers.answered() > 150 * deaths + 75; });
+      members.wait([&] { return test_clients.act(), test_clients.replied() > 150 * crashes + 75; });
       members.start(*first);
     }
-    check_all(members, customers);
+    check_all(members, test_clients);
   }
 }
 
 TEST_CASE("after a power cut one is far behind and another stays dead: the two that are left go on") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
-  const auto work = [&](std::uint64_t answers) {
-    const std::uint64_t before = customers.answered();
-    return members.wait([&] { return customers.act(), customers.answered() > before + answers; });
+  TestClients test_clients(members, 3, 1);
+  const auto work = [&](std::uint64_t replies) {
+    const std::uint64_t before = test_clients.replied();
+    return members.wait([&] { return test_clients.act(), test_clients.replied() > before + replies; });
   };
-  const auto kill = [&](std::uint32_t member) { customers.member_dies(member), members.kill(member); };
+  const auto kill = [&](std::uint32_t member) { test_clients.member_dies(member), members.kill(member); };
   REQUIRE(work(50));
   kill(2);
   REQUIRE(work(500));  // many more batches than a node has slabs for
@@ -99,30 +99,30 @@ TEST_CASE("after a power cut one is far behind and another stays dead: the two t
   members.start(2);
   REQUIRE_MESSAGE(work(50), members.describe());
   members.start(1);
-  check_all(members, customers);
+  check_all(members, test_clients);
 }
 
 TEST_CASE("batches that lost an election while the disk was still writing them are never executed") {
   for (std::uint64_t seed = 1; seed <= 5; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
-    Customers customers(members, 3, seed);
-    members.wait([&] { return customers.act(), customers.answered() > 20; });
+    TestClients test_clients(members, 3, seed);
+    members.wait([&] { return test_clients.act(), test_clients.replied() > 20; });
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     for (std::uint32_t other = 0; other < members.size(); ++other)
       members.fabric().cut(*first, other), members.fabric().cut(other, *first);
     // What it stamps now gets to nobody, and not to its own disk either.
-    members.wait([&] { return customers.act(), members.leader() != first; });
+    members.wait([&] { return test_clients.act(), members.leader() != first; });
     REQUIRE_MESSAGE(members.wait([&] { return members.leader() && members.leader() != first; }), members.describe());
-    const std::uint64_t before = customers.answered();
-    members.wait([&] { return customers.act(), customers.answered() > before + 50; });
+    const std::uint64_t before = test_clients.replied();
+    members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
     members.fabric().heal();
     // It hears what was committed in their place, and still waits for its disk.
     members.wait([] { return false; }, 2'000'000'000);
     members.stall_disk(*first, false);
-    check_all(members, customers);
+    check_all(members, test_clients);
   }
 }
 
@@ -131,13 +131,13 @@ TEST_CASE("a root is recorded as durable only once the member's own disk has its
   for (std::uint64_t seed = 1; seed <= 10; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
-    Customers customers(members, 20, seed);
-    members.wait([&] { return customers.act(), customers.answered() > 300; });
+    TestClients test_clients(members, 20, seed);
+    members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
     // As many batches as it has slabs for are committed by the others' disks, and answered.
-    members.wait([&] { return customers.act(), false; }, 200'000'000);
+    members.wait([&] { return test_clients.act(), false; }, 200'000'000);
     const auto status = members.at(*first).node().consensus_status();
     REQUIRE(status);
     CHECK(status->applied_index > status->durable_index);
@@ -149,61 +149,61 @@ TEST_CASE("a root is recorded as durable only once the member's own disk has its
       ahead += entry.flags == 0 ? 1 : 0;
     }
     // What its disk never got is no loss of its own: it starts, and is sent it again.
-    customers.member_dies(*first);
+    test_clients.member_dies(*first);
     members.kill(*first);
     members.start(*first);
-    check_all(members, customers);
+    check_all(members, test_clients);
   }
   CHECK(ahead >= 10);
 }
 
 TEST_CASE("a member whose journal ends before a root recorded as durable gives no vote until it has all that again") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
-  members.wait([&] { return customers.act(), customers.answered() > 100; });
+  TestClients test_clients(members, 3, 1);
+  members.wait([&] { return test_clients.act(), test_clients.replied() > 100; });
   MemoryDisk older = members.at(2).disk().copy();
-  members.wait([&] { return customers.act(), customers.answered() > 500; });
-  check_all(members, customers);
+  members.wait([&] { return test_clients.act(), test_clients.replied() > 500; });
+  check_all(members, test_clients);
   const consensus::Index last = members.status(2)->last_index;
-  customers.member_dies(2);
+  test_clients.member_dies(2);
   older.overwrite("/node/hashlog", 0, members.at(2).disk().bytes("/node/hashlog"));
   members.kill(2);
   members.replace_disk(2, std::move(older));
   members.start(2);
   CHECK_FALSE(members.status(2));
-  REQUIRE_MESSAGE(members.wait([&] { return reopen_who_wants(members, customers) == 1; }), members.describe());
+  REQUIRE_MESSAGE(members.wait([&] { return reopen_who_wants(members, test_clients) == 1; }), members.describe());
   const auto state = look_at_hard_state(members.at(2).disk(), "/node");
-  CHECK(state->recovery_state == RecoveryState::limbo);
-  CHECK(state->limbo_index >= last);
-  check_all(members, customers);
+  CHECK(state->recovery_state == RecoveryState::recovering);
+  CHECK(state->recovery_target_index >= last);
+  check_all(members, test_clients);
 }
 
 TEST_CASE("a member whose clock is not the majority's lets another lead") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
-  members.wait([&] { return customers.act(), customers.answered() > 50; });
+  TestClients test_clients(members, 3, 1);
+  members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
   const auto first = members.leader();
   REQUIRE_MESSAGE(first, members.describe());
   members.set_clock(*first, 3'600'000'000'000, 0);
   const auto another_leads = [&] { return members.leader() && members.leader() != first; };
-  REQUIRE_MESSAGE(members.wait([&] { return customers.act(), another_leads(); }), members.describe());
-  const std::uint64_t before = customers.answered();
-  members.wait([&] { return customers.act(), customers.answered() > before + 50; });
+  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), another_leads(); }), members.describe());
+  const std::uint64_t before = test_clients.replied();
+  members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
   members.right_clock(*first);
-  check_all(members, customers);
+  check_all(members, test_clients);
 }
 
 TEST_CASE("a node that stands alone does not go on from a member's journal, and leaves it as it was") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
-  members.wait([&] { return customers.act(), customers.answered() > 50; });
-  customers.member_dies(1);
+  TestClients test_clients(members, 3, 1);
+  members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
+  test_clients.member_dies(1);
   members.kill(1);
   SimulatedNode alone(application<bank::Branch>(), nullptr, members.disk_of(1).copy(), members.clock(), 1);
-  CHECK(alone.refusal().find("of member 2 of a cluster") != std::string::npos);
+  CHECK(alone.rejection().find("of member 2 of a cluster") != std::string::npos);
   CHECK(alone.disk().has_files_of(members.disk_of(1)));
   members.start(1);
-  check_all(members, customers);
+  check_all(members, test_clients);
 }
 
 TEST_CASE("campaigns that once found a fault find none") {
@@ -237,6 +237,6 @@ TEST_CASE("whatever happens to nodes, network, disks and clocks, what was acknow
   }
   MESSAGE(run, " seeds: ", sum.text());
   if (one != 0) return;  // it may be one in which nobody got to an answer
-  CHECK(sum.answered > 100 * run);
+  CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > 50 * run);
 }

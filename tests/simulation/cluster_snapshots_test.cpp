@@ -15,8 +15,8 @@ using namespace lockstep::testing;
 
 namespace {
 
-void check_all(SimulatedMembers& members, Customers& customers) {
-  check_in_peace(members, customers);
+void check_all(SimulatedMembers& members, TestClients& test_clients) {
+  check_in_peace(members, test_clients);
   REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
 }
 
@@ -40,12 +40,12 @@ bool is_close(SimulatedMembers& members, std::uint32_t member) {
 
 /// Steps of a cluster whose members are opened anew when they want it; returns how often one was.
 template <class Condition>
-std::optional<std::uint64_t> wait(SimulatedMembers& members, Customers& customers, Condition holds) {
+std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_clients, Condition holds) {
   std::uint64_t reopened = 0;
   const bool held = members.wait(
       [&] {
-        reopened += reopen_who_wants(members, customers);
-        customers.act();
+        reopened += reopen_who_wants(members, test_clients);
+        test_clients.act();
         return holds();
       },
       100'000'000'000);
@@ -56,9 +56,9 @@ std::optional<std::uint64_t> wait(SimulatedMembers& members, Customers& customer
 
 TEST_CASE("every member takes snapshots, and their files are equal where they are of the same batch") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
-  Customers customers(members, 3, 1);
-  REQUIRE(members.wait([&] { return customers.act(), customers.answered() > 2000; }));
-  check_all(members, customers);
+  TestClients test_clients(members, 3, 1);
+  REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > 2000; }));
+  check_all(members, test_clients);
   std::map<std::uint64_t, std::vector<std::byte>> files;
   std::uint64_t equal = 0;
   for (std::uint32_t member = 0; member < members.size(); ++member) {
@@ -78,47 +78,47 @@ TEST_CASE("every member takes snapshots, and their files are equal where they ar
 
 TEST_CASE("a member forgets what its last snapshot but one does not need, and starts from the newest") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
-  Customers customers(members, 3, 1);
-  REQUIRE_MESSAGE(members.wait([&] { return customers.act(), have_pruned(members); }, 200'000'000'000),
+  TestClients test_clients(members, 3, 1);
+  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_pruned(members); }, 200'000'000'000),
                   members.describe());
   for (std::uint32_t member = 0; member < members.size(); ++member) {
     CAPTURE(member);
-    customers.member_dies(member);
+    test_clients.member_dies(member);
     members.kill(member);
     members.start(member);
-    const std::uint64_t before = customers.answered();
-    REQUIRE_MESSAGE(members.wait([&] { return customers.act(), customers.answered() > before + 50; }),
+    const std::uint64_t before = test_clients.replied();
+    REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; }),
                     members.describe());
   }
-  check_all(members, customers);
+  check_all(members, test_clients);
 }
 
 TEST_CASE("a member that was away while the others pruned is given a snapshot, and follows") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed, {}, 1'200'000);
-    Customers customers(members, 3, seed);
-    REQUIRE(wait(members, customers, [&] { return customers.answered() > 100; }));
+    TestClients test_clients(members, 3, seed);
+    REQUIRE(wait(members, test_clients, [&] { return test_clients.replied() > 100; }));
     const std::uint32_t away = static_cast<std::uint32_t>(seed % 3);
-    customers.member_dies(away);
+    test_clients.member_dies(away);
     members.kill(away);
     const auto others_have_pruned = [&] {
       for (std::uint32_t i = 0; i < members.size(); ++i)
         if (members.is_up(i) && look_at_hard_state(members.at(i).disk(), "/node")->oldest_segment_id == 1) return false;
       return true;
     };
-    REQUIRE_MESSAGE(wait(members, customers, others_have_pruned), members.describe());
+    REQUIRE_MESSAGE(wait(members, test_clients, others_have_pruned), members.describe());
     members.start(away);
-    const std::uint64_t before = customers.answered();
+    const std::uint64_t before = test_clients.replied();
     const auto reopened =
-        wait(members, customers, [&] { return customers.answered() > before + 300 && is_close(members, away); });
+        wait(members, test_clients, [&] { return test_clients.replied() > before + 300 && is_close(members, away); });
     REQUIRE_MESSAGE(reopened, members.describe());
     // While it fetches one, the others may take so many that it needs another.
     CHECK((*reopened == 1 || *reopened == 2));
-    check_all(members, customers);
+    check_all(members, test_clients);
     // And it starts from there.
     members.kill(away);
     members.start(away);
-    check_all(members, customers);
+    check_all(members, test_clients);
   }
 }

@@ -6,9 +6,9 @@
 
 #include "bank.hpp"
 #include "journal/format/hard_state.hpp"
-#include "runtime/executor/breadcrumbs.hpp"
+#include "runtime/executor/crash_markers.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
-#include "server/mending.hpp"
+#include "server/unfence.hpp"
 #include "tests/simulation/biased_branch.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
@@ -19,13 +19,13 @@ namespace {
 
 /// Starts a member anew that has died at one message as often as makes it halt before that.
 void halt(SimulatedMembers& members, std::uint32_t member) {
-  members.kill(member, SimulatedMembers::Death::process_dies);
+  members.kill(member, SimulatedMembers::Crash::process_dies);
   MemoryDisk disk = members.disk_of(member).copy();
   auto reader = JournalReader::open(disk, "/node", 50);
   REQUIRE(reader);
   const std::uint64_t deadly = reader->position().seq + 1;
-  for (std::uint64_t death = 0; death < Breadcrumbs::deaths_before_halt; ++death)
-    Breadcrumbs::open(disk, "/node").value().slots()[0].enter(deadly);
+  for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash)
+    CrashMarkers::open(disk, "/node").value().slots()[0].enter(deadly);
   members.replace_disk(member, std::move(disk));
   members.start(member);
 }
@@ -33,28 +33,28 @@ void halt(SimulatedMembers& members, std::uint32_t member) {
 /// Three members, of which some may read what no actor should.
 struct BiasedCluster {
   explicit BiasedCluster(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0)
-      : members(application<BiasedBranch>(), 3, seed, {}, snapshot_every_bytes), customers(members, 3, seed) {
+      : members(application<BiasedBranch>(), 3, seed, {}, snapshot_every_bytes), test_clients(members, 3, seed) {
     members.oracle().leave_states_to_members();
-    members.before_turns([this](std::uint32_t member) { BiasedBranch::extra = bias[member]; });
+    members.before_polls([this](std::uint32_t member) { BiasedBranch::extra = bias[member]; });
   }
 
   template <class Condition>
   bool wait(Condition holds) {
-    return members.wait([&] { return reopen_who_wants(members, customers), customers.act(), holds(); }, 60'000'000'000);
+    return members.wait([&] { return reopen_who_wants(members, test_clients), test_clients.act(), holds(); }, 60'000'000'000);
   }
   /// So many requests more are answered.
   bool serves(std::uint64_t requests) {
-    const std::uint64_t before = customers.answered();
-    return wait([&] { return customers.answered() > before + requests; });
+    const std::uint64_t before = test_clients.replied();
+    return wait([&] { return test_clients.replied() > before + requests; });
   }
   bool is_fenced(std::uint32_t member) { return members.is_up(member) && members.at(member).node().is_fenced(); }
-  void die(std::uint32_t member, SimulatedMembers::Death how = SimulatedMembers::Death::power_cut) {
-    customers.member_dies(member);
+  void die(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
+    test_clients.member_dies(member);
     members.kill(member, how);
   }
   /// Its operator stops it, mends it, and starts it again.
-  cluster::Mended mend(std::uint32_t member) {
-    die(member, SimulatedMembers::Death::process_dies);
+  cluster::Unfenced mend(std::uint32_t member) {
+    die(member, SimulatedMembers::Crash::process_dies);
     MemoryDisk disk = members.disk_of(member).copy();
     const auto mended = cluster::mend(disk, "/node");
     REQUIRE_MESSAGE(mended, mended.error().message);
@@ -67,12 +67,12 @@ struct BiasedCluster {
     REQUIRE_MESSAGE(serves(300), members.describe());
     // One that was away for long is given a snapshot, and opened anew with it.
     REQUIRE_MESSAGE(members.wait([&] {
-      reopen_who_wants(members, customers);
-      customers.finish();
-      return customers.all_answered() && members.are_level();
+      reopen_who_wants(members, test_clients);
+      test_clients.finish();
+      return test_clients.all_replied() && members.are_level();
     }),
                     members.describe());
-    check_in_peace(members, customers);
+    check_in_peace(members, test_clients);
     REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
     std::map<std::uint64_t, Digest> roots;
     std::uint64_t compared = 0;
@@ -90,7 +90,7 @@ struct BiasedCluster {
 
   std::int64_t bias[3] = {};
   SimulatedMembers members;
-  Customers customers;
+  TestClients test_clients;
 };
 
 /// Who leads, once somebody does, and who does not.
@@ -130,7 +130,7 @@ TEST_CASE("a member whose state is wrong votes on while another is dead, and is 
 
     members.start(dead);
     cluster.bias[wrong] = 0;
-    const cluster::Mended mended = cluster.mend(wrong);
+    const cluster::Unfenced mended = cluster.mend(wrong);
     CHECK(mended.is_compared);
     CHECK_FALSE(cluster.is_fenced(wrong));
     cluster.check_in_peace_and_equal();
@@ -166,7 +166,7 @@ TEST_CASE("where all members differ none goes on, and none starts before it was 
     if (!cluster.members.has_failed(i)) continue;
     cluster.die(i);
     CHECK_FALSE(cluster.members.start(i));
-    CHECK(cluster.members.at(i).refusal().find("lockstep cluster mend --data /node") != std::string::npos);
+    CHECK(cluster.members.at(i).rejection().find("lockstep cluster unfence --data /node") != std::string::npos);
     CHECK(cluster.mend(i).differed_at != 0);
     CHECK(cluster.members.is_up(i));
   }
@@ -176,7 +176,7 @@ TEST_CASE("two members that differ while the third is halted do not go on") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(300));
   const Roles roles(cluster);
-  cluster.customers.member_dies(roles.follower);
+  cluster.test_clients.member_dies(roles.follower);
   halt(cluster.members, roles.follower);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.bias[Roles(cluster).leader] = 1;
@@ -190,7 +190,7 @@ TEST_CASE("a crash at any step of mending leaves a member fenced or mended, and 
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
-  cluster.die(wrong, SimulatedMembers::Death::process_dies);
+  cluster.die(wrong, SimulatedMembers::Crash::process_dies);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
   REQUIRE(cluster::mend(whole, "/node"));
@@ -221,29 +221,29 @@ TEST_CASE("a crash at any step of mending leaves a member fenced or mended, and 
 
 TEST_CASE("a member that halts before a message that crashes its program votes on, and answers from before it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
-  Customers customers(members, 3, 1);
+  TestClients test_clients(members, 3, 1);
   const auto serves = [&](std::uint64_t requests) {
-    const std::uint64_t before = customers.answered();
-    return members.wait([&] { return customers.act(), customers.answered() > before + requests; });
+    const std::uint64_t before = test_clients.replied();
+    return members.wait([&] { return test_clients.act(), test_clients.replied() > before + requests; });
   };
   REQUIRE(serves(300));
   const std::uint32_t dead = *members.leader();
   const std::uint32_t halted = (dead + 1) % 3;
   halt(members, halted);
-  customers.member_dies(dead);
+  test_clients.member_dies(dead);
   members.kill(dead);
   REQUIRE_MESSAGE(serves(300), members.describe());
   CHECK(members.leader() == 3 - dead - halted);
-  for (const SimulatedClient* client : customers.depositors()) {
+  for (const SimulatedClient* client : test_clients.depositors()) {
     const auto balance = balance_at(members, halted, client->account());
     REQUIRE(balance);
-    CHECK(*balance < static_cast<std::int64_t>(client->answered()) / 2);
+    CHECK(*balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
   // What it died of is forgotten with its breadcrumbs, which a copy of its disk does not have.
   for (const std::uint32_t each : {halted, dead}) {
-    if (each == halted) members.kill(each, SimulatedMembers::Death::process_dies);
+    if (each == halted) members.kill(each, SimulatedMembers::Crash::process_dies);
     members.start(each);
   }
-  check_in_peace(members, customers);
+  check_in_peace(members, test_clients);
   REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
 }

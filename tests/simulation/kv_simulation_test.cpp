@@ -40,8 +40,8 @@ struct Writer {
     for (int i = 0; i < count; ++i) network.client_sends(connection, set_command(sent++));
   }
   void read(FakeNetwork& network) {
-    const std::string answers = network.client_reads(connection);
-    for (std::size_t at = answers.find("+OK\r\n"); at != std::string::npos; at = answers.find("+OK\r\n", at + 5))
+    const std::string replies = network.client_reads(connection);
+    for (std::size_t at = replies.find("+OK\r\n"); at != std::string::npos; at = replies.find("+OK\r\n", at + 5))
       ++acknowledged;
   }
 };
@@ -56,12 +56,12 @@ Outcome write_until_power_cut(std::uint64_t seed, MemoryDisk disk, ManualClock& 
   std::mt19937_64 random(seed);
   SimulatedNode simulated(application<kv::Database>(), &kv::resp_application, std::move(disk), clock,
                           1 + static_cast<std::uint32_t>(random() % 3), snapshot_every_bytes);
-  REQUIRE_MESSAGE(simulated.refusal().empty(), simulated.refusal());
+  REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
   simulated.disk().fail_at(cut_at != 0 ? cut_at : 1 + random() % 60, MemoryDisk::Fault::power_cut, 5);
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener), already_sent, already_sent};
   while (!simulated.node().failed()) {
     writer.send(simulated.network(), 1 + static_cast<int>(random() % 20));
-    for (int turns = static_cast<int>(random() % 6); turns >= 0; --turns) simulated.node().turn();
+    for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.node().turn();
     clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
     writer.read(simulated.network());
   }
@@ -70,7 +70,7 @@ Outcome write_until_power_cut(std::uint64_t seed, MemoryDisk disk, ManualClock& 
   return {simulated.disk().after_power_cut(seed), writer.acknowledged};
 }
 
-void check_promises(SimulatedNode& simulated, ManualClock& clock, int acknowledged) {
+void check_invariants(SimulatedNode& simulated, ManualClock& clock, int acknowledged) {
   const auto reader = simulated.network().connect(SimulatedNode::resp_listener);
   for (int i = 0; i < acknowledged; ++i) simulated.network().client_sends(reader, get_command(i));
   simulated.settle(clock);
@@ -94,8 +94,8 @@ void run_seed(std::uint64_t seed) {
   Outcome outcome = write_until_power_cut(seed, MemoryDisk(seed), clock, 0);
   outcome = write_until_power_cut(seed + 1000, std::move(outcome.disk), clock, outcome.acknowledged);
   SimulatedNode restarted(application<kv::Database>(), &kv::resp_application, std::move(outcome.disk), clock, 2);
-  REQUIRE_MESSAGE(restarted.refusal().empty(), restarted.refusal());
-  check_promises(restarted, clock, outcome.acknowledged);
+  REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
+  check_invariants(restarted, clock, outcome.acknowledged);
 }
 
 }  // namespace
@@ -126,8 +126,8 @@ TEST_CASE("T50: a power cut at any operation of a node that takes snapshots lose
     if (std::ranges::any_of(*names, is_half_made_snapshot)) ++half_made;
     SimulatedNode restarted(application<kv::Database>(), &kv::resp_application, std::move(outcome.disk), clock, 2,
                             every_bytes);
-    REQUIRE_MESSAGE(restarted.refusal().empty(), restarted.refusal());
-    check_promises(restarted, clock, outcome.acknowledged);
+    REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
+    check_invariants(restarted, clock, outcome.acknowledged);
   }
   CHECK(named > 10);
   CHECK(half_made > 0);
@@ -136,7 +136,7 @@ TEST_CASE("T50: a power cut at any operation of a node that takes snapshots lose
 TEST_CASE("a node that lost its disk acknowledges nothing more, and says so") {
   ManualClock clock(1'700'000'000'000'000'000);
   SimulatedNode simulated(application<kv::Database>(), &kv::resp_application, MemoryDisk(3), clock, 1);
-  REQUIRE_MESSAGE(simulated.refusal().empty(), simulated.refusal());
+  REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener)};
   writer.send(simulated.network(), 10);
   simulated.settle(clock);

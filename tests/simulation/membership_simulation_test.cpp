@@ -5,15 +5,15 @@
 #include <optional>
 
 #include "bank.hpp"
-#include "runtime/cluster/membership/membership_desk.hpp"
+#include "runtime/cluster/membership/membership_changer.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;
-using cluster::MembershipAnswer;
+using cluster::MembershipReply;
 using cluster::MembershipRequest;
 using Kind = MembershipRequest::Kind;
-using Outcome = MembershipAnswer::Outcome;
+using Outcome = MembershipReply::Outcome;
 
 namespace {
 
@@ -21,7 +21,7 @@ namespace {
 class Operator {
  public:
   explicit Operator(std::uint64_t seed)
-      : random_(seed), members_(application<bank::Branch>(), 3, seed), customers_(members_, 3, seed) {}
+      : random_(seed), members_(application<bank::Branch>(), 3, seed), test_clients_(members_, 3, seed) {}
 
   [[nodiscard]] SimulatedMembers& members() { return members_; }
   /// From now on the leader dies every so many steps on average, and comes back; 0: no more.
@@ -32,7 +32,7 @@ class Operator {
     return members_.wait(
         [&] {
           trouble();
-          customers_.act();
+          test_clients_.act();
           return holds();
         },
         120'000'000'000);
@@ -44,13 +44,13 @@ class Operator {
     std::uint64_t wish = 0;
     const bool is_done = wait([&] {
       if (asked && members_.is_up(*asked)) {
-        const auto answer = members_.at(*asked).node().membership_desk()->answer(wish);
-        if (answer && answer->outcome == Outcome::done) return true;
-        if (answer && answer->outcome == Outcome::waiting) return false;
+        const auto reply = members_.at(*asked).node().membership_changer()->reply(wish);
+        if (reply && reply->outcome == Outcome::done) return true;
+        if (reply && reply->outcome == Outcome::waiting) return false;
       }
       asked = members_.leader();
       if (!asked) return false;
-      const auto posted = members_.at(*asked).node().membership_desk()->post(request);
+      const auto posted = members_.at(*asked).node().membership_changer()->post(request);
       if (!posted) asked.reset();
       if (posted) wish = *posted;
       return false;
@@ -80,7 +80,7 @@ class Operator {
     CHECK(members_.at(node).node().failure().message.find("was removed from the cluster") != std::string::npos);
     members_.kill(node);
     CHECK_FALSE(members_.start(node, true));
-    CHECK(members_.at(node).refusal().find("was removed") != std::string::npos);
+    CHECK(members_.at(node).rejection().find("was removed") != std::string::npos);
     members_.retire(node);
     spared_.reset();
   }
@@ -89,9 +89,9 @@ class Operator {
     kill_leaders(0);
     if (down_) members_.start(*down_);
     down_.reset();
-    check_in_peace(members_, customers_);
+    check_in_peace(members_, test_clients_);
     REQUIRE_MESSAGE(members_.complaint().empty(), members_.describe());
-    CHECK(customers_.answered() > 0);
+    CHECK(test_clients_.replied() > 0);
   }
 
  private:
@@ -104,14 +104,14 @@ class Operator {
     }
     const auto leader = members_.leader();
     if (!leader || leader == spared_) return;
-    customers_.member_dies(*leader);
+    test_clients_.member_dies(*leader);
     members_.kill(*leader);
     down_ = leader;
   }
 
   std::mt19937_64 random_;
   SimulatedMembers members_;
-  Customers customers_;
+  TestClients test_clients_;
   std::uint64_t every_steps_ = 0;
   std::optional<std::uint32_t> spared_;  ///< is about to be removed
   std::optional<std::uint32_t> down_;

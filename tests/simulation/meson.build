@@ -9,10 +9,10 @@ if get_option('cluster')
     '-Wl,--wrap=_ZN8lockstep9consensus16make_raft_engineERKNS0_11RaftOptionsE',
     '-Wl,--wrap=_ZN8lockstep7cluster15read_stored_logERNS_4DiskERKNSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEERKNS_9HardStateEPKNS_14SnapshotReaderE',
     '-Wl,--wrap=_ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE',
-    '-Wl,--wrap=_ZN8lockstep7cluster8ReadGate4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE',
+    '-Wl,--wrap=_ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE',
     '-Wl,--wrap=_ZN8lockstep12SessionTable5admitEmmjl',
     '-Wl,--wrap=_ZN8lockstep14position_afterERKNS_11BatchHeaderE',
-    '-Wl,--wrap=_ZN8lockstep9Sequencer7go_backERKNS_15HistoryPositionE',
+    '-Wl,--wrap=_ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE',
   ])
   cluster_simulation_test = executable('cluster_simulation_test', 'cluster_simulation_test.cpp', 'membership_simulation_test.cpp',
     dependencies: [bank_dep, product_seams_dep, tools_dep, fakes_dep, doctest_dep, pch_dep])

@@ -8,14 +8,14 @@
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
-#include "runtime/cluster/read_gate.hpp"
+#include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/stored_log.hpp"
 
 namespace lockstep::testing {
 
 using cluster::AgreementVerdict;
 using cluster::CheckpointAgreement;
-using cluster::ReadGate;
+using cluster::ReadIndex;
 using cluster::StoredLog;
 
 ProductSeams& product_seams() {
@@ -31,14 +31,14 @@ Result<StoredLog> real_read_stored_log(Disk&, const std::string&, const HardStat
     "9HardStateEPKNS_14SnapshotReaderE");
 AgreementVerdict real_note(CheckpointAgreement*, consensus::NodeId, const Checkpoint&) asm(
     "__real__ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE");
-int real_work(ReadGate*, std::int64_t, const consensus::Status&, const consensus::Membership&, consensus::Index, const ReadGate::Ask&) asm(
-    "__real__ZN8lockstep7cluster8ReadGate4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7"
+int real_work(ReadIndex*, std::int64_t, const consensus::Status&, const consensus::Membership&, consensus::Index, const ReadIndex::Ask&) asm(
+    "__real__ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7"
     "_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE");
 SessionTable::Admission real_admit(SessionTable*, std::uint64_t, std::uint64_t, std::uint32_t,
                                    std::int64_t) asm("__real__ZN8lockstep12SessionTable5admitEmmjl");
-HistoryPosition real_position_after(const BatchHeader&) asm("__real__ZN8lockstep14position_afterERKNS_11BatchHeaderE");
-void real_go_back(Sequencer*,
-                  const HistoryPosition&) asm("__real__ZN8lockstep9Sequencer7go_backERKNS_15HistoryPositionE");
+JournalPosition real_position_after(const BatchHeader&) asm("__real__ZN8lockstep14position_afterERKNS_11BatchHeaderE");
+void real_rewind_to(Sequencer*,
+                  const JournalPosition&) asm("__real__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
 
 MadeEngine wrapped_make_raft_engine(const consensus::RaftOptions& given) asm(
     "__wrap__ZN8lockstep9consensus16make_raft_engineERKNS0_11RaftOptionsE");
@@ -68,14 +68,14 @@ AgreementVerdict wrapped_note(CheckpointAgreement* self, consensus::NodeId node,
   return product_seams().agreement_hears_nothing ? AgreementVerdict{} : real_note(self, node, checkpoint);
 }
 
-int wrapped_work(ReadGate* self, std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members, consensus::Index executed, const ReadGate::Ask& ask) asm(
-    "__wrap__ZN8lockstep7cluster8ReadGate4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7"
+int wrapped_work(ReadIndex* self, std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members, consensus::Index executed, const ReadIndex::Ask& ask) asm(
+    "__wrap__ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7"
     "_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE");
 /// Everybody has said yes before he is asked.
-int wrapped_work(ReadGate* self, std::int64_t now_ns, const consensus::Status& status,
-                 const consensus::Membership& members, consensus::Index executed, const ReadGate::Ask& ask) {
+int wrapped_work(ReadIndex* self, std::int64_t now_ns, const consensus::Status& status,
+                 const consensus::Membership& members, consensus::Index executed, const ReadIndex::Ask& ask) {
   const auto assume = [self](consensus::NodeId voter, const cluster::TermBody& question) {
-    self->take_answer(voter, question);
+    self->take_reply(voter, question);
   };
   if (!product_seams().leaders_ask_nobody) return real_work(self, now_ns, status, members, executed, ask);
   const int done = real_work(self, now_ns, status, members, executed, assume);
@@ -88,23 +88,23 @@ SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session,
 SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session, std::uint64_t request,
                                       std::uint32_t ack_distance, std::int64_t stamp_ns) {
   SessionTable::Admission admission = real_admit(self, session, request, ack_distance, stamp_ns);
-  if (product_seams().sessions_remember_nothing && admission.verdict == Verdict::answered)
+  if (product_seams().sessions_remember_nothing && admission.verdict == Verdict::replied)
     admission.verdict = Verdict::fresh;
   return admission;
 }
 
-HistoryPosition wrapped_position_after(const BatchHeader& batch) asm(
+JournalPosition wrapped_position_after(const BatchHeader& batch) asm(
     "__wrap__ZN8lockstep14position_afterERKNS_11BatchHeaderE");
-HistoryPosition wrapped_position_after(const BatchHeader& batch) {
-  HistoryPosition position = real_position_after(batch);
+JournalPosition wrapped_position_after(const BatchHeader& batch) {
+  JournalPosition position = real_position_after(batch);
   if (product_seams().stamps_are_forgotten) position.time_ns = 0;
   return position;
 }
 
-void wrapped_go_back(Sequencer* self,
-                     const HistoryPosition& end) asm("__wrap__ZN8lockstep9Sequencer7go_backERKNS_15HistoryPositionE");
-void wrapped_go_back(Sequencer* self, const HistoryPosition& end) {
-  if (!product_seams().takes_nothing_back) real_go_back(self, end);
+void wrapped_rewind_to(Sequencer* self,
+                     const JournalPosition& end) asm("__wrap__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
+void wrapped_rewind_to(Sequencer* self, const JournalPosition& end) {
+  if (!product_seams().takes_nothing_back) real_rewind_to(self, end);
 }
 
 }  // namespace lockstep::testing

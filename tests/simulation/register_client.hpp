@@ -53,7 +53,7 @@ class RegisterClient final : public SimulatedClient {
     return operation.is_write ? builder().encode<bank::Deposit>(operation.key, operation.value)
                               : builder().encode<bank::GetBalance>(operation.key);
   }
-  void take_answer(std::uint64_t number, std::int64_t value) override {
+  void take_reply(std::uint64_t number, std::int64_t value) override {
     RegisterHistory::Operation& operation = operations_.at(number);
     operation.end_ns = now_ns_();
     if (!operation.is_write) operation.value = value;

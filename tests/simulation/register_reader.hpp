@@ -34,9 +34,9 @@ class RegisterReader {
     if (at_ == member) read();
     if (at_ == member) forget();
   }
-  [[nodiscard]] std::uint64_t answered() const { return answered_.size(); }
+  [[nodiscard]] std::uint64_t replied() const { return replied_.size(); }
   void tell(RegisterHistory& history) const {
-    for (const RegisterHistory::Operation& read : answered_) history.add(read);
+    for (const RegisterHistory::Operation& read : replied_) history.add(read);
   }
 
  private:
@@ -108,7 +108,7 @@ class RegisterReader {
   void note(std::int64_t value) {
     asked_->value = value;
     asked_->end_ns = now_ns();
-    answered_.push_back(*asked_);
+    replied_.push_back(*asked_);
     asked_.reset();
   }
 
@@ -120,7 +120,7 @@ class RegisterReader {
   std::string input_;
   std::uint64_t last_query_ = 0;
   std::optional<RegisterHistory::Operation> asked_;
-  std::vector<RegisterHistory::Operation> answered_;
+  std::vector<RegisterHistory::Operation> replied_;
 };
 
 }  // namespace lockstep::testing

@@ -68,7 +68,7 @@ class Campaign {
 
   /// What the clients went through, over all campaigns.
   struct Ordeal {
-    std::uint64_t answered = 0;
+    std::uint64_t replied = 0;
     std::uint64_t unknown = 0;
     std::uint64_t resumed = 0;
   };
@@ -79,7 +79,7 @@ class Campaign {
     Ordeal ordeal;
     for (const SimulatedClient& client : clients_) {
       check(client);
-      ordeal.answered += client.answered();
+      ordeal.replied += client.replied();
       ordeal.unknown += client.unknown();
       ordeal.resumed += client.resumed();
     }
@@ -91,7 +91,7 @@ class Campaign {
   void live(bool last) {
     SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk_), clock_,
                             1 + static_cast<std::uint32_t>(random_() % 3));
-    REQUIRE_MESSAGE(simulated.refusal().empty(), simulated.refusal());
+    REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
     for (SimulatedClient& client : clients_) client.node_lost();
     if (!last) simulated.disk().fail_at(20 + random_() % 100, MemoryDisk::Fault::power_cut, 5);
     for (int step = 0; step < 400 && !simulated.node().failed(); ++step) {
@@ -111,12 +111,12 @@ class Campaign {
     disk_ = simulated.disk().after_power_cut(random_());
   }
   void turn(SimulatedNode& simulated) {
-    for (std::uint64_t turns = random_() % 4; turns > 0; --turns) simulated.node().turn();
+    for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.node().turn();
     clock_.advance(static_cast<std::int64_t>(random_() % 3'000'000));
   }
   void finish(SimulatedNode& simulated) {
     const auto done = [this] {
-      return std::ranges::all_of(clients_, [](const SimulatedClient& client) { return client.all_answered(); });
+      return std::ranges::all_of(clients_, [](const SimulatedClient& client) { return client.all_replied(); });
     };
     for (int step = 0; step < 2000 && !done(); ++step) {
       for (SimulatedClient& client : clients_) client.finish(simulated.network());
@@ -132,9 +132,9 @@ class Campaign {
     CAPTURE(client.account());
     CHECK(client.complaint() == "");
     const auto balance = static_cast<std::uint64_t>(balances_[client.account()]);
-    CHECK(client.answered() + client.unknown() == client.sent());
+    CHECK(client.replied() + client.unknown() == client.sent());
     // Each answered deposit ran once; of what is unknown, each at most once.
-    CHECK(balance >= client.answered());
+    CHECK(balance >= client.replied());
     CHECK(balance <= client.sent());
   }
 
@@ -160,12 +160,12 @@ TEST_CASE("every request runs once and has one answer, whatever is lost on the w
     INFO("repeat with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
          " -tc='every request runs once*'");
     const Campaign::Ordeal ordeal = Campaign(seed).run();
-    whole.answered += ordeal.answered;
+    whole.replied += ordeal.replied;
     whole.unknown += ordeal.unknown;
     whole.resumed += ordeal.resumed;
   }
   // It was one.
-  CHECK(whole.answered > 100 * seeds);
+  CHECK(whole.replied > 100 * seeds);
   CHECK(whole.resumed > 3 * seeds);
   CHECK(whole.unknown > 0);
 }
@@ -191,31 +191,31 @@ TEST_CASE("a node that does not wait for its disk loses only what it did not wai
     ManualClock clock(1'700'000'000'000'000'000);
     MemoryDisk disk(seed);
     std::deque<SimulatedClient> clients;
-    std::vector<std::uint64_t> answered;
+    std::vector<std::uint64_t> replied;
     // Each client belongs to one life: with fsync, then twice without.
     for (const Durability durability : {Durability::fsync, Durability::none, Durability::write}) {
       SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 2, 0, durability);
-      REQUIRE_MESSAGE(simulated.refusal().empty(), simulated.refusal());
+      REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
       SimulatedClient& client = clients.emplace_back(200 + clients.size(), seed * 10 + clients.size());
       for (int step = 0; step < 300; ++step) {
         // In the end the disk falls behind: what is executed then is nowhere but in memory.
         if (step == 200 && durability != Durability::fsync) simulated.disk().complete_only(0);
         client.act(simulated.network());
-        for (std::uint64_t turns = random() % 4; turns > 0; --turns) simulated.node().turn();
+        for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().turn();
         clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
       }
       REQUIRE_FALSE(simulated.node().failed());
       client.read(simulated.network());
-      answered.push_back(client.answered());
+      replied.push_back(client.replied());
       disk = simulated.disk().after_power_cut(random());
       simulated.disk().complete_only(UINT64_MAX);  // a node that ends waits for what is under way
     }
     SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 1);
-    REQUIRE_MESSAGE(simulated.refusal().empty(), simulated.refusal());
+    REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
     simulated.settle(clock);
     const auto balance = static_cast<std::uint64_t>(balance_of(simulated, clock, 200));
-    CHECK(balance >= answered[0]);
+    CHECK(balance >= replied[0]);
     CHECK(balance <= clients[0].sent());
-    CHECK(answered[1] > 0);
+    CHECK(replied[1] > 0);
   }
 }

@@ -33,7 +33,7 @@ class SimulatedClient {
   void act(FakeNetwork& network) {
     read(network);
     if (!connected_ || !network.is_open(connection_)) return connect(network);
-    if (!greeted_) return;
+    if (!handshake_done_) return;
     switch (below(8)) {
       case 0:
         if (below(4) == 0) cut(network);
@@ -44,17 +44,17 @@ class SimulatedClient {
       case 3:
         return;
       default:
-        if (next_ - oldest() < 40) send(network, *unanswered_.insert(next_++).first);
+        if (next_ - oldest() < 40) send(network, *outstanding_.insert(next_++).first);
     }
   }
   /// Until all is answered: no more requests.
   void finish(FakeNetwork& network) {
     read(network);
     if (!connected_ || !network.is_open(connection_)) return connect(network);
-    if (greeted_ && below(4) == 0) send_again(network);
+    if (handshake_done_ && below(4) == 0) send_again(network);
   }
   /// The node is gone, and with it the connection.
-  void node_lost() { connected_ = greeted_ = false; }
+  void node_lost() { connected_ = handshake_done_ = false; }
   void read(FakeNetwork& network) {
     if (!connected_) return;  // another life's network has given the connection's number to somebody else
     input_ += network.client_reads(connection_);
@@ -67,10 +67,10 @@ class SimulatedClient {
     }
   }
 
-  [[nodiscard]] bool all_answered() const { return unanswered_.empty(); }
+  [[nodiscard]] bool all_replied() const { return outstanding_.empty(); }
   [[nodiscard]] std::uint64_t account() const { return account_; }
   /// Deposits that were answered, and sent.
-  [[nodiscard]] std::uint64_t answered() const { return answers_.size(); }
+  [[nodiscard]] std::uint64_t replied() const { return replies_.size(); }
   [[nodiscard]] std::uint64_t sent() const { return next_ - 1; }
   [[nodiscard]] std::uint64_t unknown() const { return unknown_; }
   [[nodiscard]] std::uint64_t resumed() const { return resumed_; }
@@ -86,7 +86,7 @@ class SimulatedClient {
     return builder_.encode<bank::Deposit>(account_, std::int64_t{1});
   }
   /// The first answer to a request.
-  virtual void take_answer(std::uint64_t number, std::int64_t value) {
+  virtual void take_response(std::uint64_t number, std::int64_t value) {
     if (!balances_.emplace(value, number).second) complain("two requests got one balance");
   }
 
@@ -97,13 +97,13 @@ class SimulatedClient {
   MessageBuilder& builder() { return builder_; }
 
  private:
-  [[nodiscard]] std::uint64_t oldest() const { return unanswered_.empty() ? next_ : *unanswered_.begin(); }
+  [[nodiscard]] std::uint64_t oldest() const { return outstanding_.empty() ? next_ : *outstanding_.begin(); }
 
   void connect(FakeNetwork& network) {
     if (below(3) != 0) return;
     connection_ = network.connect();
     connected_ = true;
-    greeted_ = false;
+    handshake_done_ = false;
     input_.clear();
     wire::Hello hello;
     hello.capabilities = wire::capability_sessions;
@@ -128,7 +128,7 @@ class SimulatedClient {
   }
   /// Some of what is unanswered, in any order, some of it twice.
   void send_again(FakeNetwork& network) {
-    std::vector<std::uint64_t> numbers(unanswered_.begin(), unanswered_.end());
+    std::vector<std::uint64_t> numbers(outstanding_.begin(), outstanding_.end());
     std::ranges::shuffle(numbers, random_);
     for (const std::uint64_t number : numbers) {
       for (std::uint64_t copies = below(3); copies > 0; --copies) send(network, number);
@@ -152,7 +152,7 @@ class SimulatedClient {
         if (session_ != 0 && ok.session != session_) complain("another session was resumed");
         session_ = ok.session;
         secret_ = ok.session_secret;
-        greeted_ = true;
+        handshake_done_ = true;
         return;
       }
       case wire::FrameKind::reply:
@@ -172,23 +172,23 @@ class SimulatedClient {
     alignas(16) std::byte aligned[256];
     std::memcpy(aligned, payload.data(), payload.size());
     const std::int64_t balance = decode<bank::Balance>(aligned).amount();
-    const auto [first, is_new] = answers_.try_emplace(number, balance);
-    unanswered_.erase(number);
+    const auto [first, is_new] = replies_.try_emplace(number, balance);
+    outstanding_.erase(number);
     if (!is_new && first->second != balance) complain("a retry got another answer than the first");
-    if (is_new) take_answer(number, balance);
+    if (is_new) take_response(number, balance);
   }
   void take_error(std::uint64_t number, wire::WireError code) {
     if (number == 0 && code == wire::WireError::no_session) {
       // What is unanswered may have run or not; a new session begins behind it.
-      unknown_ += unanswered_.size();
-      unanswered_.clear();
+      unknown_ += outstanding_.size();
+      outstanding_.clear();
       first_ = next_;
       session_ = secret_ = 0;
       return;
     }
     if (number == 0) return;  // the connection ends: moved, overload
     // A copy that was under way when its answer came, and was acknowledged by what followed.
-    if (code == wire::WireError::stale && answers_.contains(number)) return;
+    if (code == wire::WireError::stale && replies_.contains(number)) return;
     complain("a request was refused with error " + std::to_string(static_cast<unsigned>(code)));
   }
 
@@ -197,14 +197,14 @@ class SimulatedClient {
   MessageBuilder builder_{1024};
   io::ConnectionId connection_{};
   bool connected_ = false;
-  bool greeted_ = false;
+  bool handshake_done_ = false;
   std::string input_;
   std::uint64_t session_ = 0;
   std::uint64_t secret_ = 0;
   std::uint64_t first_ = 1;  ///< of the session in hand
   std::uint64_t next_ = 1;
-  std::set<std::uint64_t> unanswered_;              ///< numbers
-  std::map<std::uint64_t, std::int64_t> answers_;   ///< by number
+  std::set<std::uint64_t> outstanding_;              ///< numbers
+  std::map<std::uint64_t, std::int64_t> replies_;   ///< by number
   std::map<std::int64_t, std::uint64_t> balances_;  ///< of answers
   std::uint64_t unknown_ = 0;
   std::uint64_t resumed_ = 0;

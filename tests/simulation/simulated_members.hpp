@@ -79,14 +79,14 @@ class SimulatedMembers {
   [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
   /// It has been started, and was not refused.
   [[nodiscard]] bool is_up(std::uint32_t member) const {
-    return members_[member].node != nullptr && members_[member].node->refusal().empty();
+    return members_[member].node != nullptr && members_[member].node->rejection().empty();
   }
   [[nodiscard]] SimulatedNode& at(std::uint32_t member) { return *members_[member].node; }
   [[nodiscard]] ManualClock& clock() { return clock_; }
   [[nodiscard]] PeerFabric& fabric() { return fabric_; }
 
   /// False when the node refuses, which is a fault unless its disk was tampered with.
-  bool start(std::uint32_t member, bool may_refuse = false) {
+  bool start(std::uint32_t member, bool may_reject = false) {
     Member& it = members_[member];
     it.clock = std::make_unique<MemberClock>(clock_);
     it.clock->step(it.clock_off_ns);
@@ -102,17 +102,17 @@ class SimulatedMembers {
     config.snapshot_every_bytes = snapshot_every_bytes_;
     for (std::uint32_t i = 1; i <= size(); ++i) config.cluster_members += fmt::format("{}={} ", i, address(i - 1));
     watch(member);
-    if (before_turn_) before_turn_(member);
+    if (before_poll_) before_poll_(member);
     it.node = std::make_unique<SimulatedNode>(application_, std::move(config), std::move(it.disk), *it.clock,
                                               fabric_.plug_in(member, address(member)));
     product_seams().engine = {};
     product_seams().options = {};
-    const std::string& refusal = at(member).refusal();
-    trace("node {} starts{}{}", member + 1, refusal.empty() ? "" : ", and refuses: ", refusal);
-    if (!refusal.empty() && !may_refuse)
-      oracle_.complain(promise::members_start, fmt::format("node {}: {}", member + 1, refusal));
-    if (refusal.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
-    return refusal.empty();
+    const std::string& rejection = at(member).rejection();
+    trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : ", and refuses: ", rejection);
+    if (!rejection.empty() && !may_reject)
+      oracle_.complain(promise::members_start, fmt::format("node {}: {}", member + 1, rejection));
+    if (rejection.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
+    return rejection.empty();
   }
 
   /// How a member's disk completes what it was asked for.
@@ -152,20 +152,20 @@ class SimulatedMembers {
 
   /// Called with a member before it starts or gets a turn: for actors that do what no actor may, and know where they
   /// run.
-  void before_turns(std::function<void(std::uint32_t)> call) { before_turn_ = std::move(call); }
+  void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
-  enum class Death {
+  enum class Crash {
     power_cut,     ///< what was not synced is there or not, by pieces of 512 bytes
     silent_cut,    ///< the same, and nobody is told that its connections have ended
     process_dies,  ///< all that was written is there
   };
-  void kill(std::uint32_t member, Death how = Death::power_cut) {
+  void kill(std::uint32_t member, Crash how = Crash::power_cut) {
     MemoryDisk& disk = at(member).disk();
-    members_[member].disk = how == Death::process_dies ? disk.copy() : disk.after_power_cut(random_());
+    members_[member].disk = how == Crash::process_dies ? disk.copy() : disk.after_power_cut(random_());
     disk.hold_files("");
     stall_disk(member, false);  // its end waits for what is in flight, which nobody sees any more
     members_[member].node.reset();
-    fabric_.unplug(member, how != Death::silent_cut);
+    fabric_.unplug(member, how != Crash::silent_cut);
     trace("node {} dies ({})", member + 1, static_cast<int>(how));
   }
 
@@ -174,7 +174,7 @@ class SimulatedMembers {
     return is_up(member) && members_[member].node->node().wants_reopening();
   }
   void reopen(std::uint32_t member) {
-    kill(member, Death::process_dies);
+    kill(member, Crash::process_dies);
     start(member);
   }
 
@@ -193,8 +193,8 @@ class SimulatedMembers {
       if (is_up(i) && members_[i].pace == Pace::slow)
         at(i).disk().complete_only(random_() % 8 == 0 ? 1 + random_() % 3 : 0);
     for (std::uint32_t i = 0; i < size(); ++i)
-      for (std::uint64_t turns = random_() % 3;
-           turns > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns(); --turns)
+      for (std::uint64_t iterations = random_() % 3;
+           iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns(); --iterations)
         turn(i);
     clock_.advance(static_cast<std::int64_t>(20'000 + random_() % 200'000));
   }
@@ -252,7 +252,7 @@ class SimulatedMembers {
       text += fmt::format("node {}: role {} term {} of {} last {} durable {} committed {} applied {}{}{}\n", i + 1,
                           static_cast<int>(status->role), status->term, status->leader, status->last_index,
                           status->durable_index, status->commit_index, status->applied_index,
-                          status->settled ? " settled" : "", status->limbo ? " limbo" : "");
+                          status->settled ? " settled" : "", status->recovering ? " limbo" : "");
     }
     for (const std::string& line : trace_) text += line;
     return text;
@@ -278,12 +278,12 @@ class SimulatedMembers {
       }
       // What a start would refuse, although a reader gets through.
       const auto info = inspect_journal(at(i).disk(), "/node", InspectDepth::blocks);
-      if (!info || !info->sound())
+      if (!info || !info->valid())
         complain(fmt::format("node {}: {}", i + 1,
                              info ? lockstep::describe(info->findings.front()) : info.error().message));
     }
   }
-  void complain(std::string text) { oracle_.complain(promise::one_history, std::move(text)); }
+  void complain(std::string text) { oracle_.complain(promise::same_journal, std::move(text)); }
 
   /// Notes what was done, for whoever looks at a failure.
   template <class... Args>
@@ -321,7 +321,7 @@ class SimulatedMembers {
 
   void turn(std::uint32_t member) {
     Node& node = at(member).node();
-    if (before_turn_) before_turn_(member);
+    if (before_poll_) before_poll_(member);
     node.turn();
     read_roots(member);
     if (!node.failed()) return;
@@ -369,7 +369,7 @@ class SimulatedMembers {
   ClusterOracle oracle_;
   std::vector<Member> members_;
   std::vector<std::string> trace_;
-  std::function<void(std::uint32_t)> before_turn_;
+  std::function<void(std::uint32_t)> before_poll_;
 };
 
 }  // namespace lockstep::testing

@@ -60,7 +60,7 @@ class SimulatedNode {
   }
 
   /// Why the node did not open; empty when it did.
-  [[nodiscard]] const std::string& refusal() const { return refusal_; }
+  [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] Node& node() { return *node_; }
   [[nodiscard]] FakeNetwork& network() { return network_; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
@@ -96,14 +96,14 @@ class SimulatedNode {
     if (opened) {
       node_ = std::move(*opened);
     } else {
-      refusal_ = opened.error().message;
+      rejection_ = opened.error().message;
     }
   }
 
   FakeNetwork network_;
   MemoryDisk disk_;
   std::unique_ptr<Node> node_;
-  std::string refusal_;
+  std::string rejection_;
 };
 
 }  // namespace lockstep::testing

@@ -49,14 +49,14 @@ ExitCode bench_command(const BenchOptions& options) {
   load.port = at->port;
   const auto factory = [&](std::uint32_t) { return std::make_unique<ProgramWorkload>(options.program.load); };
   Progress progress("loading", "requests", load.requests);
-  const auto result = run_load(load, factory, [&](std::uint64_t answered) { progress.update(answered); });
+  const auto result = run_load(load, factory, [&](std::uint64_t replied) { progress.update(replied); });
   progress.finish();
   if (!result) return report(result.error());
   fmt::print("{}", options.json ? load_json(load, *result) + "\n" : load_text(load, *result));
   if (!options.hgrm_file.empty())
     if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
   if (result->disconnected) return ExitCode::failed;
-  return result->complete() && result->refused == 0 ? ExitCode::equal : ExitCode::incomplete;
+  return result->complete() && result->rejected == 0 ? ExitCode::equal : ExitCode::incomplete;
 }
 
 }  // namespace lockstep

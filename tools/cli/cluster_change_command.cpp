@@ -16,10 +16,10 @@ using Clock = std::chrono::steady_clock;
 using nlohmann::json;
 
 constexpr auto ask_again_after = std::chrono::milliseconds(100);
-constexpr int answer_timeout_ms = 2'000;
+constexpr int reply_timeout_ms = 2'000;
 
 /// What one member answered.
-struct Answer {
+struct Reply {
   std::string admin;
   json page;
 
@@ -27,42 +27,42 @@ struct Answer {
   [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
 };
 
-Result<Answer> read_answer(const std::string& admin, const Result<std::string>& body) {
+Result<Reply> read_reply(const std::string& admin, const Result<std::string>& body) {
   if (!body) return std::unexpected(body.error());
   json page = json::parse(*body, nullptr, false);
   const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
   if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
       !is_text("message") || !page.contains("change"))
     return fail(ErrorCode::incomplete, fmt::format("{}: the answer is not a lockstep.cluster.change/1 page", admin));
-  return Answer{admin, std::move(page)};
+  return Reply{admin, std::move(page)};
 }
 
 /// One member's word, once it has one.
-Result<Answer> ask(const std::string& admin, const std::string& path, Clock::time_point until) {
+Result<Reply> ask(const std::string& admin, const std::string& path, Clock::time_point until) {
   const auto at = parse_admin_address(admin);
   if (!at) return std::unexpected(at.error());
-  auto answer = read_answer(admin, admin_post(*at, path, answer_timeout_ms));
-  while (answer && answer->outcome() == "waiting" && Clock::now() < until) {
-    const json change = answer->page["change"];
+  auto reply = read_reply(admin, admin_post(*at, path, reply_timeout_ms));
+  while (reply && reply->outcome() == "waiting" && Clock::now() < until) {
+    const json change = reply->page["change"];
     std::this_thread::sleep_for(ask_again_after);
-    answer = read_answer(admin, admin_get(*at, "/cluster", answer_timeout_ms));
-    if (answer && answer->page["change"] != change)
+    reply = read_reply(admin, admin_get(*at, "/cluster", reply_timeout_ms));
+    if (reply && reply->page["change"] != change)
       return fail(ErrorCode::incomplete,
                   fmt::format("{}: another change has been asked for since; see 'cluster status'", admin));
   }
-  return answer;
+  return reply;
 }
 
 /// Asks one after the other for the one that leads, and again while nobody does.
-Result<Answer> ask_leader(const ClusterChangeOptions& options) {
+Result<Reply> ask_leader(const ClusterChangeOptions& options) {
   const auto until = Clock::now() + std::chrono::milliseconds(options.timeout_ms);
-  Result<Answer> last = fail(ErrorCode::incomplete, "nobody was asked");
+  Result<Reply> last = fail(ErrorCode::incomplete, "nobody was asked");
   do {
     for (const std::string& admin : options.admins) {
-      auto answer = ask(admin, options.path, until);
+      auto reply = ask(admin, options.path, until);
       const bool is_led = last && last->outcome() == "not_leader";
-      if (answer && answer->outcome() != "not_leader") return answer;
-      if (answer || !is_led) last = std::move(answer);  // who leads is of more use than who does not answer
+      if (reply && reply->outcome() != "not_leader") return reply;
+      if (reply || !is_led) last = std::move(reply);  // who leads is of more use than who does not answer
     }
     std::this_thread::sleep_for(ask_again_after);
   } while (Clock::now() < until);
@@ -72,20 +72,20 @@ Result<Answer> ask_leader(const ClusterChangeOptions& options) {
 }  // namespace
 
 ExitCode cluster_change_command(const ClusterChangeOptions& options) {
-  const auto answer = ask_leader(options);
-  if (!answer) return report(answer.error());
-  const bool is_done = answer->outcome() == "done";
+  const auto reply = ask_leader(options);
+  if (!reply) return report(reply.error());
+  const bool is_done = reply->outcome() == "done";
   if (options.json) {
-    json out = answer->page;
-    out["admin"] = answer->admin;
+    json out = reply->page;
+    out["admin"] = reply->admin;
     print_json_line(out);
   } else if (is_done) {
-    fmt::print("done: {}\n", answer->message());
+    fmt::print("done: {}\n", reply->message());
   }
   if (is_done) return ExitCode::equal;
   const std::string what =
-      answer->outcome() == "waiting" ? "it is still worked on; see 'cluster status'" : answer->message();
-  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", answer->admin, answer->outcome(), what)});
+      reply->outcome() == "waiting" ? "it is still worked on; see 'cluster status'" : reply->message();
+  return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply->admin, reply->outcome(), what)});
 }
 
 }  // namespace lockstep

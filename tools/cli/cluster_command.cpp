@@ -55,7 +55,7 @@ void print_text(const ClusterPicture& picture) {
     if (row.error) fmt::print("      {}\n", row.error->message);
     for (const std::string& note : row.notes) fmt::print("      {}\n", note);
   }
-  fmt::print("{} of {} voters answer; ", picture.answering, picture.voters);
+  fmt::print("{} of {} voters answer; ", picture.replying, picture.voters);
   fmt::print("{}; ", picture.leader == 0 ? "nobody that answers leads" : fmt::format("node {} leads", picture.leader));
   if (picture.roots.kind == HashVerdict::Kind::equal) {
     fmt::print("states equal up to batch {}\n", with_separators(picture.roots.batch));
@@ -93,7 +93,7 @@ void print_json(const ClusterPicture& picture) {
                      {"reason", picture.reason},
                      {"leader", picture.leader},
                      {"voters", picture.voters},
-                     {"answering", picture.answering},
+                     {"answering", picture.replying},
                      {"members", nlohmann::json::array()}};
   if (picture.roots.kind == HashVerdict::Kind::equal) out["equal_up_to"] = picture.roots.batch;
   for (const ClusterRow& row : picture.rows) out["members"].push_back(json_of(row));

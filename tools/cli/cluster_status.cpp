@@ -52,11 +52,11 @@ void read_members(const json& cluster, ClusterRow& row) {
 
 /// Of a member that has nothing to say but how far its journal is mended.
 std::string repair_note(const json& repairing) {
-  if (number_in(repairing, "holes") == 0) return "repairing its journal: " + text_in(repairing, "doing");
+  if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "doing");
   return fmt::format(
       "repairing: batches {} to {} are missing in its journal, {} of them are here, {} holes are left; {}",
       number_in(repairing, "first_batch"), number_in(repairing, "last_batch"), number_in(repairing, "fetched_batches"),
-      number_in(repairing, "holes"), text_in(repairing, "doing"));
+      number_in(repairing, "gaps"), text_in(repairing, "doing"));
 }
 
 void read_notes(const json& page, const json& cluster, ClusterRow& row) {
@@ -67,16 +67,16 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
     row.fenced_at = number_in(*fenced, "at_batch");
     row.notes.push_back(
         fmt::format("FENCED: its state was not the majority's at batch {}; it stores and votes, and "
-                    "executes nothing until it is mended: lockstep cluster mend --data {}",
+                    "executes nothing until it is mended: lockstep cluster unfence --data {}",
                     *row.fenced_at, text_in(page, "data")));
   }
   if (page.contains("halted"))
     row.notes.push_back(
         fmt::format("HALTED before a message that crashes its program; it stores and votes. Once that "
-                    "is mended: lockstep cluster mend --data {}",
+                    "is mended: lockstep cluster unfence --data {}",
                     text_in(page, "data")));
   if (is_set(cluster, "lacks_space")) row.notes.emplace_back("no space left for its journal");
-  if (is_set(cluster, "limbo"))
+  if (is_set(cluster, "recovering"))
     row.notes.emplace_back("limbo: it gives no vote until the leader has brought it up to date");
   if (is_set(cluster, "installing")) row.notes.emplace_back("installs a snapshot");
   if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
@@ -170,9 +170,9 @@ void judge(ClusterPicture& picture) {
                       "place",
                       row.node));
   if (picture.voters == 0) return is(ExitCode::incomplete, "nobody answers that knows the members");
-  if (2 * picture.answering <= picture.voters)
+  if (2 * picture.replying <= picture.voters)
     return is(ExitCode::incomplete,
-              fmt::format("{} of {} voters answer: no majority", picture.answering, picture.voters));
+              fmt::format("{} of {} voters answer: no majority", picture.replying, picture.voters));
   if (picture.leader == 0) return is(ExitCode::incomplete, "nobody that answers leads");
   is(ExitCode::equal, {});
 }
@@ -213,7 +213,7 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   row.node = number_in(*cluster, "node");
   row.address = text_in(*cluster, "peers");
   row.role = text_in(*cluster, "role");
-  row.is_mended = row.role == repairing_role || is_set(*cluster, "limbo");
+  row.is_mended = row.role == repairing_role || is_set(*cluster, "recovering");
   row.build = text_in(*cluster, "build");
   row.term = number_in(*cluster, "term");
   row.leader = number_in(*cluster, "leader");
@@ -246,7 +246,7 @@ ClusterPicture make_picture(std::vector<ClusterRow> rows, const std::vector<Hash
       const KnownMember* const known = row.error ? nullptr : find_known(witness.members, row.node);
       if (known == nullptr) continue;
       if (leads) note_leaders_word(row, witness, *known);
-      if (known->role == "voter" && row.role != repairing_role && counted.insert(row.node).second) ++picture.answering;
+      if (known->role == "voter" && row.role != repairing_role && counted.insert(row.node).second) ++picture.replying;
     }
     for (const KnownMember& known : witness.members) picture.voters += known.role == "voter" ? 1U : 0U;
     add_those_not_asked(picture, witness);

@@ -52,7 +52,7 @@ struct ClusterPicture {
   std::vector<ClusterRow> rows;  ///< by node
   std::uint64_t leader = 0;      ///< 0: nobody that answers leads
   std::size_t voters = 0;
-  std::size_t answering = 0;  ///< of the voters
+  std::size_t replying = 0;  ///< of the voters
   HashVerdict roots;          ///< of those that answer
   ExitCode verdict = ExitCode::incomplete;
   std::string reason;  ///< of a verdict that is not `equal`

@@ -82,7 +82,7 @@ TEST_CASE("a majority that answers, one of them leading and of one state, is wel
   CHECK(picture.verdict == ExitCode::equal);
   CHECK(picture.leader == 1);
   CHECK(picture.voters == 3);
-  CHECK(picture.answering == 2);
+  CHECK(picture.replying == 2);
   CHECK(picture.roots.batch == 64);
   REQUIRE(picture.rows.size() == 5);  // one that does not answer is not known to be node 3
   CHECK(node_in(picture, 1).lag == 0);
@@ -114,7 +114,7 @@ TEST_CASE("one voter of three is no majority, and a learner does not count as a 
 }
 
 TEST_CASE("one voter asked at two addresses is one voter") {
-  CHECK(make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).answering ==
+  CHECK(make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).replying ==
         1);
 }
 
@@ -186,7 +186,7 @@ TEST_CASE("a member that is fenced says so and how to mend it, and the others th
                                      read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
                                     {});
   CHECK(note_of(node_in(picture, 2), "FENCED: its state was not the majority's at batch 64"));
-  CHECK(note_of(node_in(picture, 2), "lockstep cluster mend --data /var/lib/bank"));
+  CHECK(note_of(node_in(picture, 2), "lockstep cluster unfence --data /var/lib/bank"));
   CHECK(note_of(node_in(picture, 2), "node 1 saw it come to another state"));
   CHECK(node_in(picture, 1).notes.empty());
   CHECK(picture.verdict == ExitCode::different);
@@ -209,7 +209,7 @@ TEST_CASE("a member that mends its journal says what it lacks, and is no voter m
              {{"node", 2},
               {"role", "repairing"},
               {"repairing",
-               {{"holes", 2},
+               {{"gaps", 2},
                 {"first_batch", 17},
                 {"last_batch", 19},
                 {"fetched_batches", 1},
@@ -220,9 +220,9 @@ TEST_CASE("a member that mends its journal says what it lacks, and is no voter m
   REQUIRE(repairing->notes.size() == 1);
   CHECK(repairing->notes[0].find("batches 17 to 19") != std::string::npos);
   CHECK(repairing->notes[0].find("2 holes") != std::string::npos);
-  page["cluster"]["repairing"] = {{"holes", 0}, {"doing", "opens the journal"}};
+  page["cluster"]["repairing"] = {{"gaps", 0}, {"doing", "opens the journal"}};
   CHECK(read_cluster_row("127.0.0.1:9002", page.dump())->notes[0] == "repairing its journal: opens the journal");
   const ClusterPicture picture = make_picture({row_of({.node = 1, .role = "leader"}), *repairing}, {});
-  CHECK(picture.answering == 1);
+  CHECK(picture.replying == 1);
   CHECK(picture.verdict == ExitCode::incomplete);
 }

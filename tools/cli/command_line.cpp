@@ -156,9 +156,9 @@ void add_query(CLI::App& app, const Application& application, Action& action) {
 void add_replay(CLI::App& app, const Application& application, Action& action) {
   auto* command = app.add_subcommand("replay", "Execute a journal again: run, until, verify");
   command->require_subcommand(1);
-  const auto add = [&](const char* name, const char* meaning, ReplayOptions::Mode mode) {
+  const auto add = [&](const char* name, const char* meaning, ReplayCommandOptions::Mode mode) {
     auto* sub = command->add_subcommand(name, meaning);
-    auto options = std::make_shared<ReplayOptions>();
+    auto options = std::make_shared<ReplayCommandOptions>();
     options->mode = mode;
     auto layout = std::make_shared<std::string>("dedicated");
     sub->add_option("--data", options->data, "data directory")->required();
@@ -168,7 +168,7 @@ void add_replay(CLI::App& app, const Application& application, Action& action) {
         ->check(CLI::IsMember({"dedicated", "one"}));
     sub->add_option("--log", options->log_file, "append the lines that actors write with cx.log() to this file");
     sub->add_flag("--json", options->json, "one JSON object on stdout");
-    if (mode == ReplayOptions::Mode::until)
+    if (mode == ReplayCommandOptions::Mode::until)
       sub->add_option("SEQ", options->stop_before_seq, "stop before the batch that holds this sequence number")
           ->required()
           ->check(whole(1));
@@ -178,9 +178,9 @@ void add_replay(CLI::App& app, const Application& application, Action& action) {
       action = [options, &application] { return replay_command(application, *options); };
     });
   };
-  add("run", "execute all of it and print the state's root, effects and chain", ReplayOptions::Mode::run);
-  add("until", "execute up to a sequence number", ReplayOptions::Mode::until);
-  add("verify", "execute all of it and compare with what the live run recorded", ReplayOptions::Mode::verify);
+  add("run", "execute all of it and print the state's root, effects and chain", ReplayCommandOptions::Mode::run);
+  add("until", "execute up to a sequence number", ReplayCommandOptions::Mode::until);
+  add("verify", "execute all of it and compare with what the live run recorded", ReplayCommandOptions::Mode::verify);
 }
 
 void add_journal_cut(CLI::App& journal, Action& action) {
@@ -336,17 +336,17 @@ void add_cluster_changes(CLI::App& cluster, Action& action) {
       });
 }
 
-void add_cluster_rescue(CLI::App& cluster, Action& action) {
+void add_force_reconfigure(CLI::App& cluster, Action& action) {
   auto* sub = cluster.add_subcommand(
-      "rescue", "when a majority is lost for good: make one stopped member the only one, with what its own log has");
-  auto options = std::make_shared<ClusterRescueOptions>();
+      "force-reconfigure", "when a majority is lost for good: make one stopped member the only one, with what its own log has");
+  auto options = std::make_shared<ForceReconfigureOptions>();
   sub->add_option("--data", options->data, "data directory of the stopped member")->required();
   sub->add_option("--address", options->address, "HOST:PORT where other members will reach it, if it has moved");
   sub->add_flag("--accept-tail", options->accept_tail,
                 "although the end of its journal is damaged, and may have held what was acknowledged");
   sub->add_flag("--json", options->json, "one JSON object on stdout");
   sub->footer(exit_codes);
-  sub->callback([options, &action] { action = [options] { return cluster_rescue_command(*options); }; });
+  sub->callback([options, &action] { action = [options] { return force_reconfigure_command(*options); }; });
 }
 
 void add_cluster(CLI::App& app, Action& action) {
@@ -361,13 +361,13 @@ void add_cluster(CLI::App& app, Action& action) {
   status->footer(exit_codes);
   status->callback([asked, &action] { action = [asked] { return cluster_status_command(*asked); }; });
   add_cluster_changes(*command, action);
-  auto* mend = command->add_subcommand("mend", "let a stopped member that only stores execute its journal again");
-  auto mended = std::make_shared<ClusterMendOptions>();
+  auto* mend = command->add_subcommand("unfence", "let a stopped member that only stores execute its journal again");
+  auto mended = std::make_shared<ClusterUnfenceOptions>();
   mend->add_option("--data", mended->data, "its data directory")->required();
   mend->add_flag("--json", mended->json, "one JSON object on stdout");
   mend->footer(exit_codes);
-  mend->callback([mended, &action] { action = [mended] { return cluster_mend_command(*mended); }; });
-  add_cluster_rescue(*command, action);
+  mend->callback([mended, &action] { action = [mended] { return cluster_unfence_command(*mended); }; });
+  add_force_reconfigure(*command, action);
 }
 
 void add_snapshot(CLI::App& app, Action& action) {

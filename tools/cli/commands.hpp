@@ -51,7 +51,7 @@ struct QueryOptions {
 /// Asks an actor of a running node, and prints what it answers.
 ExitCode query_command(const Application& application, const QueryOptions& options);
 
-struct ReplayOptions {
+struct ReplayCommandOptions {
   enum class Mode { run, until, verify };
   Mode mode = Mode::run;
   std::string data;
@@ -61,7 +61,7 @@ struct ReplayOptions {
   std::string log_file;  ///< for the lines of Context::log(); empty: they go nowhere
   bool json = false;
 };
-ExitCode replay_command(const Application& application, const ReplayOptions& options);
+ExitCode replay_command(const Application& application, const ReplayCommandOptions& options);
 
 struct JournalOptionsCli {
   std::string data;
@@ -111,12 +111,12 @@ struct ClusterStatusOptions {
 /// `equal` when a majority of voters answers, one of them leads, and no two came to different states.
 ExitCode cluster_status_command(const ClusterStatusOptions& options);
 
-struct ClusterMendOptions {
+struct ClusterUnfenceOptions {
   std::string data;
   bool json = false;
 };
-/// Lets a stopped member that only stores execute its journal again (server/mending.hpp).
-ExitCode cluster_mend_command(const ClusterMendOptions& options);
+/// Lets a stopped member that only stores execute its journal again (server/unfence.hpp).
+ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options);
 
 struct ClusterChangeOptions {
   std::string path;  ///< of the admin page, parameters included
@@ -127,14 +127,14 @@ struct ClusterChangeOptions {
 /// Has the member that leads change the members, and waits for it.
 ExitCode cluster_change_command(const ClusterChangeOptions& options);
 
-struct ClusterRescueOptions {
+struct ForceReconfigureOptions {
   std::string data;          ///< directory of a stopped member
   std::string address;       ///< where peers will reach it; empty: where they did
   bool accept_tail = false;  ///< give up what a damaged end may have held
   bool json = false;
 };
 /// Makes a member whose majority is lost for good the only one.
-ExitCode cluster_rescue_command(const ClusterRescueOptions& options);
+ExitCode force_reconfigure_command(const ForceReconfigureOptions& options);
 
 struct SnapshotOptions {
   std::string at;  ///< a data directory, or a snapshot's file

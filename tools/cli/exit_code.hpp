@@ -11,7 +11,7 @@ enum class ExitCode : int {
   equal = 0,         ///< done; compared and equal
   different = 1,     ///< a divergence or a difference was found
   usage = 2,         ///< a flag, a range or a configuration is not acceptable
-  damaged = 3,       ///< a journal is damaged
+  corrupt = 3,       ///< a journal is damaged
   incompatible = 4,  ///< other build, other cluster, newer format
   incomplete = 5,    ///< something could not be compared; never to be read as equal
   failed = 7,        ///< the host refused something: a port, a file, a lock
@@ -23,7 +23,7 @@ enum class ExitCode : int {
       return ExitCode::usage;
     case ErrorCode::corrupt:
     case ErrorCode::ambiguous:
-      return ExitCode::damaged;
+      return ExitCode::corrupt;
     case ErrorCode::incompatible:
       return ExitCode::incompatible;
     case ErrorCode::diverged:

@@ -19,7 +19,7 @@
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "runtime/core/genesis.hpp"
 #include "replay/hash_page.hpp"
-#include "replay/history_run.hpp"
+#include "replay/replay.hpp"
 #include "base/decimal.hpp"
 
 namespace lockstep {
@@ -128,7 +128,7 @@ void print_text(const std::vector<HashSide>& sides, const HashVerdict& verdict) 
   if (verdict.batch != 0) fmt::print("at batch {}, which all that answer have\n", with_separators(verdict.batch));
   std::size_t width = 0;
   for (const HashSide& side : sides) width = std::max(width, side.name.size());
-  std::size_t answering = 0;
+  std::size_t replying = 0;
   for (std::size_t i = 0; i < sides.size(); ++i) {
     if (sides[i].error) {
       fmt::print("{:<{}}  not compared: {}\n", sides[i].name, width, sides[i].error->message);
@@ -136,8 +136,8 @@ void print_text(const std::vector<HashSide>& sides, const HashVerdict& verdict) 
     }
     if (!verdict.at[i]) continue;
     const Checkpoint& at = *verdict.at[i];
-    const std::size_t group = answering < verdict.group.size() ? verdict.group[answering] : 0;
-    ++answering;
+    const std::size_t group = replying < verdict.group.size() ? verdict.group[replying] : 0;
+    ++replying;
     const std::uint64_t ahead = sides[i].checkpoints.back().batch - at.batch;
     fmt::print("{:<{}}  seq {}  root {}  effects {}  chain {}{}{}\n", sides[i].name, width, with_separators(at.seq),
                at.root.short_hex(), at.effects.short_hex(), at.chain.short_hex(),

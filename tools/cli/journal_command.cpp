@@ -30,7 +30,7 @@ nlohmann::json info_json(const JournalInfo& info, const std::string& data) {
                      {"last_seq", info.last.seq},
                      {"last_time_ns", info.last.time_ns},
                      {"chain", info.last.chain.hex()},
-                     {"sound", info.sound()},
+                     {"valid", info.valid()},
                      {"segments", nlohmann::json::array()},
                      {"findings", nlohmann::json::array()}};
   for (const SegmentInfo& segment : info.segments)
@@ -59,7 +59,7 @@ ExitCode journal_info_command(const JournalOptionsCli& options) {
   if (!info) return report(info.error());
   if (options.json) {
     print_json_line(info_json(*info, options.data));
-    return info->sound() ? ExitCode::equal : ExitCode::damaged;
+    return info->valid() ? ExitCode::equal : ExitCode::corrupt;
   }
   std::uint64_t bytes = 0;
   std::uint64_t spares = 0;
@@ -76,7 +76,7 @@ ExitCode journal_info_command(const JournalOptionsCli& options) {
              info->last.index == 0 ? "none" : time_text(info->last.time_ns));
   fmt::print("chain      {}\n", info->last.chain.short_hex());
   print_findings(*info);
-  return info->sound() ? ExitCode::equal : ExitCode::damaged;
+  return info->valid() ? ExitCode::equal : ExitCode::corrupt;
 }
 
 ExitCode journal_verify_command(const JournalOptionsCli& options) {
@@ -95,9 +95,9 @@ ExitCode journal_verify_command(const JournalOptionsCli& options) {
     fmt::print("{} segments, {} batches, {} records read\n", info->segments.size(), with_separators(batches),
                with_separators(records));
     print_findings(*info);
-    fmt::print("{}\n", !info->sound() ? "DAMAGED" : info->findings.empty() ? "ok" : "ok, with notes");
+    fmt::print("{}\n", !info->valid() ? "CORRUPT" : info->findings.empty() ? "ok" : "ok, with notes");
   }
-  return info->sound() ? ExitCode::equal : ExitCode::damaged;
+  return info->valid() ? ExitCode::equal : ExitCode::corrupt;
 }
 
 }  // namespace lockstep

@@ -32,7 +32,7 @@ class RecordLines {
     RecordCursor records(batch.payload);
     while (const auto record = records.next()) {
       if (!range_.contains(record->header->seq) || !printer_.matches(*record)) continue;
-      if (!printer_.print(*record, batch.header->index)) damaged_ = true;
+      if (!printer_.print(*record, batch.header->index)) corrupt_ = true;
       if (++printed_ == limit_) return false;
     }
     return range_.last > last_seq_;
@@ -48,7 +48,7 @@ class RecordLines {
                             first_seq_, range_.last < first_seq_ ? "on" : fmt::format("to {}", last_seq_)));
   }
   [[nodiscard]] Result<void> check_type() const { return printer_.check_type(); }
-  [[nodiscard]] bool damaged() const { return damaged_; }
+  [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:
   RecordPrinter printer_;
@@ -58,14 +58,14 @@ class RecordLines {
   std::uint64_t first_seq_ = 0;  ///< of what was read; 0: no record yet
   std::uint64_t last_seq_ = 0;
   bool in_range_ = false;
-  bool damaged_ = false;  ///< a record was not what its schema says
+  bool corrupt_ = false;  ///< a record was not what its schema says
 };
 
 /// A journal's batches past its damage, which is named on stderr: the file and block where reading stopped, and, once
 /// it is known, which seqs are lost.
-class PastDamage {
+class PastCorruption {
  public:
-  explicit PastDamage(JournalReader& reader) : reader_(reader) {}
+  explicit PastCorruption(JournalReader& reader) : reader_(reader) {}
 
   /// The next batch that can be read; nothing at the end.
   Result<std::optional<BatchView>> next() {
@@ -76,17 +76,17 @@ class PastDamage {
         return batch;
       }
       if (batch.error().code != ErrorCode::corrupt) return batch;
-      damaged_ = true;
+      corrupt_ = true;
       if (lost_from_ == 0) lost_from_ = reader_.position().seq + 1;
       fmt::print(stderr, "lockstep: {}\n", batch.error().message);
-      const auto passed = reader_.pass_damage();
+      const auto passed = reader_.skip_corruption();
       if (!passed) return std::unexpected(passed.error());
       if (*passed) continue;
       say_what_is_lost(nullptr);
       return std::nullopt;
     }
   }
-  [[nodiscard]] bool damaged() const { return damaged_; }
+  [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:
   void say_what_is_lost(const BatchHeader* behind) {
@@ -101,7 +101,7 @@ class PastDamage {
 
   JournalReader& reader_;
   std::uint64_t lost_from_ = 0;  ///< 0: nothing since the last batch
-  bool damaged_ = false;
+  bool corrupt_ = false;
 };
 
 /// The last seq that can be read, behind damage too; what a dump says of the damage is not said twice.
@@ -115,7 +115,7 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
     if (batch) last = (*batch)->header->first_seq + (*batch)->header->record_count - 1;
     if (batch) continue;
     if (batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
-    const auto passed = reader->pass_damage();
+    const auto passed = reader->skip_corruption();
     if (!passed) return std::unexpected(passed.error());
     if (!*passed) return last;
   }
@@ -132,14 +132,14 @@ Result<ExitCode> dump(const JournalOptionsCli& options) {
   auto reader = JournalReader::open(disk, options.data, 0);
   if (!reader) return std::unexpected(reader.error());
   RecordLines lines(options, *range);
-  PastDamage batches(*reader);
+  PastCorruption batches(*reader);
   for (;;) {
     const auto batch = batches.next();
     if (!batch) return std::unexpected(batch.error());
     if (!*batch || !lines.print(*reader, **batch)) break;
   }
   if (reader->tail()) fmt::print(stderr, "note: {}\n", describe(*reader->tail()));
-  if (batches.damaged() || lines.damaged()) return ExitCode::damaged;
+  if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
   if (const auto asked = lines.check_asked(options); !asked) return std::unexpected(asked.error());
   return ExitCode::equal;
 }
@@ -169,7 +169,7 @@ Result<ExitCode> follow(const JournalOptionsCli& options) {
       if (const auto taken = flush_stdout(); !taken) return std::unexpected(taken.error());
     if ((at_end || printed % batches_between_looks == 0) && signals.wait(at_end ? look_every_ms : 0)) break;
   }
-  return lines.damaged() ? ExitCode::damaged : ExitCode::equal;
+  return lines.corrupt() ? ExitCode::corrupt : ExitCode::equal;
 }
 
 ExitCode exit_of(const Result<ExitCode>& done) {

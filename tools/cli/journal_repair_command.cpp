@@ -17,18 +17,18 @@
 namespace lockstep {
 namespace {
 
-nlohmann::json hole_json(const Hole& hole) {
-  return {{"segment", hole.segment_id},
-          {"first_batch", hole.before.index + 1},
-          {"last_batch", hole.last_index},
-          {"end_known", hole.chain.has_value()},
-          {"cause", hole.cause}};
+nlohmann::json gap_json(const Gap& gap) {
+  return {{"segment", gap.segment_id},
+          {"first_batch", gap.before.index + 1},
+          {"last_batch", gap.last_index},
+          {"end_known", gap.chain.has_value()},
+          {"cause", gap.cause}};
 }
 
 struct Repaired {
   RepairReport report;
   std::vector<Finding> findings;  ///< that are left
-  bool sound = false;
+  bool valid = false;
 };
 
 Result<Repaired> repair(const JournalRepairOptions& options) {
@@ -37,29 +37,29 @@ Result<Repaired> repair(const JournalRepairOptions& options) {
   if (!report) return std::unexpected(report.error());
   auto info = inspect_journal(disk, options.data, InspectDepth::state);
   if (!info) return std::unexpected(info.error());
-  const bool sound = info->sound();
-  return Repaired{std::move(*report), std::move(info->findings), sound};
+  const bool valid = info->valid();
+  return Repaired{std::move(*report), std::move(info->findings), valid};
 }
 
 void print_json(const JournalRepairOptions& options, const Repaired& repaired) {
   nlohmann::json out{{"schema", "lockstep.journal.repair/1"}, {"data", options.data},
-                     {"done", repaired.report.done},          {"sound", repaired.sound},
+                     {"done", repaired.report.done},          {"valid", repaired.valid},
                      {"missing", nlohmann::json::array()},    {"left", nlohmann::json::array()}};
-  for (const Hole& hole : repaired.report.left) out["missing"].push_back(hole_json(hole));
+  for (const Gap& gap : repaired.report.left) out["missing"].push_back(gap_json(gap));
   for (const Finding& finding : repaired.findings) out["left"].push_back(describe(finding));
   print_json_line(out);
 }
 
 void print_text(const Repaired& repaired) {
   for (const std::string& done : repaired.report.done) fmt::print("{}\n", done);
-  for (const Hole& hole : repaired.report.left) fmt::print("{}\n", describe(hole));
+  for (const Gap& gap : repaired.report.left) fmt::print("{}\n", describe(gap));
   if (repaired.report.left.empty())
     for (const Finding& finding : repaired.findings) fmt::print("{}\n", describe(finding));
   const bool ambiguous = std::ranges::any_of(
       repaired.findings, [](const Finding& finding) { return finding.tail == TailClass::ambiguous; });
   const bool only_roots = std::ranges::all_of(
       repaired.findings, [](const Finding& finding) { return finding.file.ends_with(hash_log_name); });
-  if (repaired.sound) {
+  if (repaired.valid) {
     fmt::print("{}\n", repaired.report.done.empty() ? "nothing to repair" : "repaired: the journal is sound");
   } else if (!repaired.report.left.empty()) {
     fmt::print(
@@ -104,7 +104,7 @@ ExitCode journal_repair_command(const JournalRepairOptions& options) {
   } else {
     print_text(*repaired);
   }
-  return repaired->sound ? ExitCode::equal : ExitCode::damaged;
+  return repaired->valid ? ExitCode::equal : ExitCode::corrupt;
 }
 
 ExitCode journal_cut_command(const JournalCutOptions& options) {

@@ -96,17 +96,17 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
   const auto number = client->send_encoded(wire::FrameKind::query, target->actor, target->message_type, *payload,
                                            options.stale ? wire::flag_stale : std::uint8_t{0});
   if (!number) return std::unexpected(error_of(number.error(), options));
-  const auto answer = client->collect(*number);
-  if (!answer) return std::unexpected(error_of(answer.error(), options));
+  const auto reply = client->collect(*number);
+  if (!reply) return std::unexpected(error_of(reply.error(), options));
 
-  const std::string name = answer->is_empty() ? "" : schema->name(answer->message_type());
+  const std::string name = reply->is_empty() ? "" : schema->name(reply->message_type());
   const auto fields =
-      answer->is_empty() ? std::string("null") : schema->json(answer->message_type(), answer->payload());
+      reply->is_empty() ? std::string("null") : schema->json(reply->message_type(), reply->payload());
   if (!fields) return std::unexpected(fields.error());
   if (options.json)
     print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(*fields)}});
   else
-    fmt::print("{}\n", answer->is_empty() ? "no answer" : fmt::format("{} {}", name, *fields));
+    fmt::print("{}\n", reply->is_empty() ? "no answer" : fmt::format("{} {}", name, *fields));
   return {};
 }
 

@@ -12,8 +12,8 @@
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
-#include "replay/history_run.hpp"
-#include "replay/history_start.hpp"
+#include "replay/replay.hpp"
+#include "replay/replay_start.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "replay/recorded_roots.hpp"
 #include "base/decimal.hpp"
@@ -22,8 +22,8 @@ namespace lockstep {
 namespace {
 
 struct Replayed {
-  HistoryRun run;
-  HistoryPosition from;
+  ReplayResult run;
+  JournalPosition from;
   std::uint64_t compared = 0;
   std::uint64_t missing = 0;
   std::uint64_t equal_up_to = 0;  ///< the last batch at which what was recorded was found again
@@ -38,7 +38,7 @@ struct Measure {
   std::uint32_t largest_bytes = 0;  ///< of one batch
   std::uint64_t last_seq = 0;
   bool has_skips = false;
-  std::optional<Error> damage_behind;  ///< behind all that is to be executed
+  std::optional<Error> corruption_after;  ///< behind all that is to be executed
 };
 
 /// With `stop_before_seq`, damage of what is not executed is only named.
@@ -49,8 +49,8 @@ Result<Measure> measure(PosixDisk& disk, const std::string& data, std::uint64_t 
   for (;;) {
     const auto batch = reader->next();
     const bool enough = stop_before_seq != 0 && reader->position().seq + 1 >= stop_before_seq;
-    if (!batch && enough && batch.error().code == ErrorCode::corrupt) measured.damage_behind = batch.error();
-    if (!batch && !measured.damage_behind) return std::unexpected(batch.error());
+    if (!batch && enough && batch.error().code == ErrorCode::corrupt) measured.corruption_after = batch.error();
+    if (!batch && !measured.corruption_after) return std::unexpected(batch.error());
     if (!batch || !*batch) break;
     measured.has_skips = measured.has_skips || is_skip(**batch);
     measured.largest_bytes = std::max(measured.largest_bytes, (*batch)->header->payload_bytes);
@@ -111,7 +111,7 @@ std::string why_incomplete(const Recorded& live, const RecordedRoots& recorded, 
 }
 
 /// Null when none is wanted.
-Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayOptions& options, Execution& execution) {
+Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& options, Execution& execution) {
   if (options.log_file.empty()) return nullptr;
   auto opened = ActorLog::open(options.log_file, options.executors, RecordLogOptions::WhenFull::block);
   if (!opened) return std::unexpected(opened.error());
@@ -119,9 +119,9 @@ Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayOptions& options, E
   return opened;
 }
 
-Result<Replayed> replay(const Application& application, const ReplayOptions& options) {
+Result<Replayed> replay(const Application& application, const ReplayCommandOptions& options) {
   PosixDisk disk;
-  auto start = find_history_start(disk, options.data, StartFrom::earliest);
+  auto start = find_replay_start(disk, options.data, StartFrom::earliest);
   if (!start) return std::unexpected(start.error());
   const std::optional<Genesis>& genesis = start->genesis;
   if (!genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", options.data));
@@ -132,8 +132,8 @@ Result<Replayed> replay(const Application& application, const ReplayOptions& opt
                             options.data, genesis->application, application.digest()));
   const auto measured = measure(disk, options.data, start->position.index + 1, options.stop_before_seq);
   if (!measured) return std::unexpected(measured.error());
-  if (measured->damage_behind)
-    fmt::print(stderr, "note: what is executed is sound, but behind it: {}\n", measured->damage_behind->message);
+  if (measured->corruption_after)
+    fmt::print(stderr, "note: what is executed is sound, but behind it: {}\n", measured->corruption_after->message);
   const auto live = recorded_by_live_run(disk, options.data);
   if (!live) return std::unexpected(live.error());
   RecordedRoots recorded(live->content);
@@ -160,7 +160,7 @@ Result<Replayed> replay(const Application& application, const ReplayOptions& opt
       return std::unexpected(equal.error());
   Progress progress("replaying", "messages",
                     options.stop_before_seq != 0 ? options.stop_before_seq - 1 : measured->last_seq);
-  HistoryRunOptions run_options;
+  ReplaySettings run_options;
   run_options.own_threads = options.own_threads;
   run_options.from = start->position;
   run_options.stop_before_seq = options.stop_before_seq;
@@ -171,7 +171,7 @@ Result<Replayed> replay(const Application& application, const ReplayOptions& opt
   };
   SystemClock clock;
   const std::int64_t started_ns = clock.steady_ns();
-  auto run = run_history(*reader, **execution, clock, run_options);
+  auto run = replay_journal(*reader, **execution, clock, run_options);
   progress.finish();
   if (*actor_log != nullptr)
     if (auto closed = (*actor_log)->close(); !closed) return std::unexpected(closed.error());
@@ -188,15 +188,15 @@ Result<Replayed> replay(const Application& application, const ReplayOptions& opt
   replayed.missing = recorded.not_recorded();
   replayed.equal_up_to = recorded.last_equal_batch();
   // Stopped at a wish, an execution ends where there is more.
-  const bool to_the_end = options.mode == ReplayOptions::Mode::verify && options.stop_before_seq == 0;
+  const bool to_the_end = options.mode == ReplayCommandOptions::Mode::verify && options.stop_before_seq == 0;
   if (to_the_end)
     if (auto whole = check_end(*live, options.data, run->last.index); !whole) return std::unexpected(whole.error());
   replayed.not_compared = why_incomplete(*live, recorded, run->last.index, to_the_end);
   return replayed;
 }
 
-void print_text(const ReplayOptions& options, const Replayed& replayed) {
-  const HistoryRun& run = replayed.run;
+void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
+  const ReplayResult& run = replayed.run;
   if (replayed.from.index != 0)
     fmt::print("from the snapshot of batch {}: the journal does not reach back to its first batch\n",
                with_separators(replayed.from.index));
@@ -210,7 +210,7 @@ void print_text(const ReplayOptions& options, const Replayed& replayed) {
     fmt::print("executed to the end of the journal, which is at seq {}, before seq {}\n", with_separators(run.end.seq),
                with_separators(options.stop_before_seq));
   if (replayed.tail) fmt::print("note: {}\n", describe(*replayed.tail));
-  if (options.mode != ReplayOptions::Mode::verify) return;
+  if (options.mode != ReplayCommandOptions::Mode::verify) return;
   fmt::print("{} of {} checkpoints were recorded by the live run, and are equal in roots, effects and chain\n",
              replayed.compared, replayed.compared + replayed.missing);
   if (!replayed.not_compared.empty())
@@ -218,8 +218,8 @@ void print_text(const ReplayOptions& options, const Replayed& replayed) {
                replayed.not_compared);
 }
 
-void print_json(const ReplayOptions& options, const Replayed& replayed) {
-  const HistoryRun& run = replayed.run;
+void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
+  const ReplayResult& run = replayed.run;
   nlohmann::json out{{"schema", "lockstep.replay/1"},
                      {"data", options.data},
                      {"executors", options.executors},
@@ -236,8 +236,8 @@ void print_json(const ReplayOptions& options, const Replayed& replayed) {
                      {"handlers", run.handlers},
                      {"traps", run.traps},
                      {"seconds", replayed.seconds}};
-  if (options.mode == ReplayOptions::Mode::until) out["journal_ends_before"] = replayed.journal_ends_before;
-  if (options.mode == ReplayOptions::Mode::verify) {
+  if (options.mode == ReplayCommandOptions::Mode::until) out["journal_ends_before"] = replayed.journal_ends_before;
+  if (options.mode == ReplayCommandOptions::Mode::verify) {
     out["checkpoints"] = replayed.compared + replayed.missing;  // the one of the end is among them
     out["verdict"] = replayed.not_compared.empty() ? "equal" : "incomplete";
     if (!replayed.not_compared.empty()) out["reason"] = replayed.not_compared;
@@ -247,7 +247,7 @@ void print_json(const ReplayOptions& options, const Replayed& replayed) {
 
 }  // namespace
 
-ExitCode replay_command(const Application& application, const ReplayOptions& options) {
+ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
   const auto replayed = replay(application, options);
   if (!replayed) {
     if (options.json)
@@ -262,7 +262,7 @@ ExitCode replay_command(const Application& application, const ReplayOptions& opt
   } else {
     print_text(options, *replayed);
   }
-  const bool incomplete = options.mode == ReplayOptions::Mode::verify && !replayed->not_compared.empty();
+  const bool incomplete = options.mode == ReplayCommandOptions::Mode::verify && !replayed->not_compared.empty();
   return incomplete ? ExitCode::incomplete : ExitCode::equal;
 }
 

@@ -32,9 +32,9 @@ class ReadyFile {
   [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
     ReadyFile ready(path);
     std::error_code none;
-    if (std::filesystem::is_directory(path, none)) return ready.refuse(EISDIR);
+    if (std::filesystem::is_directory(path, none)) return ready.reject(EISDIR);
     ready.file_ = std::fopen(ready.temporary_.c_str(), "we");
-    if (ready.file_ == nullptr) return ready.refuse(errno);
+    if (ready.file_ == nullptr) return ready.reject(errno);
     return ready;
   }
   ReadyFile(ReadyFile&& other) noexcept
@@ -54,12 +54,12 @@ class ReadyFile {
     if (written && std::rename(temporary_.c_str(), path_.c_str()) == 0) return {};
     const int error = errno;
     std::remove(temporary_.c_str());
-    return refuse(error);
+    return reject(error);
   }
 
  private:
   explicit ReadyFile(const std::string& path) : path_(path), temporary_(path + ".tmp") {}
-  [[nodiscard]] std::unexpected<Error> refuse(int error) const {
+  [[nodiscard]] std::unexpected<Error> reject(int error) const {
     return fail(ErrorCode::io, fmt::format("cannot write the ready file {}: {}", path_, errno_text(error)));
   }
 

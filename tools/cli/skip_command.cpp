@@ -10,7 +10,7 @@
 #include "journal/repair/skips.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "runtime/executor/breadcrumbs.hpp"
+#include "runtime/executor/crash_markers.hpp"
 
 namespace lockstep {
 namespace {
@@ -20,9 +20,9 @@ Result<std::optional<std::uint64_t>> deadly_seq(Disk& disk, const std::string& d
   if (auto there = require_journal(disk, directory); !there) return std::unexpected(there.error());
   const auto skips = read_skips(disk, directory);
   if (!skips) return std::unexpected(skips.error());
-  const auto breadcrumbs = Breadcrumbs::look(disk, directory);
-  if (!breadcrumbs) return std::unexpected(breadcrumbs.error());
-  const auto poison = breadcrumbs->poison(*skips);
+  const auto crash_markers = CrashMarkers::look(disk, directory);
+  if (!crash_markers) return std::unexpected(crash_markers.error());
+  const auto poison = crash_markers->poison(*skips);
   return poison ? std::optional(poison->seq) : std::nullopt;
 }
 

@@ -40,9 +40,9 @@ class Reporter {
       : thread_([this, &workers, &progress] {
           std::unique_lock lock(mutex_);
           while (!stopped_.wait_for(lock, std::chrono::milliseconds(200), [this] { return stop_; })) {
-            std::uint64_t answered = 0;
-            for (const auto& worker : workers) answered += worker->answers();
-            progress(answered);
+            std::uint64_t replied = 0;
+            for (const auto& worker : workers) replied += worker->replies();
+            progress(replied);
           }
         }) {}
   ~Reporter() {
@@ -68,8 +68,8 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
   for (const auto& worker : workers) {
     const LoadResult& part = worker->result();
     all.sent += part.sent;
-    all.answered += part.answered;
-    all.refused += part.refused;
+    all.replied += part.replied;
+    all.rejected += part.rejected;
     all.trapped += part.trapped;
     all.lost += part.lost;
     all.latency_ns.merge(part.latency_ns);
@@ -77,7 +77,7 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
     if (all.first_error.empty()) all.first_error = part.first_error;
     if (all.ended_by.empty()) all.ended_by = part.ended_by;
     first_ns = std::min(first_ns, worker->measured_from_ns());
-    last_ns = std::max(last_ns, worker->last_answer_ns());
+    last_ns = std::max(last_ns, worker->last_reply_ns());
   }
   all.unsent = requests - all.sent;
   all.elapsed_ns = last_ns - std::min(first_ns, last_ns);
@@ -87,7 +87,7 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
 }  // namespace
 
 Result<LoadResult> run_load(const LoadOptions& asked, const WorkloadFactory& workload,
-                            const std::function<void(std::uint64_t answered)>& progress) {
+                            const std::function<void(std::uint64_t replied)>& progress) {
   if (auto valid = validate(asked); !valid) return std::unexpected(valid.error());
   LoadOptions options = asked;
   options.threads = std::min(options.threads, options.connections);

@@ -54,8 +54,8 @@ struct LoadOptions {
 
 struct LoadResult {
   std::uint64_t sent = 0;
-  std::uint64_t answered = 0;  ///< with a reply
-  std::uint64_t refused = 0;
+  std::uint64_t replied = 0;  ///< with a reply
+  std::uint64_t rejected = 0;
   std::uint64_t trapped = 0;
   std::uint64_t lost = 0;       ///< no answer: the connection ended, or patience did
   std::uint64_t unsent = 0;     ///< of connections that had ended by then
@@ -75,6 +75,6 @@ struct LoadResult {
 /// Connects everything, then runs. `progress` is told how many answers came, about five times a second, on a thread of
 /// its own. Errors: a connection that cannot be made, options that cannot be.
 [[nodiscard]] Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& workload,
-                                          const std::function<void(std::uint64_t answered)>& progress = {});
+                                          const std::function<void(std::uint64_t replied)>& progress = {});
 
 }  // namespace lockstep

@@ -15,7 +15,7 @@ constexpr std::chrono::seconds connect_timeout{20};
 
 /// Why a first frame that is no hello_ok came. A node that cannot take a session now says so; only one that speaks
 /// another version, or is none, will never take this one.
-Error refusal_of(const client::Frame& frame) {
+Error rejection_of(const client::Frame& frame) {
   if (frame.header.kind == wire::FrameKind::goodbye) return {ErrorCode::busy, "the node is stopping"};
   wire::ErrorBody body;
   if (frame.header.kind != wire::FrameKind::error || frame.payload.size() < sizeof body)
@@ -35,13 +35,13 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options) {
   auto socket = client::ClientSocket::connect(options.host, options.port, deadline);
   if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
   LoadConnection connection(std::move(*socket));
-  if (auto greeted = connection.greet(deadline, options.depth); !greeted)
-    return fail(greeted.error().code,
-                fmt::format("saying hello to {}:{}: {}", options.host, options.port, greeted.error().message));
+  if (auto handshake_done = connection.send_handshake(deadline, options.depth); !handshake_done)
+    return fail(handshake_done.error().code,
+                fmt::format("saying hello to {}:{}: {}", options.host, options.port, handshake_done.error().message));
   return connection;
 }
 
-Result<void> LoadConnection::greet(client::Deadline deadline, std::uint32_t depth) {
+Result<void> LoadConnection::send_handshake(client::Deadline deadline, std::uint32_t depth) {
   wire::Hello hello;
   hello.capabilities = wire::capability_queries | wire::capability_sessions;
   wire::FrameHeader header;
@@ -53,7 +53,7 @@ Result<void> LoadConnection::greet(client::Deadline deadline, std::uint32_t dept
     if (const auto frame = reader_.next()) {
       wire::HelloOk ok;
       if (frame->header.kind != wire::FrameKind::hello_ok || frame->payload.size() < sizeof ok)
-        return std::unexpected(refusal_of(*frame));
+        return std::unexpected(rejection_of(*frame));
       std::memcpy(&ok, frame->payload.data(), sizeof ok);
       window_ = std::max(1U, ok.reply_window);
       depth_ = std::max(1U, std::min({depth, ok.max_in_flight, std::uint32_t{UINT16_MAX} / 2}));
@@ -122,26 +122,26 @@ void LoadConnection::receive() {
     over_ = got.error();
 }
 
-std::optional<LoadConnection::Answer> LoadConnection::next_answer() {
+std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
   while (const auto frame = reader_.next()) {
     const std::uint64_t request = frame->header.request;
-    Answer answer;
-    answer.is_reply = frame->header.kind == wire::FrameKind::reply;
-    if (!answer.is_reply && frame->payload.size() >= sizeof answer.error) {
-      std::memcpy(&answer.error, frame->payload.data(), sizeof answer.error);
-      const auto text = frame->payload.subspan(sizeof answer.error);
-      answer.text = {reinterpret_cast<const char*>(text.data()), text.size()};
+    Reply response;
+    response.is_reply = frame->header.kind == wire::FrameKind::reply;
+    if (!response.is_reply && frame->payload.size() >= sizeof response.error) {
+      std::memcpy(&response.error, frame->payload.data(), sizeof response.error);
+      const auto text = frame->payload.subspan(sizeof response.error);
+      response.text = {reinterpret_cast<const char*>(text.data()), text.size()};
     }
     const bool is_mine = request >= oldest_ && request < next_ && planned_ns_[slot(request)] != unused;
     if (!is_mine) {
       if (!over_ && frame->header.kind != wire::FrameKind::reply)
-        over_ = answer.text.empty() ? "the node is stopping" : std::string(answer.text);
+        over_ = response.text.empty() ? "the node is stopping" : std::string(response.text);
       continue;
     }
-    answer.planned_ns = std::exchange(planned_ns_[slot(request)], unused);
+    response.planned_ns = std::exchange(planned_ns_[slot(request)], unused);
     --in_flight_;
     while (oldest_ != next_ && planned_ns_[slot(oldest_)] == unused) ++oldest_;
-    return answer;
+    return response;
   }
   return std::nullopt;
 }

@@ -30,7 +30,7 @@ class LoadConnection {
   /// Ends the session; once all is answered.
   void say_goodbye();
 
-  struct Answer {
+  struct Reply {
     std::int64_t planned_ns = 0;
     bool is_reply = false;
     wire::ErrorBody error;  ///< if it is none
@@ -38,7 +38,7 @@ class LoadConnection {
   };
   /// Reads what has arrived, and the answers in it one by one.
   void receive();
-  [[nodiscard]] std::optional<Answer> next_answer();
+  [[nodiscard]] std::optional<Reply> next_reply();
 
   [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
   [[nodiscard]] int descriptor() const { return socket_.descriptor(); }
@@ -48,7 +48,7 @@ class LoadConnection {
 
  private:
   explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
-  [[nodiscard]] Result<void> greet(client::Deadline deadline, std::uint32_t depth);
+  [[nodiscard]] Result<void> send_handshake(client::Deadline deadline, std::uint32_t depth);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
   void append(const wire::FrameHeader& header, std::span<const std::byte> payload);
 

@@ -26,19 +26,19 @@ double microseconds(std::uint64_t ns) {
 
 std::string load_text(const LoadOptions& options, const LoadResult& result) {
   std::string text =
-      fmt::format("{} answers at {:.0f}/s over {} connections, ", result.answered, result.rate(), options.connections);
+      fmt::format("{} answers at {:.0f}/s over {} connections, ", result.replied, result.rate(), options.connections);
   text += options.rate > 0 ? fmt::format("planned at {:.0f}/s\n", options.rate)
                            : fmt::format("closed loop, {} in flight each\n", options.depth);
   text += "latency from plan, us:";
   for (const Percentile& p : percentiles)
     text += fmt::format(" {} {:.1f} ", p.name, microseconds(result.latency_ns.percentile(p.percent)));
   text += fmt::format(" max {:.1f}\n", microseconds(result.latency_ns.max()));
-  if (result.refused + result.trapped != 0)
-    text += fmt::format("{} refused, {} trapped; the first: {}\n", result.refused, result.trapped, result.first_error);
+  if (result.rejected + result.trapped != 0)
+    text += fmt::format("{} refused, {} trapped; the first: {}\n", result.rejected, result.trapped, result.first_error);
   if (!result.complete())
     text += fmt::format(
         "INCOMPLETE: of {} requests {} were answered, {} refused, {} trapped, {} lost and {} never sent: {}\n",
-        options.requests, result.answered, result.refused, result.trapped, result.lost, result.unsent, result.ended_by);
+        options.requests, result.replied, result.rejected, result.trapped, result.lost, result.unsent, result.ended_by);
   return text;
 }
 
@@ -55,9 +55,9 @@ std::string load_json(const LoadOptions& options, const LoadResult& result) {
                                       {"depth", options.depth},
                                       {"threads", options.threads},
                                       {"sent", result.sent},
-                                      {"answered", result.answered},
+                                      {"replied", result.replied},
                                       {"unsent", result.unsent},
-                                      {"refused", result.refused},
+                                      {"rejected", result.rejected},
                                       {"trapped", result.trapped},
                                       {"lost", result.lost},
                                       {"elapsed_ns", result.elapsed_ns},

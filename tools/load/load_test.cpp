@@ -11,7 +11,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
-#include "runtime/testing/served_bench.hpp"
+#include "runtime/testing/served_fixture.hpp"
 #include "tools/load/load_report.hpp"
 
 using namespace lockstep;
@@ -19,14 +19,14 @@ using namespace lockstep::testing;
 
 namespace {
 
-/// Deposits; every `refused_every`th is for an actor type that does not exist.
+/// Deposits; every `rejected_every`th is for an actor type that does not exist.
 class Deposits final : public Workload {
  public:
-  explicit Deposits(std::uint64_t refused_every = 0) : builder_(1024), refused_every_(refused_every) {}
+  explicit Deposits(std::uint64_t rejected_every = 0) : builder_(1024), rejected_every_(rejected_every) {}
   LoadRequest make(std::uint64_t index) override {
     LoadRequest request;
-    const bool refused = refused_every_ != 0 && index % refused_every_ == 0;
-    request.to = {refused ? 1 : teller_type, 0, index % 64};
+    const bool rejected = rejected_every_ != 0 && index % rejected_every_ == 0;
+    request.to = {rejected ? 1 : teller_type, 0, index % 64};
     request.message_type = message_id<Deposit>;
     request.payload = builder_.encode<Deposit>(index, std::int64_t{1});
     return request;
@@ -34,15 +34,15 @@ class Deposits final : public Workload {
 
  private:
   MessageBuilder builder_;
-  std::uint64_t refused_every_;
+  std::uint64_t rejected_every_;
 };
 
-WorkloadFactory deposits(std::uint64_t refused_every = 0) {
-  return [=](std::uint32_t) { return std::make_unique<Deposits>(refused_every); };
+WorkloadFactory deposits(std::uint64_t rejected_every = 0) {
+  return [=](std::uint32_t) { return std::make_unique<Deposits>(rejected_every); };
 }
 
 /// Why a run does not begin whose hello is answered with `answer`.
-Error refusal_after(const std::string& answer) {
+Error rejection_after(const std::string& reply) {
   const int listener = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in at{};
   at.sin_family = AF_INET;
@@ -54,7 +54,7 @@ Error refusal_after(const std::string& answer) {
   int accepted = -1;
   std::thread peer([&] {
     accepted = ::accept(listener, nullptr, nullptr);
-    static_cast<void>(::send(accepted, answer.data(), answer.size(), MSG_NOSIGNAL));
+    static_cast<void>(::send(accepted, reply.data(), reply.size(), MSG_NOSIGNAL));
   });
   LoadOptions options;
   options.port = ntohs(at.sin_port);
@@ -79,22 +79,22 @@ std::string error_frame(wire::WireError code, const std::string& text) {
 }  // namespace
 
 TEST_CASE("a node that takes no session now is told from one that never will, and from what is no node") {
-  const Error later = refusal_after(error_frame(wire::WireError::overload, "try again later"));
+  const Error later = rejection_after(error_frame(wire::WireError::overload, "try again later"));
   CHECK(later.code == ErrorCode::busy);
   CHECK(later.message.find("the node refuses: try again later") != std::string::npos);
-  const Error never = refusal_after(error_frame(wire::WireError::version, "no version in common"));
+  const Error never = rejection_after(error_frame(wire::WireError::version, "no version in common"));
   CHECK(never.code == ErrorCode::incompatible);
   wire::FrameHeader goodbye;
   goodbye.kind = wire::FrameKind::goodbye;
   const std::string frame(reinterpret_cast<const char*>(&goodbye), sizeof goodbye);
-  CHECK(refusal_after(frame).code == ErrorCode::busy);
-  const Error stranger = refusal_after(std::string(sizeof goodbye, '\0'));
+  CHECK(rejection_after(frame).code == ErrorCode::busy);
+  const Error stranger = rejection_after(std::string(sizeof goodbye, '\0'));
   CHECK(stranger.code == ErrorCode::incompatible);
   CHECK(stranger.message.find("not a lockstep node") != std::string::npos);
 }
 
 TEST_CASE("a closed loop sends every request once and measures each but the warm-up") {
-  ServedBench node;
+  ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 10'000;
@@ -105,14 +105,14 @@ TEST_CASE("a closed loop sends every request once and measures each but the warm
   const auto result = run_load(options, deposits());
   REQUIRE(result.has_value());
   CHECK(result->sent == 10'000);
-  CHECK(result->answered == 10'000);
+  CHECK(result->replied == 10'000);
   CHECK(result->lost == 0);
   CHECK(result->latency_ns.count() == 9'000);
   CHECK(result->rate() > 0);
 }
 
 TEST_CASE("an open loop keeps to its plan") {
-  ServedBench node;
+  ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 200;
@@ -120,12 +120,12 @@ TEST_CASE("an open loop keeps to its plan") {
   options.connections = 4;
   const auto result = run_load(options, deposits());
   REQUIRE(result.has_value());
-  CHECK(result->answered == 200);
+  CHECK(result->replied == 200);
   CHECK(result->elapsed_ns >= 199 * 500'000);  // the last plan is 99.5 ms after the first
 }
 
 TEST_CASE("requests that a stall held up are charged from their plans") {
-  ServedBench node;
+  ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 400;
@@ -140,31 +140,31 @@ TEST_CASE("requests that a stall held up are charged from their plans") {
   const auto result = run_load(options, deposits());
   end_of_stall.join();
   REQUIRE(result.has_value());
-  CHECK(result->answered == 400);
+  CHECK(result->replied == 400);
   CHECK(result->latency_ns.percentile(75) > 1'000'000);
 }
 
 TEST_CASE("refusals are counted beside answers") {
-  ServedBench node;
+  ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 1'000;
   const auto result = run_load(options, deposits(10));
   REQUIRE(result.has_value());
-  CHECK(result->refused == 100);
-  CHECK(result->answered == 900);
+  CHECK(result->rejected == 100);
+  CHECK(result->replied == 900);
   CHECK(result->complete());
   CHECK(result->first_error.find("receives") != std::string::npos);
   const auto report = nlohmann::json::parse(load_json(options, *result));
   CHECK(report["schema"] == "lockstep.bench/1");
-  CHECK(report["refused"] == 100);
+  CHECK(report["rejected"] == 100);
   CHECK(report["unsent"] == 0);
   CHECK(report["latency_ns"]["p99.99"].get<std::uint64_t>() >= report["latency_ns"]["p50"].get<std::uint64_t>());
   CHECK(load_text(options, *result).find("p99.9") != std::string::npos);
 }
 
 TEST_CASE("what a node that stops never answers is counted as lost") {
-  ServedBench node;
+  ServedFixture node;
   node.set_silent(true);
   LoadOptions options;
   options.port = node.port();
@@ -180,7 +180,7 @@ TEST_CASE("what a node that stops never answers is counted as lost") {
   REQUIRE(result.has_value());
   CHECK(result->sent == 16);
   CHECK(result->lost == 16);
-  CHECK(result->answered == 0);
+  CHECK(result->replied == 0);
   CHECK(result->unsent == 84);
   CHECK(result->disconnected);
   CHECK_FALSE(result->complete());
@@ -192,7 +192,7 @@ TEST_CASE("what a node that stops never answers is counted as lost") {
 }
 
 TEST_CASE("patience runs while an answer is owed, not between two plans") {
-  ServedBench node;
+  ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 3;
@@ -201,7 +201,7 @@ TEST_CASE("patience runs while an answer is owed, not between two plans") {
   options.patience_ns = 100'000'000;
   const auto patient = run_load(options, deposits());
   REQUIRE(patient.has_value());
-  CHECK(patient->answered == 3);
+  CHECK(patient->replied == 3);
   CHECK(patient->complete());
   node.set_silent(true);
   const auto silent = run_load(options, deposits());

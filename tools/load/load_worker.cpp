@@ -51,7 +51,7 @@ Result<std::unique_ptr<LoadWorker>> LoadWorker::open(const LoadOptions& options,
 }
 
 void LoadWorker::run(std::int64_t start_ns) {
-  start_ns_ = last_answer_ns_ = start_ns;
+  start_ns_ = last_reply_ns_ = start_ns;
   while (!is_done()) {
     const std::int64_t now_ns = steady_ns();
     const std::int64_t next_plan_ns = send_due(now_ns);
@@ -120,20 +120,20 @@ void LoadWorker::wait(std::int64_t until_ns) {
 void LoadWorker::receive(Member& member) {
   member.connection.receive();
   const std::int64_t now_ns = steady_ns();
-  while (const auto answer = member.connection.next_answer()) count(*answer, now_ns);
+  while (const auto reply = member.connection.next_reply()) count(*reply, now_ns);
   if (member.connection.is_over()) count_out(member);
 }
 
-void LoadWorker::count(const LoadConnection::Answer& answer, std::int64_t now_ns) {
-  last_answer_ns_ = silent_since_ns_ = now_ns;
-  answers_.fetch_add(1, std::memory_order_relaxed);
-  if (answer.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - answer.planned_ns));
-  if (answer.is_reply) {
-    ++result_.answered;
+void LoadWorker::count(const LoadConnection::Reply& reply, std::int64_t now_ns) {
+  last_reply_ns_ = silent_since_ns_ = now_ns;
+  replies_.fetch_add(1, std::memory_order_relaxed);
+  if (reply.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - reply.planned_ns));
+  if (reply.is_reply) {
+    ++result_.replied;
     return;
   }
-  ++(answer.error.code == wire::WireError::trapped ? result_.trapped : result_.refused);
-  if (result_.first_error.empty()) result_.first_error = answer.text;
+  ++(reply.error.code == wire::WireError::trapped ? result_.trapped : result_.rejected);
+  if (result_.first_error.empty()) result_.first_error = reply.text;
 }
 
 /// What a connection that has ended, or a run without patience, still owed.
@@ -154,7 +154,7 @@ void LoadWorker::count_out(Member& member) {
 
 /// What was sent and is still waited for.
 std::uint64_t LoadWorker::in_flight() const {
-  return result_.sent - result_.answered - result_.refused - result_.trapped - result_.lost;
+  return result_.sent - result_.replied - result_.rejected - result_.trapped - result_.lost;
 }
 
 bool LoadWorker::is_done() const {

@@ -29,11 +29,11 @@ class LoadWorker {
 
   /// After run(). elapsed_ns is not set: it is made of the two times below, over all workers.
   [[nodiscard]] const LoadResult& result() const { return result_; }
-  [[nodiscard]] std::int64_t last_answer_ns() const { return last_answer_ns_; }
+  [[nodiscard]] std::int64_t last_reply_ns() const { return last_reply_ns_; }
   /// When the first measured request was planned; INT64_MAX if none was.
   [[nodiscard]] std::int64_t measured_from_ns() const { return measured_from_ns_; }
   /// For progress, from any thread; counts only, so relaxed.
-  [[nodiscard]] std::uint64_t answers() const { return answers_.load(std::memory_order_relaxed); }
+  [[nodiscard]] std::uint64_t replies() const { return replies_.load(std::memory_order_relaxed); }
 
  private:
   struct Member {
@@ -48,7 +48,7 @@ class LoadWorker {
   /// Sends what is due; returns the next plan.
   std::int64_t send_due(std::int64_t now_ns);
   void receive(Member& member);
-  void count(const LoadConnection::Answer& answer, std::int64_t now_ns);
+  void count(const LoadConnection::Reply& reply, std::int64_t now_ns);
   void count_out(Member& member);
   void watch(std::size_t index, bool for_write);
   void wait(std::int64_t until_ns);
@@ -62,10 +62,10 @@ class LoadWorker {
   std::int64_t start_ns_ = 0;
   double interval_ns_ = 0;  ///< between plans; 0: closed loop
   std::int64_t measured_from_ns_ = INT64_MAX;
-  std::int64_t last_answer_ns_ = 0;
+  std::int64_t last_reply_ns_ = 0;
   std::int64_t silent_since_ns_ = 0;  ///< the last answer, or the first sending when nothing was in flight
   LoadResult result_;
-  std::atomic<std::uint64_t> answers_{0};
+  std::atomic<std::uint64_t> replies_{0};
 };
 
 }  // namespace lockstep

@@ -26,10 +26,10 @@ struct Handler {
   const char* message_name = nullptr;
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
-  void (*answer)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
+  void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
 
   /// Answered on executed state, not journaled.
-  [[nodiscard]] constexpr bool is_query() const { return answer != nullptr; }
+  [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
 };
 
 struct ActorType {
@@ -53,7 +53,7 @@ concept Handles = requires(A& actor, const M& message, Context& cx) {
   { actor.on(message, cx) } -> std::same_as<void>;
 };
 template <class A, class M>
-concept Answers = requires(const A& actor, const M& message, Query& query) {
+concept Replies = requires(const A& actor, const M& message, Query& query) {
   { actor.on(message, query) } -> std::same_as<void>;
 };
 template <class A>
@@ -71,13 +71,13 @@ concept HasName = requires {
 
 template <class A, class M>
 consteval bool check_handler() {
-  static_assert(Handles<A, M> || Answers<A, M>,
+  static_assert(Handles<A, M> || Replies<A, M>,
                 "lockstep: a message listed in Receives has no handler; add `void on(const Message&, "
                 "lockstep::Context&)`, or `void on(const Message&, lockstep::Query&) const` for a query");
-  static_assert(!(Handles<A, M> && Answers<A, M>),
+  static_assert(!(Handles<A, M> && Replies<A, M>),
                 "lockstep: a message has both a handler and a query handler; a query is not journaled, so give the "
                 "query a message of its own");
-  return Handles<A, M> != Answers<A, M>;
+  return Handles<A, M> != Replies<A, M>;
 }
 
 template <class A>
@@ -96,7 +96,7 @@ void handle(std::byte* root, const std::byte* payload, Context& cx) {
 }
 
 template <class A, class M>
-void answer(const std::byte* root, const std::byte* payload, Query& query) {
+void reply(const std::byte* root, const std::byte* payload, Query& query) {
   std::launder(reinterpret_cast<const A*>(root))->on(decode<M>(payload), query);
 }
 
@@ -107,7 +107,7 @@ consteval Handler handler() {
     if constexpr (Handles<A, M>) {
       made.handle = handle<A, M>;
     } else {
-      made.answer = answer<A, M>;
+      made.reply = reply<A, M>;
     }
   }
   return made;

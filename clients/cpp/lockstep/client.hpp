@@ -66,9 +66,9 @@ struct ClientError {
     unreachable,  ///< no connection came about at first; the message says why
     timeout,      ///< no answer in time; the request is still in flight
     closed,       ///< the connection was lost, and none came about in time; what is in flight still is
-    refused,      ///< the node did not let it in (code says why); it did not run
+    rejected,      ///< the node did not let it in (code says why); it did not run
     trapped,      ///< it ran into a trap and was undone
-    answer_lost,  ///< it ran before, and its answer was too much for the node to keep
+    reply_lost,  ///< it ran before, and its answer was too much for the node to keep
     unknown,      ///< its session expired, or the node halted: whether it ran cannot be told
     misuse,       ///< the call itself cannot be right: too large, or a number that is not in flight
   };
@@ -82,9 +82,9 @@ template <class T>
 using ClientResult = std::expected<T, ClientError>;
 
 /// What the node answered to one request.
-class Answer {
+class Reply {
  public:
-  Answer(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload);
+  Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload);
 
   [[nodiscard]] std::uint64_t request() const { return request_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
@@ -122,7 +122,7 @@ class Client {
   /// Sends `M`, made from one value a field, and waits for its answer. A message that the actor answers as a query is
   /// sent as one: it runs on committed state and is not journaled. What is not answered in time is abandoned.
   template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<Answer> request(Ref<Actor> to, const Args&... fields) {
+  [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Args&... fields) {
     const ClientResult<std::uint64_t> number = send<M>(to, fields...);
     if (!number) return std::unexpected(number.error());
     return collect_or_abandon(*number);
@@ -132,7 +132,7 @@ class Client {
   /// behind, and one that is cut off from the others may do so for as long as that lasts. A node that stands alone
   /// answers as it answers request().
   template <Message M, class Actor, class... Args>
-  [[nodiscard]] ClientResult<Answer> query_stale(Ref<Actor> to, const Args&... fields) {
+  [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Args&... fields) {
     static_assert(is_query<M, Actor>,
                   "lockstep: the actor does not answer this message as a query; only a query can do with older state");
     const ClientResult<std::uint64_t> number = queue<M>(wire::flag_stale, to, fields...);
@@ -156,9 +156,9 @@ class Client {
   [[nodiscard]] ClientResult<void> flush();
   /// Waits for the answer to `request`. Each can be collected once; a refusal or trap of it is the error. After a
   /// timeout, or while the node is away, it may be tried again.
-  [[nodiscard]] ClientResult<Answer> collect(std::uint64_t request);
+  [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
   /// Waits for whichever answer comes next. `failed`, if given, is the number an error belongs to, or 0.
-  [[nodiscard]] ClientResult<Answer> collect_any(std::uint64_t* failed = nullptr);
+  [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed = nullptr);
 
   /// Wants no answer to `request` any more; whether it runs is then unknown.
   void abandon(std::uint64_t request);
@@ -185,7 +185,7 @@ class Client {
       return std::unexpected(too_large());
     }
   }
-  [[nodiscard]] ClientResult<Answer> collect_or_abandon(std::uint64_t request);
+  [[nodiscard]] ClientResult<Reply> collect_or_abandon(std::uint64_t request);
   [[nodiscard]] MessageBuilder& builder();
   [[nodiscard]] ClientError too_large() const;
 

@@ -15,8 +15,8 @@ bool is_same(const Checkpoint& one, const Checkpoint& other) {
 
 }  // namespace
 
-void CheckpointAgreement::note_storing(consensus::NodeId node, bool only_stores) {
-  if (only_stores)
+void CheckpointAgreement::note_log_only(consensus::NodeId node, bool is_log_only) {
+  if (is_log_only)
     storing_.insert(node);
   else
     storing_.erase(node);

@@ -53,7 +53,7 @@ class CheckpointAgreement {
   /// Whose word counts from now on, of what is remembered too.
   void set_voters(std::vector<consensus::NodeId> voters) { voters_ = std::move(voters); }
   /// Whether a member only stores, as it says itself: it comes to nothing more, and is waited for by nobody.
-  void note_storing(consensus::NodeId node, bool only_stores);
+  void note_log_only(consensus::NodeId node, bool is_log_only);
   /// What a member came to, for the first time. Only voters make a majority; but a learner may find that it differs
   /// from theirs, and so may they. Returns what follows from it, if it is more than
   /// `pending`: the verdict on a batch is given once, and each member that differs is named once a batch.

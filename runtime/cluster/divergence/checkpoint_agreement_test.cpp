@@ -76,10 +76,10 @@ TEST_CASE("where no majority can come about any more, nobody knows") {
   CHECK(left.note(2, at(20, 2)).kind == Agreement::nobody_knows);  // the third is fenced, and will say nothing
 
   CheckpointAgreement halted(1, {1, 2, 3});
-  halted.note_storing(3, true);
+  halted.note_log_only(3, true);
   CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(10, 2)).kind == Agreement::nobody_knows);  // nor will one that only stores
-  halted.note_storing(3, false);
+  halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
 

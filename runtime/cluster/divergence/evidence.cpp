@@ -121,7 +121,7 @@ Result<std::optional<Fence>> look_for_fence(Disk& disk, const std::string& direc
   return fail(ErrorCode::diverged,
               fmt::format("{0}/{1}: no majority of members came to one state, and nobody goes on until somebody has "
                           "decided who is right. Compare the members' directories ('lockstep hash compare'), find and "
-                          "mend what made them differ, and run 'lockstep cluster mend --data {0}' on each member: all "
+                          "mend what made them differ, and run 'lockstep cluster unfence --data {0}' on each member: all "
                           "execute their journals again, which are equal",
                           directory, evidence_name));
 }

@@ -82,7 +82,7 @@ class BatchPieceWriter {
   [[nodiscard]] bool is_full() const { return body_.size() >= batch_piece_bytes; }
   /// False when the frame has no room for it.
   [[nodiscard]] bool add(const StoredBatch& batch);
-  void say_damaged() { piece_.flags &= ~batch_piece_whole; }
+  void report_corruption() { piece_.flags &= ~batch_piece_whole; }
   void say_pruned() { piece_.flags |= batch_piece_pruned; }
   [[nodiscard]] std::string finish();
 

@@ -71,21 +71,21 @@ TEST_CASE("a batch that a frame has no room for is left out") {
 }
 
 TEST_CASE("what no sound peer says of batches is refused") {
-  const std::string sound = piece_of(make_batches({40, 40}));
-  const auto is_refused = [&](auto change) {
-    Body body(sound);
+  const std::string valid = piece_of(make_batches({40, 40}));
+  const auto is_rejected = [&](auto change) {
+    Body body(valid);
     change(*reinterpret_cast<BatchPiece*>(body.bytes().data()));
     const auto read = read_batch_piece(body.bytes());
     return !read && read.error().code == ErrorCode::corrupt;
   };
-  CHECK_FALSE(is_refused([](BatchPiece&) {}));
-  CHECK(is_refused([](BatchPiece& piece) { piece.first = 0; }));
-  CHECK(is_refused([](BatchPiece& piece) { piece.first = 2; }));
-  CHECK(is_refused([](BatchPiece& piece) { piece.batches = 1; }));
-  CHECK(is_refused([](BatchPiece& piece) { piece.batches = UINT32_MAX; }));
-  CHECK(is_refused([](BatchPiece& piece) { piece.flags = 4; }));
-  CHECK(is_refused([](BatchPiece& piece) { piece.zero = 1; }));
-  Body body(sound);
+  CHECK_FALSE(is_rejected([](BatchPiece&) {}));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.first = 0; }));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.first = 2; }));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.batches = 1; }));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.batches = UINT32_MAX; }));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.flags = 4; }));
+  CHECK(is_rejected([](BatchPiece& piece) { piece.zero = 1; }));
+  Body body(valid);
   for (std::size_t length = 0; length < body.length; ++length)
     CHECK_FALSE(read_batch_piece(body.bytes().first(length)));
 

@@ -22,20 +22,20 @@ constexpr int rests_until_said = 10;
 
 }  // namespace
 
-JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, DamagedLog left)
+JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left)
     : peers_(peers),
       disk_(disk),
       recovered_(std::move(recovered)),
       log_(std::move(left)),
-      shelf_(disk, recovered_.directory, peers.max_body()),
+      repair_source_(disk, recovered_.directory, peers.max_body()),
       fetch_(disk, recovered_.directory, state().cluster_id),
-      holes_(recovered_.holes.begin(), recovered_.holes.end()),
-      first_hole_(holes_.front()) {
+      gaps_(recovered_.gaps.begin(), recovered_.gaps.end()),
+      first_gap_(gaps_.front()) {
   peers_.say_state({.is_empty = false, .hears_leader = false, .leads = false});
-  for (const Hole& hole : holes_)
+  for (const Gap& gap : gaps_)
     log(LogLevel::warning, "cluster", "{}/{}; it is mended from the other members", recovered_.directory,
-        describe(hole));
-  begin_hole();
+        describe(gap));
+  begin_gap();
 }
 
 int JournalRepair::do_work(const Now& now) {
@@ -49,7 +49,7 @@ int JournalRepair::do_work(const Now& now) {
 }
 
 int JournalRepair::carry_on() {
-  if (holes_.empty()) return finish(), 1;
+  if (gaps_.empty()) return finish(), 1;
   if (needs_batches() && (is_filled() || gathered_bytes_ >= segment_bytes_)) return fill(), 1;
   if (way_ == Way::end && word_) return end_before(), 1;
   const int done = way_ == Way::install && word_ ? fetch_snapshot() : 0;
@@ -58,45 +58,45 @@ int JournalRepair::carry_on() {
 }
 
 /// How the next hole is to be closed, as far as can be told beforehand.
-void JournalRepair::begin_hole() {
-  if (holes_.empty()) return;
-  gather_anew();
-  Hole& hole = holes_.front();
+void JournalRepair::begin_gap() {
+  if (gaps_.empty()) return;
+  gather_again();
+  Gap& gap = gaps_.front();
   tell("asks for batches");
-  up_to_snapshot_ = !hole.chain && hole.before.index < state().snapshot_index;
+  up_to_snapshot_ = !gap.chain && gap.before.index < state().snapshot_index;
   if (up_to_snapshot_) {
-    hole.last_index = state().snapshot_index;
-    hole.chain = state().snapshot_chain;
+    gap.last_index = state().snapshot_index;
+    gap.chain = state().snapshot_chain;
   }
-  if (!hole.chain) return take_other_way("nothing here tells how far the history went");
+  if (!gap.chain) return take_other_way("nothing here tells how far the history went");
   if (segment_bytes_ == 0 || !knows_beginning()) take_other_way("nothing here tells what the segment began with");
 }
 
 /// From the beginning of the hole in front on, of whoever may have its batches.
-void JournalRepair::gather_anew() {
-  const Hole& hole = holes_.front();
+void JournalRepair::gather_again() {
+  const Gap& gap = gaps_.front();
   way_ = Way::fill;
   passed_over_.clear();
   without_ = 0;
   gathered_.clear();
   gathered_bytes_ = 0;
-  position_ = hole.before;
-  segment_bytes_ = segment_bytes_of(disk_, recovered_.directory, hole).value_or(0);
+  position_ = gap.before;
+  segment_bytes_ = segment_bytes_of(disk_, recovered_.directory, gap).value_or(0);
 }
 
 /// Where a pruned journal's beginning is damaged, nothing says from which batch on it was there.
 bool JournalRepair::knows_beginning() const {
-  return holes_.front().before.index != 0 || state().oldest_segment_id == 1;
+  return gaps_.front().before.index != 0 || state().oldest_segment_id == 1;
 }
 
 bool JournalRepair::belongs_here(const BatchHeader& batch) const {
-  const Hole& hole = holes_.front();
+  const Gap& gap = gaps_.front();
   return batch.prev_chain == position_.chain && batch.first_seq == position_.seq + 1 &&
-         (batch.index < hole.last_index || !hole.chain || batch.chain == *hole.chain);
+         (batch.index < gap.last_index || !gap.chain || batch.chain == *gap.chain);
 }
 
-void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView& answer) {
-  const BatchPiece& piece = answer.piece;
+void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) {
+  const BatchPiece& piece = reply.piece;
   if (has_ended()) return;
   const bool leads = piece.term != 0;
   if (leads && piece.term >= state().term && piece.committed != 0)
@@ -106,29 +106,29 @@ void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView&
     peers_.send(peer, PeerFrameKind::append_reply, object_bytes(AppendReplyBody{state().term, 0, 0}));
   if (peer != asked_) return;
   asked_ = 0;
-  if (needs_batches() && piece.first == position_.index + 1) return take_batches(peer, answer);
+  if (needs_batches() && piece.first == position_.index + 1) return take_batches(peer, reply);
   passed_over_.insert(peer);
 }
 
-void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& answer) {
-  const bool is_whole = (answer.piece.flags & batch_piece_whole) != 0;
-  const bool has_end = holes_.front().chain.has_value();
+void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& reply) {
+  const bool is_whole = (reply.piece.flags & batch_piece_whole) != 0;
+  const bool has_end = gaps_.front().chain.has_value();
   const bool reaches_end =
-      has_end && !answer.batches.empty() && answer.batches.back().batch.header->chain == *holes_.front().chain;
-  for (const StoredBatch& given : answer.batches) {
+      has_end && !reply.batches.empty() && reply.batches.back().batch.header->chain == *gaps_.front().chain;
+  for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
     // No chain behind the hole proves what comes: it has to be the history by its sender's word. What is not known to
     // be committed may have lost an election: only with all up to the hole's end it is known for what stood there. The
     // order that took it back may be hidden in its giver's own damage.
-    const bool is_committed = batch.header->index <= answer.piece.committed;
+    const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && belongs_here(*batch.header);
     if (!(is_whole && is_committed) && !is_proven) return static_cast<void>(passed_over_.insert(peer));
     if (!belongs_here(*batch.header)) {
       if (has_end)
         take_other_way(fmt::format("batch {}, as it was committed, is not what stood here", batch.header->index));
       else
-        go_back();
+        rewind_to();
       return;
     }
     gathered_.push_back(
@@ -136,14 +136,14 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& a
     gathered_bytes_ += block_total_bytes(batch.payload.size());
     position_ = position_after(*batch.header);
   }
-  if (!answer.batches.empty()) {
+  if (!reply.batches.empty()) {
     passed_over_.clear();
     without_ = 0;
     rests_ = 0;
     return tell("fetches batches");
   }
   passed_over_.insert(peer);
-  without_ += (answer.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
+  without_ += (reply.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
 }
 
 /// What was committed may be of a later term than this directory knows. An engine takes nothing of a term that it has
@@ -162,45 +162,45 @@ void JournalRepair::fill() {
   consensus::Term newest = 0;
   for (const Gathered& each : gathered_) newest = std::max(newest, each.term);
   if (!note_term(newest)) return;
-  Hole& hole = holes_.front();
+  Gap& gap = gaps_.front();
   std::vector<StoredBatch> batches;
   batches.reserve(gathered_.size());
   for (const Gathered& each : gathered_)
     batches.push_back({{&each.header, each.payload}, each.term, each.is_committed});
-  shelf_.forget();
-  Hole to_fill = hole;
+  repair_source_.forget();
+  Gap to_fill = gap;
   if (up_to_snapshot_) to_fill.chain.reset();  // what stands behind it here does not follow from that
-  const auto filled = fill_hole(disk_, recovered_.directory, to_fill, batches);
+  const auto filled = fill_gap(disk_, recovered_.directory, to_fill, batches);
   if (!filled && filled.error().code == ErrorCode::diverged) return take_other_way(filled.error().message);
   if (!filled) return fail_with(filled.error());
   log(LogLevel::info, "cluster", "{}/{} is written anew, with {} batches from other members", recovered_.directory,
-      segment_name(hole.segment_id), *filled);
+      segment_name(gap.segment_id), *filled);
   if (*filled == gathered_.size() && is_filled()) {
-    if (!hole.chain) end_ = position_;
+    if (!gap.chain) end_ = position_;
     if (up_to_snapshot_)
-      hole.before = position_, hole.chain.reset();
+      gap.before = position_, gap.chain.reset();
     else
-      holes_.pop_front();
-    return begin_hole();
+      gaps_.pop_front();
+    return begin_gap();
   }
   // The others belong to the segment behind.
-  if (*filled == 0 && hole.segment_id > state().newest_segment_id)
+  if (*filled == 0 && gap.segment_id > state().newest_segment_id)
     return take_other_way("there is no room for what is missing");
-  if (*filled != 0) hole.before = position_after(gathered_[*filled - 1].header);
-  ++hole.segment_id;
+  if (*filled != 0) gap.before = position_after(gathered_[*filled - 1].header);
+  ++gap.segment_id;
   for (std::size_t i = 0; i < *filled; ++i) gathered_bytes_ -= block_total_bytes(gathered_[i].payload.size());
   gathered_.erase(gathered_.begin(), gathered_.begin() + static_cast<std::ptrdiff_t>(*filled));
 }
 
 /// Batches alone do not help: the journal has to end before the hole, or to begin behind it.
 void JournalRepair::take_other_way(std::string_view why) {
-  const Hole& hole = holes_.front();
+  const Gap& gap = gaps_.front();
   // A journal without its first batches loses what tells how it began, too, when the rest is taken away.
-  const bool has_beginning = hole.before.index != 0 || (knows_beginning() && !hole.chain);
-  const bool may_end = segment_bytes_ != 0 && has_beginning && hole.before.index >= state().snapshot_index;
+  const bool has_beginning = gap.before.index != 0 || (knows_beginning() && !gap.chain);
+  const bool may_end = segment_bytes_ != 0 && has_beginning && gap.before.index >= state().snapshot_index;
   if (!may_end) return want_snapshot(why);
   log(LogLevel::warning, "cluster", "{}/{}: {}; what is from there on is had from the leader again",
-      recovered_.directory, segment_name(hole.segment_id), why);
+      recovered_.directory, segment_name(gap.segment_id), why);
   way_ = Way::end;
   passed_over_.clear();
   tell("waits for a leader");
@@ -208,7 +208,7 @@ void JournalRepair::take_other_way(std::string_view why) {
 
 void JournalRepair::want_snapshot(std::string_view why) {
   log(LogLevel::warning, "cluster", "{}/{}: {}; another member's snapshot is to take the journal's place",
-      recovered_.directory, segment_name(holes_.front().segment_id), why);
+      recovered_.directory, segment_name(gaps_.front().segment_id), why);
   way_ = Way::install;
   passed_over_.clear();
   tell("waits for a leader, and for a snapshot");
@@ -216,10 +216,10 @@ void JournalRepair::want_snapshot(std::string_view why) {
 
 /// Durable before anything is given up that was acknowledged. A directory that came from a backup may have forgotten
 /// whom it voted for: in the leader's term, that was the leader.
-bool JournalRepair::enter_limbo() {
+bool JournalRepair::begin_recovering() {
   HardState next = state();
-  next.recovery_state = RecoveryState::limbo;
-  next.limbo_index = word_->last_index;
+  next.recovery_state = RecoveryState::recovering;
+  next.recovery_target_index = word_->last_index;
   if (next.term < word_->term) next.term = word_->term, next.voted_for = 0;
   if (next.term == word_->term && next.voted_for == 0) next.voted_for = stored_vote(word_->node);
   auto stored = recovered_.hard_state.store(next);
@@ -228,39 +228,39 @@ bool JournalRepair::enter_limbo() {
 }
 
 void JournalRepair::end_before() {
-  if (enter_limbo()) go_on_from_hole(holes_.front().chain.has_value());
+  if (begin_recovering()) go_on_from_gap(gaps_.front().chain.has_value());
 }
 
 /// What was committed does not follow what is left before the hole: that lost an election too, and the order that took
 /// it back is gone with the hole.
-void JournalRepair::go_back() {
-  Hole& hole = holes_.front();
-  const HistoryPosition& committed = hole.committed;
-  const bool may_go = committed.index != 0 && committed.index >= state().snapshot_index && committed != hole.before;
+void JournalRepair::rewind_to() {
+  Gap& gap = gaps_.front();
+  const JournalPosition& committed = gap.committed;
+  const bool may_go = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
   const std::string why =
       fmt::format("batch {}, as it was committed, does not follow what is here", position_.index + 1);
   if (!may_go) return want_snapshot(why);
   log(LogLevel::warning, "cluster", "{}: {}; what is behind batch {} is had anew", recovered_.directory, why,
       committed.index);
-  hole.before = committed;
-  hole.segment_id = hole.committed_segment_id;
-  go_on_from_hole(true);
+  gap.before = committed;
+  gap.segment_id = gap.committed_segment_id;
+  go_on_from_gap(true);
 }
 
 /// By what was committed when the leader was asked. The leader takes a follower's log for as long as it ever was, so it
 /// is made that long again here if it can be.
-void JournalRepair::go_on_from_hole(bool must_cut) {
-  Hole& hole = holes_.front();
-  shelf_.forget();
+void JournalRepair::go_on_from_gap(bool must_cut) {
+  Gap& gap = gaps_.front();
+  repair_source_.forget();
   if (must_cut)
-    if (auto ended = end_before_hole(disk_, recovered_.directory, recovered_.hard_state, hole); !ended)
+    if (auto ended = end_before_gap(disk_, recovered_.directory, recovered_.hard_state, gap); !ended)
       return fail_with(ended.error());
-  holes_.resize(1);
-  hole.chain.reset();
-  hole.term_behind = 0;
-  hole.header = Hole::Header::sound;
-  hole.last_index = std::max({hole.before.index, word_->committed, log_.commit_index});
-  gather_anew();
+  gaps_.resize(1);
+  gap.chain.reset();
+  gap.term_after = 0;
+  gap.header = Gap::Header::valid;
+  gap.last_index = std::max({gap.before.index, word_->committed, log_.commit_index});
+  gather_again();
   tell("asks for the end of the history");
 }
 
@@ -285,7 +285,7 @@ int JournalRepair::fetch_snapshot() {
 
 /// Roots of batches behind the snapshot would show that those are missing; the leader sends them again.
 void JournalRepair::install(const consensus::Snapshot& snapshot) {
-  if (!enter_limbo() || !note_term(snapshot.mark.term)) return;
+  if (!begin_recovering() || !note_term(snapshot.mark.term)) return;
   const SnapshotManifest manifest = decode_manifest(snapshot.manifest).value();
   const auto roots = HashLog::open(disk_, recovered_.directory, state().cluster_id, state().replica_id, manifest.index);
   if (!roots) return fail_with(roots.error());
@@ -305,23 +305,23 @@ void JournalRepair::install(const consensus::Snapshot& snapshot) {
 /// Looks again before it says that all is well, so that nobody is opened anew for nothing.
 void JournalRepair::finish() {
   if (end_ && !note_end()) return;
-  auto left = find_holes(disk_, recovered_.directory);
+  auto left = find_gaps(disk_, recovered_.directory);
   if (!left) return fail_with(left.error());
   if (left->empty()) {
     tell("is mended");
     return wants_reopening_.store(true, std::memory_order_release);
   }
-  const Hole& next = left->front();
-  if (next.segment_id == first_hole_.segment_id && next.before == first_hole_.before)
+  const Gap& next = left->front();
+  if (next.segment_id == first_gap_.segment_id && next.before == first_gap_.before)
     return fail_with({ErrorCode::corrupt,
                       fmt::format("{}/{}, also after it was written anew; look at its disk, and replace this member "
                                   "('lockstep cluster add' a new one, 'remove' this one)",
                                   recovered_.directory, describe(next))});
   // A leader that has just begun knows of less than this member had executed.
   if (end_ && next.before == *end_) word_.reset(), rest_until_ns_ = now_ns_ + rest_ns;
-  first_hole_ = next;
-  holes_.assign(left->begin(), left->end());
-  begin_hole();
+  first_gap_ = next;
+  gaps_.assign(left->begin(), left->end());
+  begin_gap();
 }
 
 /// One peer after the other, one question at a time.
@@ -346,9 +346,9 @@ void JournalRepair::ask() {
     rest_until_ns_ = now_ns_ + rest_ns;
     return wait(connected.empty());
   }
-  BatchFetch wanted{.first = position_.index + 1, .last = needs_batches() ? holes_.front().last_index : 0};
+  BatchFetch wanted{.first = position_.index + 1, .last = needs_batches() ? gaps_.front().last_index : 0};
   if (way_ == Way::install && word_) wanted.flags = batch_fetch_snapshot;
-  if (needs_batches() && holes_.front().chain) wanted.flags = batch_fetch_proven;
+  if (needs_batches() && gaps_.front().chain) wanted.flags = batch_fetch_proven;
   peers_.send(*next, PeerFrameKind::batch_fetch, object_bytes(wanted));
   asked_ = *next;
   asked_ns_ = now_ns_;
@@ -382,7 +382,7 @@ void JournalRepair::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wan
   std::string body;
   if (has_ended()) return;
   // Its damage is known.
-  static_cast<void>(shelf_.take(peer, wanted, {.committed = log_.commit_index}, UINT64_MAX, body));
+  static_cast<void>(repair_source_.take(peer, wanted, {.committed = log_.commit_index}, UINT64_MAX, body));
   peers_.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(body)));
 }
 
@@ -398,12 +398,12 @@ RepairProgress JournalRepair::progress() const {
 
 void JournalRepair::tell(std::string_view doing) {
   const std::lock_guard lock(progress_mutex_);
-  progress_ = {.holes = holes_.size(), .doing = std::string(doing)};
-  if (holes_.empty()) return;
-  const Hole& hole = holes_.front();
-  progress_.first = hole.before.index + 1;
-  progress_.last = hole.last_index;
-  progress_.fetched = position_.index - hole.before.index;
+  progress_ = {.gaps = gaps_.size(), .doing = std::string(doing)};
+  if (gaps_.empty()) return;
+  const Gap& gap = gaps_.front();
+  progress_.first = gap.before.index + 1;
+  progress_.last = gap.last_index;
+  progress_.fetched = position_.index - gap.before.index;
 }
 
 void JournalRepair::fail_with(Error error) {

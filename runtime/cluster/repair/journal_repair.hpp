@@ -6,8 +6,8 @@
 /// and the directory is opened anew, as an ordinary member's.
 ///
 ///     next hole ─▶ nothing but a seal or a header ──────────────────────────────▶ written anew
-///        ▲    ├──▶ batches between two known chains ─▶ asked of one peer after the other ─▶ fill_hole()
-///        │    ├──▶ the end is gone, or what was committed is not what stood here ─▶ who leads? ─▶ end_before_hole(),
+///        ▲    ├──▶ batches between two known chains ─▶ asked of one peer after the other ─▶ fill_gap()
+///        │    ├──▶ the end is gone, or what was committed is not what stood here ─▶ who leads? ─▶ end_before_gap(),
 ///        │    │         and on from there by what was committed
 ///        │    └──▶ nobody has the batches any more ─▶ a peer's snapshot, which takes the journal's place
 ///        └─────────── until none is left ─▶ wants_reopening()
@@ -32,7 +32,7 @@
 
 #include "journal/write/recovery.hpp"
 #include "runtime/core/agent.hpp"
-#include "runtime/cluster/repair/batch_shelf.hpp"
+#include "runtime/cluster/repair/repair_source.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 #include "runtime/cluster/stored_log.hpp"
@@ -41,7 +41,7 @@ namespace lockstep::cluster {
 
 /// For people.
 struct RepairProgress {
-  std::size_t holes = 0;    ///< that are left, the one under way included
+  std::size_t gaps = 0;    ///< that are left, the one under way included
   std::uint64_t first = 0;  ///< batches that are missing there
   std::uint64_t last = 0;
   std::uint64_t fetched = 0;  ///< how many of them are here
@@ -54,7 +54,7 @@ class JournalRepair final : public Agent, private PeerHandler {
   static constexpr std::int64_t rest_ns = 100'000'000;         ///< when no peer could help
 
   /// `recovered` has holes; `left` is what can be read of the journal in spite of them.
-  JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, DamagedLog left);
+  JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
 
   [[nodiscard]] std::string_view name() const override { return "journal repair"; }
   int do_work(const Now& now) override;
@@ -88,33 +88,33 @@ class JournalRepair final : public Agent, private PeerHandler {
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
   void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;
-  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& answer) override;
+  void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) override;
 
   [[nodiscard]] bool has_ended() const {
     return failed_.load(std::memory_order_relaxed) || wants_reopening_.load(std::memory_order_relaxed);
   }
   [[nodiscard]] const HardState& state() const { return recovered_.hard_state.value(); }
-  [[nodiscard]] bool is_filled() const { return position_.index == holes_.front().last_index; }
-  [[nodiscard]] bool needs_batches() const { return way_ == Way::fill && !holes_.empty(); }
+  [[nodiscard]] bool is_filled() const { return position_.index == gaps_.front().last_index; }
+  [[nodiscard]] bool needs_batches() const { return way_ == Way::fill && !gaps_.empty(); }
   int carry_on();
-  void begin_hole();
-  void gather_anew();
-  void take_batches(consensus::NodeId peer, const BatchPieceView& answer);
+  void begin_gap();
+  void gather_again();
+  void take_batches(consensus::NodeId peer, const BatchPieceView& reply);
   [[nodiscard]] bool knows_beginning() const;
   [[nodiscard]] bool belongs_here(const BatchHeader& batch) const;
   [[nodiscard]] bool note_term(consensus::Term newest);
   void fill();
   void take_other_way(std::string_view why);
   void end_before();
-  void go_back();
-  void go_on_from_hole(bool must_cut);
+  void rewind_to();
+  void go_on_from_gap(bool must_cut);
   void want_snapshot(std::string_view why);
   int fetch_snapshot();
   void install(const consensus::Snapshot& snapshot);
   void finish();
   void ask();
   void wait(bool is_alone);
-  [[nodiscard]] bool enter_limbo();
+  [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();
   void tell(std::string_view doing);
   void fail_with(Error error);
@@ -122,16 +122,16 @@ class JournalRepair final : public Agent, private PeerHandler {
   PeerMesh& peers_;
   Disk& disk_;
   Recovered recovered_;
-  DamagedLog log_;
-  BatchShelf shelf_;
+  CorruptLog log_;
+  RepairSource repair_source_;
   SnapshotFetch fetch_;
-  std::deque<Hole> holes_;
-  Hole first_hole_;  ///< with which this began: what is left of it in the end must be another
+  std::deque<Gap> gaps_;
+  Gap first_gap_;  ///< with which this began: what is left of it in the end must be another
   Way way_ = Way::fill;
   bool up_to_snapshot_ = false;         ///< the hole under way has no end, and is filled in two steps
-  std::optional<HistoryPosition> end_;  ///< where the journal ends, if its end was gone
+  std::optional<JournalPosition> end_;  ///< where the journal ends, if its end was gone
   std::uint64_t segment_bytes_ = 0;     ///< of the hole's segment; 0: nothing tells
-  HistoryPosition position_;            ///< behind what has been gathered
+  JournalPosition position_;            ///< behind what has been gathered
   std::vector<Gathered> gathered_;
   std::uint64_t gathered_bytes_ = 0;  ///< as they will lie in the journal
   std::optional<LeadersWord> word_;

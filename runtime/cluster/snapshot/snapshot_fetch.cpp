@@ -56,7 +56,7 @@ void SnapshotFetch::begin() {
       offer_->manifest.index, offer_->manifest.file_bytes);
   static_cast<void>(disk_.remove(path()));  // of an earlier attempt
   auto file = disk_.open(path(), OpenMode::create_direct);
-  if (!file) return refuse(file.error().message);
+  if (!file) return reject(file.error().message);
   file_ = *file;
   have_ = asked_ = 0;
   stage_ = Stage::fetching;
@@ -65,11 +65,11 @@ void SnapshotFetch::begin() {
 void SnapshotFetch::take_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes, std::int64_t now_ns) {
   if (stage_ != Stage::fetching || piece.digest != offer_->manifest.digest || piece.index != offer_->manifest.index)
     return;
-  if (piece.length == 0) return refuse("its sender has it no longer");
+  if (piece.length == 0) return reject("its sender has it no longer");
   if (piece.offset != have_ || bytes.size() > offer_->manifest.file_bytes - have_) return;
   std::memcpy(buffer_.data(), bytes.data(), bytes.size());
   if (auto written = disk_.write(file_, have_, buffer_.span().first(bytes.size())); !written)
-    return refuse(written.error().message);
+    return reject(written.error().message);
   have_ += bytes.size();
   asked_ = std::max(asked_, have_);
   moved_ns_ = asked_ns_ = now_ns;
@@ -84,7 +84,7 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
   } else if (have_ == offer_->manifest.file_bytes) {
     begin_verifying();
   } else if (newer_ && now_ns >= moved_ns_ + give_up_ns) {
-    refuse("nothing comes of it any more");
+    reject("nothing comes of it any more");
     moved_ns_ = asked_ns_ = now_ns;
   } else {
     if (now_ns >= asked_ns_ + ask_again_ns) asked_ = have_, asked_ns_ = now_ns;
@@ -111,18 +111,18 @@ std::int64_t SnapshotFetch::deadline_ns() const {
 
 /// From here on the file is what a crash leaves, not what only the page cache holds.
 void SnapshotFetch::begin_verifying() {
-  if (auto synced = disk_.sync(file_); !synced) return refuse(synced.error().message);
+  if (auto synced = disk_.sync(file_); !synced) return reject(synced.error().message);
   close();
   auto reader = SnapshotReader::open(disk_, path());
-  if (!reader) return refuse(reader.error().message);
-  if (const std::string fault = fault_of(*reader); !fault.empty()) return refuse(fault);
+  if (!reader) return reject(reader.error().message);
+  if (const std::string fault = fault_of(*reader); !fault.empty()) return reject(fault);
   verifier_.emplace(std::move(*reader));
   stage_ = Stage::verifying;
 }
 
 void SnapshotFetch::verify() {
   const auto done = verifier_->step();
-  if (!done) return refuse(done.error().message);
+  if (!done) return reject(done.error().message);
   if (!*done) return;
   verifier_.reset();
   stage_ = Stage::whole;
@@ -134,7 +134,7 @@ std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
   return {};
 }
 
-void SnapshotFetch::refuse(const std::string& why) {
+void SnapshotFetch::reject(const std::string& why) {
   log(LogLevel::warning, "cluster", "the snapshot of batch {} that node {} offered is not taken: {}",
       offer_->manifest.index, offer_->peer, why);
   begin_newer();

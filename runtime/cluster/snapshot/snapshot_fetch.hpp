@@ -83,7 +83,7 @@ class SnapshotFetch {
   void begin_verifying();
   void verify();
   [[nodiscard]] std::string fault_of(const SnapshotReader& snapshot) const;
-  void refuse(const std::string& why);
+  void reject(const std::string& why);
 
   Disk& disk_;
   std::string directory_;

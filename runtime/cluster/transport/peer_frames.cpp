@@ -227,7 +227,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::batch_fetch:
     case PeerFrameKind::batch_piece:
     case PeerFrameKind::term_question:
-    case PeerFrameKind::term_answer:
+    case PeerFrameKind::term_reply:
       break;
   }
   return bad("it is no message");
@@ -247,7 +247,7 @@ Result<RemovedBody> read_removed(std::span<const std::byte> body) {
 
 Result<TermBody> read_term(std::span<const std::byte> body) {
   const auto read = read_body<TermBody>(body);
-  if (!read) return bad("a term_question or term_answer has another length");
+  if (!read) return bad("a term_question or term_reply has another length");
   return *read;
 }
 
@@ -261,12 +261,12 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
   return Checkpoint{read->batch, read->seq, read->time_ns, read->root, read->effects, read->chain};
 }
 
-bool is_sound(const PeerFrameHeader& header, std::size_t max_body) {
+bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
   return header.length <= max_body && header.kind >= PeerFrameKind::hello &&
-         header.kind <= PeerFrameKind::term_answer && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
+         header.kind <= PeerFrameKind::term_reply && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 
-bool is_sound(const PeerFrameHeader& header, std::span<const std::byte> body) {
+bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {
   return header.length == body.size() && header.check == check_of(header, body);
 }
 

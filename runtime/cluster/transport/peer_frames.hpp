@@ -33,8 +33,8 @@
 ///                      snapshot_frames.hpp
 ///     batch_fetch, batch_piece
 ///                      batch_frames.hpp
-///     term_question    TermBody: is the receiver still in this term? (read_gate.hpp)
-///     term_answer      TermBody: it is; who is not says nothing
+///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
+///     term_reply      TermBody: it is; who is not says nothing
 ///     alive            none: there has been nothing else to say for a while
 ///
 /// An entry on the wire is its term and its batch: what else the engine knows of it follows from the batch
@@ -82,7 +82,7 @@ enum class PeerFrameKind : std::uint8_t {
   batch_fetch = 20,
   batch_piece = 21,
   term_question = 24,
-  term_answer = 25,
+  term_reply = 25,
 };
 
 struct PeerFrameHeader {
@@ -101,7 +101,7 @@ struct PeerHello {
   std::uint32_t version = peer_version;
   std::uint8_t is_empty = 0;     ///< 1: it has nothing of the log, and knows of no vote it ever gave
   std::uint8_t upgrades = 0;     ///< 1: it may talk to members of another build, since one replaces the other
-  std::uint8_t only_stores = 0;  ///< 1: it executes nothing, or not all, and comes to no state at checkpoints to come
+  std::uint8_t is_log_only = 0;  ///< 1: it executes nothing, or not all, and comes to no state at checkpoints to come
   std::uint8_t zero = 0;
   ClusterId cluster_id;
   std::uint64_t node = 0;
@@ -113,7 +113,7 @@ struct PeerHello {
 };
 static_assert(sizeof(PeerHello) == 120 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
-static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, only_stores) == 14);
+static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, is_log_only) == 14);
 static_assert(offsetof(PeerHello, cluster_id) == 16);
 static_assert(offsetof(PeerHello, node) == 32 && offsetof(PeerHello, application) == 40);
 static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesis) == 56);
@@ -252,7 +252,7 @@ struct PeerMessage {
 [[nodiscard]] Result<Checkpoint> read_checkpoint(std::span<const std::byte> body);
 
 /// Whether a frame can be what its header says; then whether the body is what was sent.
-[[nodiscard]] bool is_sound(const PeerFrameHeader& header, std::size_t max_body);
-[[nodiscard]] bool is_sound(const PeerFrameHeader& header, std::span<const std::byte> body);
+[[nodiscard]] bool is_valid(const PeerFrameHeader& header, std::size_t max_body);
+[[nodiscard]] bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body);
 
 }  // namespace lockstep::cluster

@@ -50,12 +50,12 @@ std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::v
     PeerFrameHeader header;
     REQUIRE(output.size() >= sizeof header);
     std::memcpy(&header, output.data(), sizeof header);
-    REQUIRE(is_sound(header, 1 << 21));
+    REQUIRE(is_valid(header, 1 << 21));
     REQUIRE(output.size() >= sizeof header + header.length);
     auto& room = bodies.emplace_back(header.length / sizeof(Aligned) + 1);
     std::memcpy(room.data(), output.data() + sizeof header, header.length);
     const std::span<const std::byte> body = std::as_bytes(std::span(room)).first(header.length);
-    REQUIRE(is_sound(header, body));
+    REQUIRE(is_valid(header, body));
     messages.push_back(read_message(3, header.kind, body));
     output.erase(0, sizeof header + header.length);
   }
@@ -147,7 +147,7 @@ TEST_CASE("the frames of version 1 are these bytes") {
   hello.schema_id = 0x5555;
   hello.genesis = {0x6666, 0x7777};
   hello.upgrades = 1;
-  hello.only_stores = 1;
+  hello.is_log_only = 1;
   hello.build = {{0x88, 0x99}};
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;
   write_frame(PeerFrameKind::hello, object_bytes(hello), frames);
@@ -157,7 +157,7 @@ TEST_CASE("the frames of version 1 are these bytes") {
         Message{2, history.request(0, 2)}, Message{2, AppendReply{5, 9, 7}}, Message{2, ElectNow{5, 12, 4}}})
     write_message(message, history, max_body_bytes(4096), frames);
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
-  write_frame(PeerFrameKind::term_answer, object_bytes(TermBody{5, 8}), frames);
+  write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }
@@ -171,7 +171,7 @@ TEST_CASE("whatever byte of a body differs, it is refused") {
   for (std::size_t at = 0; at < header.length; ++at) {
     std::string changed = output.substr(sizeof header);
     changed[at] = static_cast<char>(changed[at] ^ 1);
-    CHECK_FALSE(is_sound(header, std::as_bytes(std::span(changed))));
+    CHECK_FALSE(is_valid(header, std::as_bytes(std::span(changed))));
   }
 }
 
@@ -184,18 +184,18 @@ TEST_CASE("a body that only looks sound is refused before anything of it is used
   std::vector<Aligned> room(header.length / sizeof(Aligned));
   const std::span<std::byte> body = std::as_writable_bytes(std::span(room));
   const auto fresh = [&] { std::memcpy(body.data(), output.data() + sizeof header, header.length); };
-  const auto is_refused = [&](std::span<const std::byte> changed) {
+  const auto is_rejected = [&](std::span<const std::byte> changed) {
     const auto read = read_message(3, PeerFrameKind::append_request, changed);
     return !read && read.error().code == ErrorCode::corrupt;
   };
   fresh();
   REQUIRE(read_message(3, PeerFrameKind::append_request, body));
-  for (std::size_t length = 0; length < body.size(); ++length) CHECK(is_refused(body.first(length)));
+  for (std::size_t length = 0; length < body.size(); ++length) CHECK(is_rejected(body.first(length)));
   auto& entry = *reinterpret_cast<EntryHead*>(body.data() + sizeof(AppendRequestBody));
   const auto with = [&](auto change) {
     fresh();
     change();
-    return is_refused(body);
+    return is_rejected(body);
   };
   CHECK(with([&] { reinterpret_cast<AppendRequestBody*>(body.data())->entries = 3; }));
   CHECK(with([&] { reinterpret_cast<AppendRequestBody*>(body.data())->zero = 1; }));

@@ -12,25 +12,25 @@ namespace lockstep::cluster {
 namespace {
 
 /// Room for what later versions add to the hello.
-constexpr std::size_t max_greeting_bytes = 1024;
+constexpr std::size_t max_handshake_bytes = 1024;
 
 /// Whether it is no frame's length that has come, but the beginning of a TLS handshake, or of a TLS alert: a kind, a
 /// version (3.x) and more, which would be a longer greeting than there is.
 bool is_tls(std::uint32_t length) {
   const std::uint32_t kind_and_version = length & 0xffffU;
-  return length > max_greeting_bytes && (kind_and_version == 0x0316 || kind_and_version == 0x0315);
+  return length > max_handshake_bytes && (kind_and_version == 0x0316 || kind_and_version == 0x0315);
 }
 
 }  // namespace
 
 PeerLink::PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialled)
-    : self_(self), side_(side), dialled_(dialled), hello_(self.hello), body_(max_greeting_bytes) {
+    : self_(self), side_(side), dialled_(dialled), hello_(self.hello), body_(max_handshake_bytes) {
   std::ranges::copy(nonce, hello_.nonce);
   if (side_ == PeerSide::dialer) write_frame(PeerFrameKind::hello, object_bytes(hello_), output_);
 }
 
 std::size_t PeerLink::max_body() const {
-  return stage_ == Stage::open ? self_.max_body : max_greeting_bytes;
+  return stage_ == Stage::open ? self_.max_body : max_handshake_bytes;
 }
 
 void PeerLink::fail_with(std::string why) {
@@ -53,7 +53,7 @@ std::size_t PeerLink::take(std::span<const std::byte> bytes) {
       fail_with("it talks TLS, and this node has no certificate: set [cluster] certificate on all members, or on none");
       break;
     }
-    if (in_header && got_ == sizeof header_ && !is_sound(header_, max_body())) {
+    if (in_header && got_ == sizeof header_ && !is_valid(header_, max_body())) {
       fail_with("it sent what is no frame");
       break;
     }
@@ -68,7 +68,7 @@ std::size_t PeerLink::take(std::span<const std::byte> bytes) {
 
 void PeerLink::finish_frame() {
   const std::span<const std::byte> body = body_.span().first(header_.length);
-  if (!is_sound(header_, body)) return fail_with("a frame was damaged on its way");
+  if (!is_valid(header_, body)) return fail_with("a frame was damaged on its way");
   if (stage_ == Stage::hello && header_.kind == PeerFrameKind::hello) return take_hello(body);
   if (stage_ == Stage::proof && header_.kind == PeerFrameKind::proof) return take_proof(body);
   if (stage_ != Stage::open || header_.kind == PeerFrameKind::hello || header_.kind == PeerFrameKind::proof)

@@ -67,7 +67,7 @@ class PeerLink {
   /// What the peer runs, once its hello was found good.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
   /// Whether the peer comes to no state any more, as its hello said.
-  [[nodiscard]] bool only_stores() const { return peer_.only_stores != 0; }
+  [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
   /// Why the link is of no use any more; empty while it is.
   [[nodiscard]] const std::string& fault() const { return fault_; }
   /// What is to be sent; the caller takes it out.

@@ -93,7 +93,7 @@ TEST_CASE("two members of a cluster know each other, and then talk") {
 }
 
 TEST_CASE("whoever differs in what decides the bits, or is no member, is not talked to") {
-  const auto refusal = [](auto change) {
+  const auto rejection = [](auto change) {
     PeerLink::Self other = self_of(1);
     change(other);
     Pair pair(other);
@@ -102,18 +102,18 @@ TEST_CASE("whoever differs in what decides the bits, or is no member, is not tal
     CHECK_FALSE(pair.dialler->is_open());
     return pair.acceptor->fault();
   };
-  CHECK(refusal([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
-  CHECK(refusal([](auto& self) { ++self.hello.magic; }).find("another cluster") != std::string::npos);
-  CHECK(refusal([](auto& self) { ++self.hello.version; }).find("version 2") != std::string::npos);
-  CHECK(refusal([](auto& self) { self.hello.node = 9; }).find("node 9") != std::string::npos);
-  CHECK(refusal([](auto& self) { self.hello.node = 2; }).find("node 2") != std::string::npos);
-  CHECK(refusal([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);
-  CHECK(refusal([](auto& self) { ++self.hello.schema_id; }).find("another program") != std::string::npos);
-  const std::string builds = refusal([](auto& self) { self.hello.build = {{0xab, 0xcd}}; });
+  CHECK(rejection([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.magic; }).find("another cluster") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.version; }).find("version 2") != std::string::npos);
+  CHECK(rejection([](auto& self) { self.hello.node = 9; }).find("node 9") != std::string::npos);
+  CHECK(rejection([](auto& self) { self.hello.node = 2; }).find("node 2") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.schema_id; }).find("another program") != std::string::npos);
+  const std::string builds = rejection([](auto& self) { self.hello.build = {{0xab, 0xcd}}; });
   CHECK(builds.find("runs build abcd00000000 of the program, this node 000000000000") != std::string::npos);
   CHECK(builds.find("upgrade = true") != std::string::npos);
-  CHECK(refusal([](auto& self) { ++self.hello.genesis.low; }).find("another genesis") != std::string::npos);
-  CHECK(refusal([](auto& self) { self.key[31] = std::byte{8}; }).find("another cluster key") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.genesis.low; }).find("another genesis") != std::string::npos);
+  CHECK(rejection([](auto& self) { self.key[31] = std::byte{8}; }).find("another cluster key") != std::string::npos);
 }
 
 TEST_CASE("two builds talk when either side says that one replaces the other") {
@@ -201,12 +201,12 @@ TEST_CASE("messages before the greeting is over, too long ones, and damaged ones
   large.carry(*large.dialler, *large.acceptor);
   CHECK(large.acceptor->fault() == "it sent what is no frame");
 
-  Pair damaged;
-  damaged.talk();
-  write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), damaged.dialler->output());
-  damaged.dialler->output().back() ^= 1;
-  damaged.talk();
-  CHECK(damaged.acceptor->fault() == "a frame was damaged on its way");
+  Pair corrupt;
+  corrupt.talk();
+  write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), corrupt.dialler->output());
+  corrupt.dialler->output().back() ^= 1;
+  corrupt.talk();
+  CHECK(corrupt.acceptor->fault() == "a frame was damaged on its way");
 }
 
 TEST_CASE("the cluster's key is read from a file that its owner alone may read") {

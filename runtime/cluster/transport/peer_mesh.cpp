@@ -43,7 +43,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
     if (peer.connection == nullptr || (still == peers.end() && peer.is_guest)) continue;
     if (still == peers.end() && peer.connection->link->is_open()) {
       say_farewell(*peer.connection);
-      strangers_.push_back(std::move(peer.connection));
+      unauthenticated_.push_back(std::move(peer.connection));
     } else {
       drop(*peer.connection, "");
     }
@@ -64,7 +64,7 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
 
 void PeerMesh::say_state(const State& state) {
   self_.hello.is_empty = state.is_empty ? 1 : 0;
-  self_.hello.only_stores = state.only_stores ? 1 : 0;
+  self_.hello.is_log_only = state.is_log_only ? 1 : 0;
   self_.takes_guests = !state.hears_leader && !state.leads;
   dials_all_ = !state.hears_leader;
 }
@@ -88,8 +88,8 @@ const PeerMesh::Peer* PeerMesh::find_node(consensus::NodeId node) const {
 PeerMesh::Connection* PeerMesh::find(io::ConnectionId id) {
   for (const Peer& peer : peers_)
     if (peer.connection != nullptr && peer.connection->id == id) return peer.connection.get();
-  const auto stranger = std::ranges::find(strangers_, id, [](const auto& connection) { return connection->id; });
-  return stranger == strangers_.end() ? nullptr : stranger->get();
+  const auto stranger = std::ranges::find(unauthenticated_, id, [](const auto& connection) { return connection->id; });
+  return stranger == unauthenticated_.end() ? nullptr : stranger->get();
 }
 
 PeerMesh::Peer* PeerMesh::owner(const Connection& connection) {
@@ -118,7 +118,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   connection->id = id;
   connection->link = std::make_unique<PeerLink>(self_, side, nonce, dialled);
   connection->connected = side == PeerSide::acceptor;
-  connection->greet_by_ns = now_ns_ + options_.greeting_ns;
+  connection->handshake_deadline_ns = now_ns_ + options_.handshake_timeout_ns;
   connection->heard_ns = connection->said_ns = now_ns_;
   return connection;
 }
@@ -157,9 +157,9 @@ void PeerMesh::dial(Peer& peer) {
 
 void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::accepted) {
-    while (strangers_.size() >= most_strangers)
-      drop(*strangers_.front(), "others came that have not greeted yet either");
-    strangers_.push_back(make_connection(event.connection, PeerSide::acceptor, 0));
+    while (unauthenticated_.size() >= max_unauthenticated)
+      drop(*unauthenticated_.front(), "others came that have not greeted yet either");
+    unauthenticated_.push_back(make_connection(event.connection, PeerSide::acceptor, 0));
     return;
   }
   if (event.kind == io::NetworkEventKind::closed) return closed(event);
@@ -187,7 +187,7 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, Pe
     if (peer == nullptr) return;
     if (!was_open) {
       welcome(*peer);
-      handler.on_greeted(peer->address.node, link.only_stores());
+      handler.on_handshake_done(peer->address.node, link.is_log_only());
     }
     if (!link.frame()) continue;
     const auto delivered = deliver(peer->address.node, *link.frame(), handler);
@@ -222,8 +222,8 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
                      [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
     case PeerFrameKind::term_question:
       return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
-    case PeerFrameKind::term_answer:
-      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_answer(node, term); });
+    case PeerFrameKind::term_reply:
+      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_reply(node, term); });
     default:
       break;
   }
@@ -255,9 +255,9 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
     peer->lost_ns = now_ns_;
     return std::move(peer->connection);
   }
-  const auto at = std::ranges::find(strangers_, &connection, [](const auto& stranger) { return stranger.get(); });
+  const auto at = std::ranges::find(unauthenticated_, &connection, [](const auto& stranger) { return stranger.get(); });
   std::unique_ptr<Connection> taken = std::move(*at);
-  strangers_.erase(at);
+  unauthenticated_.erase(at);
   return taken;
 }
 
@@ -306,11 +306,11 @@ void PeerMesh::drop_silent() {
   const auto look = [&](Connection* connection) {
     if (connection == nullptr) return;
     const bool late = connection->link->is_open() ? connection->heard_ns + options_.silence_ns <= now_ns_
-                                                  : connection->greet_by_ns <= now_ns_;
+                                                  : connection->handshake_deadline_ns <= now_ns_;
     if (late) silent.push_back(connection);
   };
   for (const Peer& peer : peers_) look(peer.connection.get());
-  for (const auto& stranger : strangers_) look(stranger.get());
+  for (const auto& stranger : unauthenticated_) look(stranger.get());
   for (Connection* const connection : silent)
     drop(*connection, connection->is_farewell       ? ""
                       : connection->link->is_open() ? "nothing is heard of it"
@@ -326,7 +326,7 @@ void PeerMesh::give_signs_of_life() {
   }
 }
 
-std::string* PeerMesh::room_for(consensus::NodeId node) {
+std::string* PeerMesh::capacity_for(consensus::NodeId node) {
   Peer* const peer = find_node(node);
   if (peer == nullptr || peer->connection == nullptr || !peer->connection->link->is_open()) return nullptr;
   std::string& output = peer->connection->link->output();
@@ -334,12 +334,12 @@ std::string* PeerMesh::room_for(consensus::NodeId node) {
 }
 
 void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
-  if (std::string* const output = room_for(message.peer); output != nullptr)
+  if (std::string* const output = capacity_for(message.peer); output != nullptr)
     write_message(message, batches, self_.max_body, *output);
 }
 
 void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {
-  if (std::string* const output = room_for(node); output != nullptr) write_frame(kind, body, *output);
+  if (std::string* const output = capacity_for(node); output != nullptr) write_frame(kind, body, *output);
 }
 
 void PeerMesh::broadcast(const Checkpoint& checkpoint) {
@@ -354,7 +354,7 @@ void PeerMesh::broadcast(const Checkpoint& checkpoint) {
 void PeerMesh::flush() {
   for (const Peer& peer : peers_)
     if (peer.connection != nullptr) flush(*peer.connection);
-  for (const auto& stranger : strangers_) flush(*stranger);
+  for (const auto& stranger : unauthenticated_) flush(*stranger);
 }
 
 void PeerMesh::flush(Connection& connection) {
@@ -370,7 +370,7 @@ std::int64_t PeerMesh::deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
   const auto look = [&](const Connection& connection) {
     const bool is_open = connection.link->is_open();
-    earliest = std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.greet_by_ns);
+    earliest = std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.handshake_deadline_ns);
     // While something is being sent there is nothing to add.
     if (is_open && !connection.sending) earliest = std::min(earliest, connection.said_ns + options_.alive_ns);
   };
@@ -378,7 +378,7 @@ std::int64_t PeerMesh::deadline_ns() const {
     if (peer.connection != nullptr) look(*peer.connection);
     if (peer.connection == nullptr && dials(peer)) earliest = std::min(earliest, dial_due_ns(peer));
   }
-  for (const auto& stranger : strangers_) look(*stranger);
+  for (const auto& stranger : unauthenticated_) look(*stranger);
   return earliest;
 }
 

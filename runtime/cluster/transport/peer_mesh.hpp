@@ -54,7 +54,7 @@ class PeerHandler {
   [[nodiscard]] virtual bool on_message(PeerMessage message) = 0;
   /// An authenticated peer is connected; one that only stores comes to no state at checkpoints until it is greeted
   /// anew.
-  virtual void on_greeted(consensus::NodeId, bool /*only_stores*/) {}
+  virtual void on_handshake_done(consensus::NodeId, bool /*is_log_only*/) {}
   /// What an authenticated peer came to at a checkpoint.
   virtual void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) = 0;
   /// What time it is by an authenticated peer's clock.
@@ -67,7 +67,7 @@ class PeerHandler {
   virtual void on_snapshot_piece(consensus::NodeId, const SnapshotPiece&, std::span<const std::byte>) {}
   /// An authenticated peer asks whether this node is still in its term, or says that it still is in this node's.
   virtual void on_term_question(consensus::NodeId, const TermBody&) {}
-  virtual void on_term_answer(consensus::NodeId, const TermBody&) {}
+  virtual void on_term_reply(consensus::NodeId, const TermBody&) {}
   /// Likewise of batches, for a journal that has lost them.
   virtual void on_batch_fetch(consensus::NodeId, const BatchFetch&) {}
   virtual void on_batch_piece(consensus::NodeId, const BatchPieceView&) {}
@@ -76,7 +76,7 @@ class PeerHandler {
 class PeerMesh {
  public:
   /// Who connected and has not greeted yet; of more, the oldest go.
-  static constexpr std::size_t most_strangers = 64;
+  static constexpr std::size_t max_unauthenticated = 64;
   /// With those of the members.
   static constexpr std::uint32_t most_connections = 192;
 
@@ -86,7 +86,7 @@ class PeerMesh {
     std::vector<PeerAddress> peers;  ///< the other members
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;   ///< waiting for one peer; beyond it, what is sent to it is dropped
-    std::int64_t greeting_ns = 2'000'000'000;  ///< for a connection to become an authenticated one
+    std::int64_t handshake_timeout_ns = 2'000'000'000;  ///< for a connection to become an authenticated one
     std::int64_t dial_again_ns = 100'000'000;  ///< after a failed one
     std::int64_t stranded_ns = 700'000'000;    ///< without a connection and a leader, before a lower node is dialled
     std::int64_t alive_ns = 200'000'000;       ///< of silence, after which a sign of life is sent
@@ -107,7 +107,7 @@ class PeerMesh {
     bool is_empty = false;
     bool hears_leader = true;  ///< another node's
     bool leads = false;
-    bool only_stores = false;
+    bool is_log_only = false;
   };
   void say_state(const State& state);
 
@@ -135,7 +135,7 @@ class PeerMesh {
     bool sending = false;
     bool connected = false;
     bool is_farewell = false;  ///< to one that was removed: it is closed when the network has its bytes
-    std::int64_t greet_by_ns = 0;
+    std::int64_t handshake_deadline_ns = 0;
     std::int64_t heard_ns = 0;  ///< when bytes last came
     std::int64_t said_ns = 0;   ///< when bytes last went
   };
@@ -180,7 +180,7 @@ class PeerMesh {
   void give_signs_of_life();
   void flush(Connection& connection);
   /// Where to put what is for the peer; null when it is not there, or does not read.
-  [[nodiscard]] std::string* room_for(consensus::NodeId node);
+  [[nodiscard]] std::string* capacity_for(consensus::NodeId node);
 
   io::Network& network_;
   Options options_;
@@ -190,7 +190,7 @@ class PeerMesh {
   std::vector<Peer> peers_;
   std::vector<RemovedPeer> removed_;
   Told told_of_strangers_;
-  std::vector<std::unique_ptr<Connection>> strangers_;  ///< have dialled, and are not known yet
+  std::vector<std::unique_ptr<Connection>> unauthenticated_;  ///< have dialled, and are not known yet
   std::vector<std::unique_ptr<Connection>> leaving_;    ///< closed here; the network still has their bytes
 };
 

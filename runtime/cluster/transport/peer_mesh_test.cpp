@@ -30,18 +30,18 @@ struct NoBatches final : BatchSource {
 struct Inbox final : PeerHandler {
   bool on_message(PeerMessage message) override {
     messages.push_back(std::move(message.message));
-    return sound;
+    return valid;
   }
   void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override {
     checkpoints.emplace_back(peer, checkpoint);
   }
   void on_removed(consensus::NodeId peer, consensus::Index index) override { removals.emplace_back(peer, index); }
-  void on_greeted(consensus::NodeId peer, bool only_stores) override { storing[peer] = only_stores; }
+  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override { storing[peer] = is_log_only; }
   std::map<consensus::NodeId, bool> storing;
   std::deque<consensus::Message> messages;
   std::deque<std::pair<consensus::NodeId, consensus::Index>> removals;
   std::deque<std::pair<consensus::NodeId, Checkpoint>> checkpoints;
-  bool sound = true;
+  bool valid = true;
 };
 
 PeerMesh::Options options_of(consensus::NodeId self, const std::array<io::Endpoint, 3>& at) {
@@ -85,8 +85,8 @@ struct Simulated {
     clock.advance(100'000);
   }
   template <class Condition>
-  bool wait(Condition holds, int turns = 60'000) {
-    for (; turns > 0; --turns, turn())
+  bool wait(Condition holds, int iterations = 60'000) {
+    for (; iterations > 0; --iterations, turn())
       if (holds()) return true;
     return false;
   }
@@ -191,16 +191,16 @@ TEST_CASE("of those who connect and say nothing only so many are kept, and membe
   net.stop(2);
   io::Network& outside = net.fabric.plug_in(3, "d:4");
   std::size_t closed = 0;
-  const auto turns = [&](int count) {
+  const auto iterations = [&](int count) {
     for (; count > 0; --count, net.turn())
       for (const io::NetworkEvent& event : outside.poll()) closed += event.kind == io::NetworkEventKind::closed ? 1 : 0;
   };
   for (int i = 0; i < 200; ++i) {
     REQUIRE(outside.connect({.host = "a", .port = 1}));
-    turns(1);
+    iterations(1);
   }
-  turns(5'000);  // not long enough for a greeting to be late
-  CHECK(closed == 200 - PeerMesh::most_strangers);
+  iterations(5'000);  // not long enough for a greeting to be late
+  CHECK(closed == 200 - PeerMesh::max_unauthenticated);
   net.start(2);
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
@@ -208,10 +208,10 @@ TEST_CASE("of those who connect and say nothing only so many are kept, and membe
 TEST_CASE("a peer that sends what no sound one sends is dropped, and may try again") {
   Simulated net(4);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
-  net.inboxes[1].sound = false;
+  net.inboxes[1].valid = false;
   net.meshes[0]->send({2, consensus::AppendReply{5, 0, 9}}, net.none);
   REQUIRE(net.wait([&] { return !net.meshes[1]->is_connected(1); }));
-  net.inboxes[1].sound = true;
+  net.inboxes[1].valid = true;
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
@@ -324,7 +324,7 @@ TEST_CASE("a voter that comes with an empty log is no peer, a learner is") {
 
 TEST_CASE("each greeting says whether a member only stores") {
   Simulated net(7);
-  net.meshes[1]->say_state({.only_stores = true});
+  net.meshes[1]->say_state({.is_log_only = true});
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   CHECK(net.inboxes[0].storing == std::map<consensus::NodeId, bool>{{2, true}, {3, false}});
   CHECK(net.inboxes[2].storing == std::map<consensus::NodeId, bool>{{1, false}, {2, true}});

@@ -20,13 +20,13 @@ namespace {
 class BlockingDisk final : public PosixFiles {
  public:
   void close(FileId file) override { ::close(static_cast<int>(file)); }
-  void submit_write(FileId, std::uint64_t, std::span<const iovec>, std::uint64_t) override { refuse(); }
-  void submit_sync(FileId, std::uint64_t) override { refuse(); }
-  void submit_background(std::function<Result<void>(Disk&)>, std::uint64_t) override { refuse(); }
-  std::span<const DiskCompletion> poll() override { refuse(); }
+  void submit_write(FileId, std::uint64_t, std::span<const iovec>, std::uint64_t) override { reject(); }
+  void submit_sync(FileId, std::uint64_t) override { reject(); }
+  void submit_background(std::function<Result<void>(Disk&)>, std::uint64_t) override { reject(); }
+  std::span<const DiskCompletion> poll() override { reject(); }
 
  private:
-  [[noreturn]] static void refuse() {
+  [[noreturn]] static void reject() {
     LOCKSTEP_ASSERT(false, "background work uses a Disk's blocking calls only");
     std::abort();
   }

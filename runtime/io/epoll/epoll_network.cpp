@@ -16,7 +16,7 @@
 namespace lockstep::io {
 namespace {
 
-constexpr int accepts_per_turn = 64;
+constexpr int accepts_per_poll = 64;
 
 bool would_block(int error) {
   return error == EAGAIN || error == EWOULDBLOCK;
@@ -115,7 +115,7 @@ void EpollNetwork::on_ready(Tag tag, std::uint32_t readiness) {
 }
 
 void EpollNetwork::accept_some(std::uint32_t listener) {
-  for (int i = 0; i < accepts_per_turn; ++i) {
+  for (int i = 0; i < accepts_per_poll; ++i) {
     const int fd = ::accept4(listeners_[listener].get(), nullptr, nullptr, SOCK_NONBLOCK | SOCK_CLOEXEC);
     if (fd >= 0) {
       add_connection(fd, listener);
@@ -146,7 +146,7 @@ void EpollNetwork::wake_listeners(std::int64_t steady_ns) {
 
 void EpollNetwork::add_connection(int fd, std::uint32_t listener) {
   if (connections_.full()) {
-    counts_.refused_connections.add();
+    counts_.rejected_connections.add();
     ::close(fd);
     return;
   }

@@ -34,7 +34,7 @@ std::string openssl_error() {
   return reason != nullptr ? reason : fmt::format("OpenSSL error {:#x}", error);
 }
 
-std::unexpected<Error> refuse(std::string_view what, const std::string& path, std::string_view why) {
+std::unexpected<Error> reject(std::string_view what, const std::string& path, std::string_view why) {
   return fail(ErrorCode::usage, fmt::format("{} {}: {}", what, path, why));
 }
 
@@ -47,9 +47,9 @@ Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
   // Without this, OpenSSL would ask the terminal for a password.
   const auto has_no_password = [](char*, int, int, void*) { return -1; };
   const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
-  if (key == nullptr) return refuse(what, files.key, openssl_error() + "; it must be in PEM and have no password");
+  if (key == nullptr) return reject(what, files.key, openssl_error() + "; it must be in PEM and have no password");
   if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1)
-    return refuse(what, files.key,
+    return reject(what, files.key,
                   fmt::format("{}; it belongs to another certificate than {}", openssl_error(), files.certificate));
   return {};
 }
@@ -75,7 +75,7 @@ Result<std::int64_t> judge(SSL_CTX& context, const TlsFiles& files) {
     if (X509_verify_cert(check.get()) != 1) {
       const char* const why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(check.get()));
       ERR_clear_error();
-      return refuse("the certificate", files.certificate,
+      return reject("the certificate", files.certificate,
                     fmt::format("{}; make one that is valid now, signed by {}, and good for TLS clients and servers",
                                 why, files.authority));
     }
@@ -103,9 +103,9 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
   X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);
 
   if (SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)
-    return refuse("the certificate of the authority", files.authority, openssl_error());
+    return reject("the certificate of the authority", files.authority, openssl_error());
   if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
-    return refuse("the certificate", files.certificate, openssl_error());
+    return reject("the certificate", files.certificate, openssl_error());
   if (const auto loaded = load_key(*context, files); !loaded) return std::unexpected(loaded.error());
   const auto expiry_s = judge(*context, files);
   if (!expiry_s) return std::unexpected(expiry_s.error());

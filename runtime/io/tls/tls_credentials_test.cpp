@@ -17,7 +17,7 @@ using lockstep::testing::TestAuthority;
 namespace {
 
 /// Why these are refused.
-std::string refusal(const TlsFiles& files) {
+std::string rejection(const TlsFiles& files) {
   const auto loaded = TlsCredentials::load(files);
   REQUIRE_FALSE(loaded);
   CHECK(loaded.error().code == ErrorCode::usage);
@@ -50,23 +50,23 @@ TEST_CASE("what the other side would refuse is refused here, by the file's name"
   const TlsFiles good = authority.issue("good");
 
   const TlsFiles expired = authority.issue("expired", -2 * TestAuthority::day_s, -TestAuthority::day_s);
-  CHECK(says(refusal(expired), expired.certificate + ": certificate has expired"));
-  CHECK(says(refusal(authority.issue("early", TestAuthority::day_s)), "not yet valid"));
+  CHECK(says(rejection(expired), expired.certificate + ": certificate has expired"));
+  CHECK(says(rejection(authority.issue("early", TestAuthority::day_s)), "not yet valid"));
   TlsFiles foreign = stranger.issue("foreign");
   foreign.authority = good.authority;
-  CHECK(says(refusal(foreign), foreign.certificate + ": unable to get"));
+  CHECK(says(rejection(foreign), foreign.certificate + ": unable to get"));
 
   TlsFiles mixed = good;
   mixed.key = authority.issue("other").key;
-  CHECK(says(refusal(mixed), "belongs to another certificate than " + good.certificate));
+  CHECK(says(rejection(mixed), "belongs to another certificate than " + good.certificate));
   TlsFiles swapped = good;
   swapped.certificate = good.key;
-  CHECK(says(refusal(swapped), "the certificate " + good.key + ": no start line"));
+  CHECK(says(rejection(swapped), "the certificate " + good.key + ": no start line"));
   for (std::string TlsFiles::* const file : {&TlsFiles::certificate, &TlsFiles::key, &TlsFiles::authority}) {
     TlsFiles missing = good;
     missing.*file += ".not";
-    CHECK(says(refusal(missing), missing.*file + ": "));
+    CHECK(says(rejection(missing), missing.*file + ": "));
   }
   ::chmod(good.key.c_str(), 0640);
-  CHECK(says(refusal(good), "chmod 600"));
+  CHECK(says(rejection(good), "chmod 600"));
 }

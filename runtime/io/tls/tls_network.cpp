@@ -50,7 +50,7 @@ struct TlsNetwork::Session {
   };
   std::unique_ptr<SSL, Free> ssl;
   bool heard = false;    ///< anything at all
-  bool greeted = false;  ///< it was dialled, and has been sent the beginning of a handshake
+  bool handshake_done = false;  ///< it was dialled, and has been sent the beginning of a handshake
   bool left = false;     ///< its owner has closed it
   std::string fault;     ///< why it is being ended here; empty: it is not
 
@@ -117,7 +117,7 @@ void TlsNetwork::take(const NetworkEvent& event) {
   if (event.kind == NetworkEventKind::sent) return finish_send(event.connection, *session);
   if (event.kind == NetworkEventKind::received) return decrypt(event.connection, *session, event.data);
   events_.push_back(event);
-  session->greeted = true;
+  session->handshake_done = true;
   SSL_do_handshake(session->ssl.get());
   push(event.connection, *session);
 }
@@ -204,7 +204,7 @@ void TlsNetwork::end(const NetworkEvent& event) {
   const auto found = sessions_.find(event.connection);
   LOCKSTEP_ASSERT(found != sessions_.end(), "an end of a connection that was never announced");
   Session& session = *found->second;
-  if (session.fault.empty() && !session.left && session.greeted && !session.heard)
+  if (session.fault.empty() && !session.left && session.handshake_done && !session.heard)
     session.fault =
         fmt::format("it ended the connection at the first word of TLS: perhaps it talks without; {}", everybody);
   NetworkEvent& told = events_.emplace_back(event);

@@ -82,8 +82,8 @@ struct Pair {
     return *(tls[node] = std::make_unique<TlsNetwork>(plain, *credentials));
   }
   template <class Condition>
-  bool wait(Condition holds, int turns = 20'000) {
-    for (; turns > 0; --turns) {
+  bool wait(Condition holds, int iterations = 20'000) {
+    for (; iterations > 0; --iterations) {
       if (holds()) return true;
       dialler->poll();
       acceptor->poll();
@@ -130,15 +130,15 @@ TEST_CASE("what two sides say arrives whole, and each send is reported once, whe
     pair.connect(&nodes.one, &nodes.two);
     REQUIRE(pair.wait_open());
     const std::string question = random_text(3'000'000, seed);
-    const std::string answer = random_text(seed, seed);
+    const std::string reply = random_text(seed, seed);
     pair.dialler->send(question);  // before the handshake is over
-    pair.acceptor->send(answer);
+    pair.acceptor->send(reply);
     CHECK(pair.dialler->sent == 0);
     REQUIRE(pair.wait([&] { return pair.dialler->sent == 1 && pair.acceptor->sent == 1; }));
     REQUIRE(pair.wait([&] { return pair.acceptor->received.size() == question.size(); }));
-    REQUIRE(pair.wait([&] { return pair.dialler->received.size() == answer.size(); }));
+    REQUIRE(pair.wait([&] { return pair.dialler->received.size() == reply.size(); }));
     CHECK(pair.acceptor->received == question);
-    CHECK(pair.dialler->received == answer);
+    CHECK(pair.dialler->received == reply);
     pair.dialler->network.close(pair.dialler->id);
     REQUIRE(pair.wait_closed());
     CHECK(pair.dialler->sent == 1);
@@ -165,10 +165,10 @@ TEST_CASE("a connection outlives its keys") {
 
 TEST_CASE("whom another authority signed is not talked to, and both sides say why") {
   const Nodes nodes;
-  for (const bool stranger_dials : {false, true}) {
-    CAPTURE(stranger_dials);
+  for (const bool unknown_peer_dials : {false, true}) {
+    CAPTURE(unknown_peer_dials);
     Pair pair;
-    pair.connect(stranger_dials ? &nodes.stranger : &nodes.one, stranger_dials ? &nodes.two : &nodes.stranger);
+    pair.connect(unknown_peer_dials ? &nodes.stranger : &nodes.one, unknown_peer_dials ? &nodes.two : &nodes.stranger);
     REQUIRE(pair.wait_open());
     pair.dialler->send("a secret");
     pair.acceptor->send("another");
@@ -255,14 +255,14 @@ TEST_CASE("a connection that its owner has closed says nothing more, though ther
     dialler.poll();
     clock.advance(1'000'000);
   };
-  for (int turns = 0; turns < 20; ++turns) turn();
+  for (int iterations = 0; iterations < 20; ++iterations) turn();
   REQUIRE(acceptor.open);
   dialler.send("too late");
   acceptor.send("too late");
   clock.advance(10'000'000);
   CHECK(split.first().poll().empty());  // which gathers for both
   there.close(acceptor.id);
-  for (int turns = 0; turns < 20; ++turns) turn();
+  for (int iterations = 0; iterations < 20; ++iterations) turn();
   CHECK(acceptor.received.empty());
   CHECK(acceptor.sent == 0);
   CHECK(acceptor.closed);
@@ -281,13 +281,13 @@ TEST_CASE("over real sockets, pausing and resuming at random keeps both streams 
     End dialler(here);
     REQUIRE(here.connect(*at));
     const std::string said = random_text(4 << 20, 1);
-    const std::string answered = random_text(1 << 20, 2);
+    const std::string replied = random_text(1 << 20, 2);
     std::mt19937 random(3);
     SystemClock clock;
     const std::int64_t until_ns = clock.steady_ns() + 60'000'000'000;
     bool paused = false;
     const auto is_done = [&] {
-      return acceptor.received.size() == said.size() && dialler.received.size() == answered.size() &&
+      return acceptor.received.size() == said.size() && dialler.received.size() == replied.size() &&
              dialler.sent == 1 && acceptor.sent == 1;
     };
     while (!is_done() && clock.steady_ns() < until_ns) {
@@ -301,11 +301,11 @@ TEST_CASE("over real sockets, pausing and resuming at random keeps both streams 
       dialler.poll();
       if (paused) CHECK(acceptor.received.size() == before);
       if (dialler.open && dialler.in_flight.empty()) dialler.send(said);
-      if (acceptor.open && acceptor.in_flight.empty()) acceptor.send(answered);
+      if (acceptor.open && acceptor.in_flight.empty()) acceptor.send(replied);
       for (const auto& reactor : reactors) reactor->wait(100'000);
     }
     REQUIRE(is_done());
     CHECK(acceptor.received == said);
-    CHECK(dialler.received == answered);
+    CHECK(dialler.received == replied);
   });
 }

@@ -16,7 +16,7 @@ BufferRing::~BufferRing() {
   if (ring_ != nullptr) ::munmap(ring_, mapped_bytes_);
 }
 
-Result<void> BufferRing::open(Ring& ring, ReceiveBuffers& buffers, std::uint16_t group) {
+Result<void> BufferRing::open(IoUring& ring, ReceiveBuffers& buffers, std::uint16_t group) {
   LOCKSTEP_ASSERT(ring_ == nullptr, "a buffer ring is opened once");
   const std::uint32_t count = buffers.count();
   if (!std::has_single_bit(count) || count > 32768)

@@ -11,7 +11,7 @@
 
 #include "base/error.hpp"
 #include "runtime/io/receive_buffers.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 
 namespace lockstep::io {
 
@@ -23,7 +23,7 @@ class BufferRing {
   BufferRing& operator=(const BufferRing&) = delete;
 
   /// Registers as `group` and gives all of `buffers`. Their count is a power of two up to 32768.
-  [[nodiscard]] Result<void> open(Ring& ring, ReceiveBuffers& buffers, std::uint16_t group);
+  [[nodiscard]] Result<void> open(IoUring& ring, ReceiveBuffers& buffers, std::uint16_t group);
 
   [[nodiscard]] std::uint16_t group() const { return group_; }
   /// Buffers the kernel can fill now.

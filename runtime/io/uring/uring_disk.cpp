@@ -7,7 +7,7 @@
 
 namespace lockstep::io {
 
-UringDisk::UringDisk(Ring& ring, const std::function<void()>& notify)
+UringDisk::UringDisk(IoUring& ring, const std::function<void()>& notify)
     : ring_(ring), background_("lockstep-disk", 1, notify) {}
 
 void UringDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {

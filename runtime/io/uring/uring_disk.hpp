@@ -11,14 +11,14 @@
 #include "journal/disk/posix_files.hpp"
 #include "runtime/io/disk_operations.hpp"
 #include "runtime/io/epoll/disk_threads.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 
 namespace lockstep::io {
 
 class UringDisk final : public PosixFiles {
  public:
   /// `notify` ends the owner's sleep; it is called on the helper thread after each background completion.
-  UringDisk(Ring& ring, const std::function<void()>& notify);
+  UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }
   void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) override;
@@ -34,7 +34,7 @@ class UringDisk final : public PosixFiles {
   [[nodiscard]] std::uint32_t in_flight() const { return operations_.in_flight(); }
 
  private:
-  Ring& ring_;
+  IoUring& ring_;
   DiskOperations operations_;
   std::vector<DiskCompletion> gathered_;
   std::vector<DiskCompletion> handed_out_;

@@ -25,7 +25,7 @@ bool goes_on(const RingCompletion& completion) {
 
 }  // namespace
 
-UringNetwork::UringNetwork(Ring& ring, const ReactorOptions& options, ReactorCounts& counts)
+UringNetwork::UringNetwork(IoUring& ring, const ReactorOptions& options, ReactorCounts& counts)
     : ring_(ring), options_(options), counts_(counts), connections_(options.max_connections) {}
 
 UringNetwork::~UringNetwork() {
@@ -123,7 +123,7 @@ void UringNetwork::on_accept(const RingCompletion& completion) {
 
 void UringNetwork::add_connection(int fd, std::uint32_t listener) {
   if (listeners_[listener].stopping || connections_.full()) {
-    if (!listeners_[listener].stopping) counts_.refused_connections.add();
+    if (!listeners_[listener].stopping) counts_.rejected_connections.add();
     ::close(fd);
     return;
   }

@@ -26,7 +26,7 @@
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/reactor_counts.hpp"
 #include "runtime/io/receive_buffers.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::io {
@@ -34,7 +34,7 @@ namespace lockstep::io {
 class UringNetwork final : public Network {
  public:
   /// `ring` outlives the use of this, but is closed before this is destroyed.
-  UringNetwork(Ring& ring, const ReactorOptions& options, ReactorCounts& counts);
+  UringNetwork(IoUring& ring, const ReactorOptions& options, ReactorCounts& counts);
   ~UringNetwork() override;
   UringNetwork(const UringNetwork&) = delete;
   UringNetwork& operator=(const UringNetwork&) = delete;
@@ -91,7 +91,7 @@ class UringNetwork final : public Network {
   /// One thing less is outstanding; true when the connection is ending, and thereby perhaps gone.
   bool settle(std::uint32_t slot);
 
-  Ring& ring_;
+  IoUring& ring_;
   const ReactorOptions options_;
   ReactorCounts& counts_;
   ConnectionTable<Connection> connections_;

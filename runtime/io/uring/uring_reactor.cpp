@@ -13,7 +13,7 @@ namespace {
 
 // The kernel runs at most 20 deferred items per enter (since Linux 6.13). A turn goes on while its rounds come that
 // full, but not for ever; an enter for the odd late completion would cost more than it brings.
-constexpr int rounds_per_turn = 16;
+constexpr int rounds_per_poll = 16;
 constexpr int full_round = 16;
 
 }  // namespace
@@ -75,7 +75,7 @@ void UringReactor::dispatch(const RingCompletion& completion) {
 int UringReactor::turn() {
   bind_owner();
   int seen = 0;
-  for (int round = 0; round < rounds_per_turn; ++round) {
+  for (int round = 0; round < rounds_per_poll; ++round) {
     network_.prepare();
     ring_.submit_and_gather();
     const int reaped = ring_.reap([this](const RingCompletion& completion) { dispatch(completion); });

@@ -8,7 +8,7 @@
 
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/reactor_counts.hpp"
-#include "runtime/io/uring/ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/uring/uring_disk.hpp"
 #include "runtime/io/uring/uring_network.hpp"
 #include "runtime/io/waker.hpp"
@@ -41,7 +41,7 @@ class UringReactor final : public Reactor {
   ReactorCounts counts_;
   Waker waker_;
   std::uint64_t wake_count_ = 0;  ///< the kernel writes the eventfd's value here
-  Ring ring_;
+  IoUring ring_;
   UringNetwork network_;
   UringDisk disk_;
 };

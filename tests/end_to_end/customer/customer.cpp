@@ -34,9 +34,9 @@ lockstep::Ref<bank::Branch> branch_of(std::uint64_t account) {
   return lockstep::ref<bank::Branch>(account % bank::branches);
 }
 
-class Customer {
+class TestClient {
  public:
-  Customer(lockstep::Client client, std::uint64_t requests)
+  TestClient(lockstep::Client client, std::uint64_t requests)
       : client_(std::move(client)), requests_(requests), deposits_(deposit_accounts) {}
 
   void run() {
@@ -79,22 +79,22 @@ class Customer {
   void collect() {
     const Pending oldest = pending_.front();
     pending_.pop_front();
-    const auto answer = client_.collect(oldest.number);
-    if (!answer) give_up(fmt::format("request {}: {}", oldest.number, answer.error().message));
+    const auto reply = client_.collect(oldest.number);
+    if (!reply) give_up(fmt::format("request {}: {}", oldest.number, reply.error().message));
     if (oldest.balance == 0) {
-      if (answer->as<bank::Transferred>() == nullptr) give_up("a transfer was not answered as one");
+      if (reply->as<bank::Transferred>() == nullptr) give_up("a transfer was not answered as one");
       return;
     }
-    const auto* const balance = answer->as<bank::Balance>();
+    const auto* const balance = reply->as<bank::Balance>();
     if (balance == nullptr) give_up("a deposit was not answered as one");
     if (balance->amount() != oldest.balance)
       give_up(fmt::format("deposit {} of account {} led to a balance of {}", oldest.balance, oldest.account,
                           balance->amount()));
   }
   std::int64_t balance_of(std::uint64_t account) {
-    const auto answer = client_.request<bank::GetBalance>(branch_of(account), account);
-    if (!answer || answer->as<bank::Balance>() == nullptr) give_up("a balance was not told");
-    return answer->as<bank::Balance>()->amount();
+    const auto reply = client_.request<bank::GetBalance>(branch_of(account), account);
+    if (!reply || reply->as<bank::Balance>() == nullptr) give_up("a balance was not told");
+    return reply->as<bank::Balance>()->amount();
   }
   void check() {
     for (std::uint64_t account = 0; account < deposit_accounts; ++account) {
@@ -125,5 +125,5 @@ int main(int argc, char** argv) {
   options.request_timeout = std::chrono::seconds(60);
   auto client = lockstep::Client::connect(options);
   if (!client) give_up(client.error().message);
-  Customer(std::move(*client), std::stoull(argv[2])).run();
+  TestClient(std::move(*client), std::stoull(argv[2])).run();
 }

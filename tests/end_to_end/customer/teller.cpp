@@ -83,20 +83,20 @@ struct Operation {
 };
 
 /// `result` as JSON.
-void note(std::size_t customer, const Operation& operation, std::string_view outcome, std::string_view result) {
+void note(std::size_t test_client, const Operation& operation, std::string_view outcome, std::string_view result) {
   static std::mutex mutex;
   const std::scoped_lock lock(mutex);
   fmt::print(R"({{"client": "{}", "kind": "{}", "account": {}, "to": {}, "amount": {}, "invoked_ns": {}, )"
              R"("completed_ns": {}, "outcome": "{}", "result": {}}})"
              "\n",
-             customer, operation.kind, operation.account, operation.to, operation.amount, operation.invoked_ns,
+             test_client, operation.kind, operation.account, operation.to, operation.amount, operation.invoked_ns,
              now_ns(), outcome, result);
   std::fflush(stdout);
 }
 
-class Customer {
+class TestClient {
  public:
-  Customer(std::size_t number, const lockstep::ClientOptions& options, std::uint64_t seed)
+  TestClient(std::size_t number, const lockstep::ClientOptions& options, std::uint64_t seed)
       : number_(number), only_asks_(number == 1), client_(connect(options)), random_(seed * 1000 + number) {}
 
   void run(std::chrono::microseconds pause) {
@@ -143,23 +143,23 @@ class Customer {
     const InFlight oldest = in_flight_.front();
     in_flight_.pop_front();
     for (;;) {
-      const auto answer = client_.collect(oldest.number);
-      if (answer) return note(number_, oldest.operation, "ok", result_of(*answer));
-      if (may_be_tried_again(answer.error())) continue;         // it is still in flight
-      if (answer.error().trap == lockstep::TrapKind::no_actor)  // a query makes none: nobody has been there yet
+      const auto reply = client_.collect(oldest.number);
+      if (reply) return note(number_, oldest.operation, "ok", result_of(*reply));
+      if (may_be_tried_again(reply.error())) continue;         // it is still in flight
+      if (reply.error().trap == lockstep::TrapKind::no_actor)  // a query makes none: nobody has been there yet
         return note(number_, oldest.operation, "ok", "0");
-      if (answer.error().kind != lockstep::ClientError::Kind::unknown)
-        give_up(fmt::format("a {} was answered: {}", oldest.operation.kind, answer.error().message));
+      if (reply.error().kind != lockstep::ClientError::Kind::unknown)
+        give_up(fmt::format("a {} was answered: {}", oldest.operation.kind, reply.error().message));
       return note(number_, oldest.operation, "unknown", "null");
     }
   }
   static bool may_be_tried_again(const lockstep::ClientError& error) {
     return error.kind == lockstep::ClientError::Kind::timeout || error.kind == lockstep::ClientError::Kind::closed;
   }
-  static std::string result_of(const lockstep::Answer& answer) {
-    if (const auto* const balance = answer.as<bank::Balance>()) return fmt::format("{}", balance->amount());
-    if (answer.as<bank::Transferred>() != nullptr) return "\"done\"";
-    const auto* const rejected = answer.as<bank::Rejected>();
+  static std::string result_of(const lockstep::Reply& reply) {
+    if (const auto* const balance = reply.as<bank::Balance>()) return fmt::format("{}", balance->amount());
+    if (reply.as<bank::Transferred>() != nullptr) return "\"done\"";
+    const auto* const rejected = reply.as<bank::Rejected>();
     if (rejected == nullptr || rejected->reason() != bank::Reason::InsufficientFunds)
       give_up("an answer is not one of the question");
     return "\"rejected\"";
@@ -176,9 +176,9 @@ int tell_balances(const lockstep::ClientOptions& options) {
   lockstep::Client client = connect(options);
   for (std::uint64_t account = 0; account < accounts; ++account) {
     const Operation operation{"balance", account, account, 0, now_ns()};
-    const auto answer = client.request<bank::GetBalance>(branch_of(account), account);
-    if (!answer || answer->as<bank::Balance>() == nullptr) give_up("a balance was not told");
-    note(0, operation, "ok", fmt::format("{}", answer->as<bank::Balance>()->amount()));
+    const auto reply = client.request<bank::GetBalance>(branch_of(account), account);
+    if (!reply || reply->as<bank::Balance>() == nullptr) give_up("a balance was not told");
+    note(0, operation, "ok", fmt::format("{}", reply->as<bank::Balance>()->amount()));
   }
   return 0;
 }
@@ -203,9 +203,9 @@ int main(int argc, char** argv) {
   const lockstep::ClientOptions options = options_for(arguments[0]);
   const std::uint64_t seed = std::stoull(arguments[2]);
   const std::chrono::microseconds pause(std::stoll(arguments[3]));
-  std::vector<std::thread> customers;
+  std::vector<std::thread> test_clients;
   for (std::size_t i = 1; i <= std::stoull(arguments[1]); ++i)
-    customers.emplace_back([=] { Customer(i, options, seed).run(pause); });
+    test_clients.emplace_back([=] { TestClient(i, options, seed).run(pause); });
   wait_for_sigterm(signals);
-  for (std::thread& customer : customers) customer.join();
+  for (std::thread& test_client : test_clients) test_client.join();
 }

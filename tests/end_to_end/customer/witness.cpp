@@ -37,10 +37,10 @@ bool input_has_ended() {
 }
 
 void deposit(lockstep::Client& client, std::int64_t balance) {
-  const auto answer =
+  const auto reply =
       client.request<bank::Deposit>(lockstep::ref<bank::Branch>(account % bank::branches), account, std::int64_t{1});
-  if (!answer) give_up(fmt::format("deposit {}: {}", balance, answer.error().message));
-  const auto* const reached = answer->as<bank::Balance>();
+  if (!reply) give_up(fmt::format("deposit {}: {}", balance, reply.error().message));
+  const auto* const reached = reply->as<bank::Balance>();
   if (reached == nullptr) give_up("a deposit was not answered as one");
   if (reached->amount() != balance)
     give_up(fmt::format("deposit {} led to a balance of {}", balance, reached->amount()));

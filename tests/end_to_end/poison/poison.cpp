@@ -2,7 +2,7 @@
 
 /// An actor that adds up and logs what it adds, and on two values kills its process: by a signal, or by never coming
 /// back; on another it throws. What it does then depends on its message alone, so it does it again at every restart. On
-/// one more it does what no actor may: it reads its host. POISON_MENDED stands for a program whose fault was mended.
+/// one more it does what no actor may: it reads its host. POISON_FIXED stands for a program whose fault was mended.
 
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>
@@ -36,7 +36,7 @@ struct Adder {
   void on(const Add& message, lockstep::Context& cx) {
     cx.log("adds {} to {}", message.value(), sum);
     if (message.value() == trap_value) throw std::invalid_argument("not that one");
-    if (message.value() == crash_value && std::getenv("POISON_MENDED") == nullptr) std::raise(SIGSEGV);
+    if (message.value() == crash_value && std::getenv("POISON_FIXED") == nullptr) std::raise(SIGSEGV);
     for (std::atomic<bool> again{true}; message.value() == endless_value && again.load();) {
     }
     if (message.value() == host_value && std::getenv("POISON_HOST_DIFFERS") != nullptr) ++sum;
@@ -63,9 +63,9 @@ constexpr lockstep::resp::Application resp_application{.translate = translate, .
 int print_total(const char* host, const char* port) {
   auto client = lockstep::Client::connect({.host = host, .port = static_cast<std::uint16_t>(std::stoi(port))});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;
-  const auto answer = client->query_stale<Total>(lockstep::ref<Adder>(1));
-  if (!answer) return fmt::print(stderr, "{}\n", answer.error().message), 1;
-  const auto* sum = answer->as<Sum>();
+  const auto response = client->query_stale<Total>(lockstep::ref<Adder>(1));
+  if (!response) return fmt::print(stderr, "{}\n", response.error().message), 1;
+  const auto* sum = response->as<Sum>();
   if (sum == nullptr) return 1;
   fmt::print("{}\n", sum->value());
   return 0;

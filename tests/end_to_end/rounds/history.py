@@ -8,7 +8,7 @@ import time
 from typing import Any, Optional
 
 # Outcomes. What is unknown may have taken effect, may yet, or never will; what was refused has not and will not.
-ok, refused, unknown = "ok", "refused", "unknown"
+ok, refused, unknown = "ok", "rejected", "unknown"
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "journal/read/gaps.hpp"
+
+#include <algorithm>
+#include <deque>
+
+#include "journal/read/corrupt_header.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/read/segment_scan.hpp"
+#include "journal/read/preallocated.hpp"
+
+namespace lockstep {
+namespace {
+
+class GapSearch {
+ public:
+  GapSearch(Disk& disk, const std::string& directory, const Known& known)
+      : disk_(disk), directory_(directory), hard_state_(known.state), anchors_(known.anchors), segment_(disk) {}
+
+  Result<std::vector<Gap>> run();
+
+ private:
+  [[nodiscard]] std::string path_of(std::uint64_t id) const { return directory_ + "/" + segment_name(id); }
+  Result<void> check_origin(const std::vector<std::uint64_t>& ids);
+  Result<void> search(std::uint64_t id, bool last);
+  Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
+  /// Takes a sound block into the history, closing a hole before it; false when it does not belong there.
+  bool take(std::uint64_t id, const BlockExamination& block);
+  [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
+  void note_committed(std::uint64_t id, const BlockHeader& header);
+  void open_gap(std::uint64_t id, std::string_view cause);
+  void close_gap(const JournalPosition& start);
+  void doubt_the_end();
+
+  Disk& disk_;
+  const std::string& directory_;
+  HardState hard_state_;  ///< as it is known, which the hash log may tell more of
+  std::array<Anchor, 3> anchors_;
+  BlockStream segment_;
+  std::optional<JournalPosition> position_;  ///< nothing before the first block of a pruned journal
+  bool sealed_ = true;                       ///< the last segment walked has its SEAL; true before the first
+  bool is_end_ambiguous_ = false;            ///< of the last segment, and no hole by itself
+  struct Place {
+    std::uint64_t segment_id = 0;
+    JournalPosition position;
+  };
+  std::deque<Place> uncommitted_;  ///< where batches ended that may still be taken back, ascending
+  Place committed_;                ///< and the last that may not
+  std::uint64_t commit_index_ = 0;
+  std::optional<Gap> open_;
+  std::vector<Gap> gaps_;
+};
+
+void GapSearch::open_gap(std::uint64_t id, std::string_view cause) {
+  if (open_) return;
+  open_ = Gap{.segment_id = id,
+               .before = position_.value_or(JournalPosition{}),
+               .chain = std::nullopt,
+               .committed = committed_.position,
+               .committed_segment_id = committed_.segment_id,
+               .cause = std::string(cause)};
+}
+
+void GapSearch::close_gap(const JournalPosition& start) {
+  open_->last_index = start.index;
+  open_->chain = start.chain;
+  gaps_.push_back(*std::exchange(open_, std::nullopt));
+  uncommitted_.clear();  // the hole may hide that they were taken back
+}
+
+/// What a block calls committed is the history up to that block, and never taken back behind it.
+void GapSearch::note_committed(std::uint64_t id, const BlockHeader& header) {
+  const bool is_batch = header.type == BlockType::batch;
+  const std::uint64_t kept = position_->index - (is_batch ? 1 : 0);
+  while (!uncommitted_.empty() && uncommitted_.back().position.index > kept) uncommitted_.pop_back();
+  if (is_batch) uncommitted_.push_back({id, *position_});
+  commit_index_ = std::max(commit_index_, header.commit_index);
+  for (; !uncommitted_.empty() && uncommitted_.front().position.index <= commit_index_; uncommitted_.pop_front())
+    committed_ = uncommitted_.front();
+}
+
+bool GapSearch::take(std::uint64_t id, const BlockExamination& block) {
+  const BlockHeader& header = *block.header;
+  if (is_ignorable(header.type)) return true;
+  const JournalPosition start = position_before(header);
+  if (!position_ && !open_) position_ = start;
+  if (position_) {
+    const bool follows = !open_ && !continuity_defect(*position_, header);
+    const bool behind =
+        start.index > position_->index || (start.index == position_->index && start.chain == position_->chain && open_);
+    if (!follows && !behind) return false;
+    if (!follows) open_gap(id, "batches are missing before this block");
+  }
+  if (open_) close_gap(start);
+  position_ = position_following(start, block);
+  meet(anchors_, *position_);
+  if (header.type == BlockType::batch && !gaps_.empty() && gaps_.back().term_after == 0)
+    gaps_.back().term_after = header.term;
+  note_committed(id, header);
+  return true;
+}
+
+/// Nothing is missing, and yet it is not the history that was known: its end lost an election, and the order that took
+/// it back is gone. What was committed is not in doubt.
+void GapSearch::doubt_the_end() {
+  const auto is_of_the_end = [&](const Anchor& anchor) {
+    return anchor.is_contradicted() && anchor.index > committed_.position.index;
+  };
+  if (committed_.position.index == 0 || std::ranges::none_of(anchors_, is_of_the_end)) return;
+  position_ = committed_.position;
+  open_gap(committed_.segment_id, "what follows is of another history than was known");
+}
+
+TailClass GapSearch::tail_from_here(const BlockExamination& bad) {
+  ScanContext context;
+  context.durable_index = known_durable(hard_state_);
+  context.begins_journal = !position_;
+  return judge_end(segment_, bad, position_.value_or(JournalPosition{}), context).tail;
+}
+
+Result<void> GapSearch::walk(std::uint64_t id, bool last, std::size_t gaps_before) {
+  sealed_ = false;
+  for (;;) {
+    BlockExamination block = segment_.examine();
+    if (auto error = unusable(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
+      return std::unexpected(std::move(*error));
+    if (block.verdict == BlockVerdict::valid) {
+      if (take(id, block)) {
+        const bool sealed = block.header->type == BlockType::seal;
+        segment_.accept(block);
+        sealed_ = sealed;
+        if (sealed) return {};
+        continue;
+      }
+      block.cause = "the block does not belong here";
+    }
+    const TailClass tail = last && !open_ ? tail_from_here(block) : TailClass::corrupt;
+    const bool is_doubted = tail == TailClass::ambiguous && gaps_.size() > gaps_before;
+    is_end_ambiguous_ = tail == TailClass::ambiguous;
+    if (tail != TailClass::corrupt && !is_doubted) return {};
+    open_gap(id, block.cause);
+    open_->is_doubted = is_doubted;
+    if (is_doubted) return {};
+    if (!segment_.resume_after()) return {};
+  }
+}
+
+Result<void> GapSearch::search(std::uint64_t id, bool last) {
+  const std::size_t gaps_before = gaps_.size();
+  if (!open_past_header(segment_, disk_, directory_, id, hard_state_)) {
+    open_gap(id, "the segment is missing");
+    return {};
+  }
+  const SegmentHeader& header = segment_.header();
+  if (const auto& defect = segment_.header_defect()) {
+    if (!segment_.header_known()) {
+      open_gap(id, defect->cause);
+      return {};
+    }
+    const JournalPosition at = position_.value_or(JournalPosition{});
+    gaps_.push_back({.segment_id = id,
+                      .before = at,
+                      .last_index = at.index,
+                      .chain = at.chain,
+                      .committed = committed_.position,
+                      .committed_segment_id = committed_.segment_id,
+                      .cause = std::string(defect->cause),
+                      .header = segment_.header_restored() ? Gap::Header::restored : Gap::Header::derived});
+  }
+  if (header.segment_id != id) {
+    open_gap(id, "its header names another segment");
+    return {};
+  }
+  return walk(id, last, gaps_before);
+}
+
+Result<void> GapSearch::check_origin(const std::vector<std::uint64_t>& ids) {
+  for (const std::uint64_t id : ids) {
+    if (auto opened = segment_.open(path_of(id)); !opened) return opened;
+    if (auto error = foreign(segment_, hard_state_)) return std::unexpected(std::move(*error));
+  }
+  return {};
+}
+
+Result<std::vector<Gap>> GapSearch::run() {
+  auto files = list_journal(disk_, directory_);
+  if (!files) return std::unexpected(files.error());
+  std::vector<std::uint64_t>& ids = files->segments;
+  std::erase_if(ids, [&](std::uint64_t id) { return id < hard_state_.oldest_segment_id; });
+  if (hard_state_.oldest_segment_id == 1) position_ = JournalPosition{};
+  if (auto checked = check_origin(ids); !checked) return std::unexpected(checked.error());
+  const auto used = count_used(disk_, directory_, ids, hard_state_);
+  if (!used) return std::unexpected(used.error());
+  const std::uint64_t last_used = *used == 0 ? hard_state_.oldest_segment_id - 1 : ids[*used - 1];
+  for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
+    if (auto searched = search(id, id == last_used); !searched) return std::unexpected(searched.error());
+  // What is gone behind a SEAL may have been used.
+  const std::uint64_t next = last_used + 1;
+  const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
+  if (is_next_missing && sealed_) {
+    open_gap(next, "the segment is missing");
+  } else if (is_next_missing && is_end_ambiguous_ && !open_) {
+    open_gap(last_used, "its end is missing, and the segment behind it");
+    open_->is_doubted = true;
+  }
+  if (sealed_ && known_durable(hard_state_) > position_.value_or(JournalPosition{}).index)
+    open_gap(next, "nothing is left of its blocks");
+  if (gaps_.empty() && !open_) doubt_the_end();
+  if (open_) {
+    const std::uint64_t behind = segment_.scan_after().highest_index;
+    open_->last_index = std::max({known_durable(hard_state_), behind, open_->before.index + 1});
+    gaps_.push_back(*open_);
+  }
+  return std::move(gaps_);
+}
+
+}  // namespace
+
+Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory) {
+  const auto hard_state = look_at_hard_state(disk, directory);
+  if (!hard_state) return std::unexpected(hard_state.error());
+  const auto known = look_at_known(disk, directory, *hard_state);
+  if (!known) return std::unexpected(known.error());
+  return GapSearch(disk, directory, *known).run();
+}
+
+}  // namespace lockstep

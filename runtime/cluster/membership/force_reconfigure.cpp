@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/membership/force_reconfigure.hpp"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "journal/write/append_record.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/write/recovery.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
+#include "journal/snapshot/snapshots.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/cluster/stored_log.hpp"
+#include "runtime/io/endpoint.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// What can be seen before anything is changed.
+Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
+  const std::string& directory = request.directory;
+  const auto fence = look_for_fence(disk, directory);
+  if (!fence) return std::unexpected(fence.error());
+  if (*fence)
+    return fail(ErrorCode::diverged,
+                fmt::format("{0}: this member's state was not the majority's at batch {1}. Take another member's "
+                            "directory if there is one; else run 'lockstep cluster unfence --data {0}' first",
+                            directory, (*fence)->batch));
+  const auto state = look_at_hard_state(disk, directory);
+  if (!state) return std::unexpected(state.error());
+  if (state->replica_id == 0)
+    return fail(ErrorCode::usage,
+                fmt::format("{}: of a node that stands alone: there is nobody it would have to do without", directory));
+  if (state->recovery_target_index == unknown_recovery_target)
+    return fail(ErrorCode::usage, fmt::format("{}: of a member that had not caught up; take another's", directory));
+  if (state->recovery_state != RecoveryState::normal && !request.accept_tail)
+    return fail(
+        ErrorCode::ambiguous,
+        fmt::format("{}: the end of its journal was damaged, and up to batch {} it may have acknowledged what it "
+                    "lacks. Take another member's directory if there is one; else --accept-tail gives that up",
+                    directory, state->recovery_target_index));
+  return {};
+}
+
+Result<StoredLog> read_log(Disk& disk, const std::string& directory, const HardState& state) {
+  const auto choice = choose_snapshot(disk, directory);
+  if (!choice) return std::unexpected(choice.error());
+  return read_stored_log(disk, directory, state, choice->snapshot ? &*choice->snapshot : nullptr);
+}
+
+/// What the last batch was written by: the next one has to say the same, or no other member would take it.
+Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& directory, std::uint64_t last_batch) {
+  auto reader = JournalReader::open(disk, directory, last_batch);
+  if (!reader) return std::unexpected(reader.error());
+  const auto batch = reader->next();
+  if (!batch) return std::unexpected(batch.error());
+  if (!*batch)
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: it holds a snapshot and no batch behind it; take another member's directory, or begin "
+                            "anew with a node that stands alone ('lockstep snapshot restore')",
+                            directory));
+  const auto schema = reader->schema((*batch)->header->schema_id);
+  return std::vector<std::byte>(schema.begin(), schema.end());
+}
+
+}  // namespace
+
+Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request, std::vector<Finding>* findings) {
+  const std::string& directory = request.directory;
+  if (!request.address.empty())
+    if (const auto address = parse_endpoint(request.address); !address) return std::unexpected(address.error());
+  // What was decided before is done first, as a start does it: else it would undo this.
+  if (auto installed = carry_out_install(disk, directory); !installed) return std::unexpected(installed.error());
+  auto recovered = recover(disk,
+                           {.directory = directory,
+                            .create = false,
+                            .accept_tail = request.accept_tail,
+                            .consent = [&](bool) { return check_member(disk, request); }},
+                           findings);
+  if (!recovered) return std::unexpected(recovered.error());
+  HardState state = recovered->hard_state.value();
+  const auto log = read_log(disk, directory, state);
+  if (!log) return std::unexpected(log.error());
+  const MembershipHistory history(log->state);
+  const auto self = static_cast<consensus::NodeId>(state.replica_id);
+  const consensus::Member* const known =
+      history.newest() == nullptr ? nullptr : consensus::find_member(history.newest()->membership, self);
+  if (known == nullptr)
+    return fail(ErrorCode::usage, fmt::format("{}: node {} is no member by its own log; take the directory of one that "
+                                              "was",
+                                              directory, self));
+  const auto schema = last_schema(disk, directory, recovered->position.index);
+  if (!schema) return std::unexpected(schema.error());
+
+  ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};
+  for (const consensus::Member& member : history.newest()->membership)
+    if (member.id != self) reconfigured.left_out.push_back(member.id);
+  // A term of its own, so that nothing another member still has can be taken for a part of this log.
+  state.term = log->state.vote.term + 1;
+  state.voted_for = stored_vote(self);
+  state.recovery_state = RecoveryState::normal;
+  state.recovery_target_index = 0;
+  if (auto stored = recovered->hard_state.store(state); !stored) return std::unexpected(stored.error());
+  const auto batch = append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
+                                   encode({reconfigured.member}), request.now_ns, *schema, {}, state.term);
+  if (!batch) return std::unexpected(batch.error());
+  reconfigured.batch = batch->index;
+  return reconfigured;
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/membership/force_reconfigure.hpp"
+
+#include <doctest/doctest.h>
+
+#include "journal/write/append_record.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/testing/memory_disk.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/log_entry.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/cluster/stored_log.hpp"
+
+using namespace lockstep;
+using namespace lockstep::cluster;
+
+namespace {
+
+const std::string directory = "data";
+const std::string schema_text(300, 's');
+const auto schema = std::as_bytes(std::span(schema_text));
+
+/// Leaves the directory of a stopped member of three, whose log has the members and a batch of term 4.
+void make_member(MemoryDisk& disk, std::uint64_t node) {
+  const consensus::Membership three{{1, "10.0.0.1:7100"}, {2, "10.0.0.2:7100"}, {3, "10.0.0.3:7100"}};
+  for (const std::uint64_t term : {1U, 4U}) {
+    auto recovered = recover(disk, {.directory = directory, .replica_id = node, .cluster = true, .seed = term});
+    REQUIRE(recovered);
+    HardState state = recovered->hard_state.value();
+    state.term = term;
+    REQUIRE(recovered->hard_state.store(state));
+    const RecordHeader record{.kind = term == 1 ? RecordKind::membership : RecordKind::barrier};
+    REQUIRE(append_record(disk, std::move(*recovered), record, term == 1 ? encode(three) : std::vector<std::byte>{}, 10,
+                          schema, {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, term));
+  }
+}
+
+StoredLog log_of(MemoryDisk& disk) {
+  const auto state = look_at_hard_state(disk, directory);
+  REQUIRE(state);
+  auto log = read_stored_log(disk, directory, *state, nullptr);
+  REQUIRE_MESSAGE(log, log.error().message);
+  return std::move(*log);
+}
+
+ErrorCode rejection_of(MemoryDisk& disk, ForceReconfigureRequest request) {
+  request.directory = directory;
+  std::vector<Finding> findings;
+  const auto rejected = force_reconfigure(disk, request, &findings);
+  REQUIRE_FALSE(rejected);
+  return rejected.error().code;
+}
+
+}  // namespace
+
+TEST_CASE("a rescued member is the only one, in a term of its own, behind all that its log has") {
+  MemoryDisk disk;
+  make_member(disk, 2);
+  std::vector<Finding> findings;
+  const auto reconfigured = force_reconfigure(disk, {.directory = directory, .address = "", .now_ns = 5}, &findings);
+  REQUIRE_MESSAGE(reconfigured, reconfigured.error().message);
+  CHECK(reconfigured->member == consensus::Member{2, "10.0.0.2:7100"});
+  CHECK(reconfigured->batch == 3);
+  CHECK(reconfigured->left_out == std::vector<consensus::NodeId>{1, 3});
+  const StoredLog log = log_of(disk);
+  CHECK(log.state.vote == consensus::HardVote{5, 2});
+  REQUIRE(log.state.entries.size() == 3);
+  CHECK(log.state.entries[2].term == 5);
+  CHECK(MembershipHistory(log.state).newest()->membership == consensus::Membership{reconfigured->member});
+
+  auto reader = JournalReader::open(disk, directory, 3);
+  REQUIRE(reader);
+  const auto batch = reader->next();
+  REQUIRE((batch && *batch));
+  CHECK((*batch)->header->schema_id == schema_id_of(schema));  // else no other member would take it
+  CHECK((*batch)->header->last_time_ns == 10);                 // time does not run back
+}
+
+TEST_CASE("a member that has moved is rescued with its new address") {
+  MemoryDisk disk;
+  make_member(disk, 3);
+  std::vector<Finding> findings;
+  CHECK(rejection_of(disk, {.address = "nowhere"}) == ErrorCode::usage);
+  const auto reconfigured = force_reconfigure(disk, {.directory = directory, .address = "10.9.9.9:7100"}, &findings);
+  REQUIRE(reconfigured);
+  CHECK(MembershipHistory(log_of(disk).state).newest()->membership == consensus::Membership{{3, "10.9.9.9:7100"}});
+}
+
+TEST_CASE("what is no member's, or a member's that may not go on, is not rescued, and stays as it was") {
+  MemoryDisk disk;
+  SUBCASE("a node that stands alone") {
+    make_member(disk, 0);
+    CHECK(rejection_of(disk, {}) == ErrorCode::usage);
+  }
+  SUBCASE("a member that was removed") {
+    make_member(disk, 1);
+    REQUIRE(leave_evidence(disk, directory, "by batch 2", removal_name));
+    CHECK(rejection_of(disk, {}) == ErrorCode::incompatible);
+  }
+  SUBCASE("a member whose state was another than the others'") {
+    make_member(disk, 1);
+    REQUIRE(leave_evidence(disk, directory, first_line({2, {}})));
+    CHECK(rejection_of(disk, {}) == ErrorCode::diverged);
+  }
+  CHECK(log_of(disk).state.entries.size() == 2);
+}
+
+TEST_CASE("a member that may lack what it acknowledged is rescued only when that is accepted") {
+  MemoryDisk disk;
+  make_member(disk, 1);
+  {
+    auto file = HardStateFile::open(disk, directory);
+    REQUIRE(file);
+    HardState state = file->value();
+    state.recovery_state = RecoveryState::recovering;
+    state.recovery_target_index = 9;
+    REQUIRE(file->store(state));
+  }
+  CHECK(rejection_of(disk, {}) == ErrorCode::ambiguous);
+  std::vector<Finding> findings;
+  REQUIRE(force_reconfigure(disk, {.directory = directory, .address = "", .accept_tail = true}, &findings));
+  CHECK(log_of(disk).state.recovery_target_index == 0);
+}

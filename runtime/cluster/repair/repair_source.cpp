@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/repair/repair_source.hpp"
+
+#include <algorithm>
+#include <optional>
+#include <utility>
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// The next sound batch, whatever is damaged before it; the first damage is kept in `met`.
+std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>& met) {
+  for (;;) {
+    const auto batch = reader.next();
+    if (batch) return *batch;
+    if (!met) met = batch.error();
+    if (batch.error().code != ErrorCode::corrupt || !reader.skip_corruption().value_or(false)) return std::nullopt;
+  }
+}
+
+}  // namespace
+
+Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece standing, std::uint64_t end,
+                              std::string& body) {
+  standing.first = wanted.first;
+  BatchPieceWriter piece(standing, max_body_);
+  const bool is_proven = (wanted.flags & batch_fetch_proven) != 0;
+  const BatchFetch given{wanted.first, std::min(wanted.last, is_proven ? end : standing.committed)};
+  auto filled = given.last < given.first ? Result<void>{} : fill(peer, given, piece);
+  if (!filled && filled.error().code == ErrorCode::incomplete) {
+    piece.say_pruned();
+    filled = {};
+  }
+  body = piece.finish();
+  return filled;
+}
+
+Result<void> RepairSource::fill(consensus::NodeId peer, const BatchFetch& wanted, BatchPieceWriter& piece) {
+  auto reader = readers_.find(peer);
+  if (reader == readers_.end() || reader->second.position().index + 1 != wanted.first) {
+    auto opened = JournalReader::open(disk_, directory_, wanted.first);
+    if (!opened) return std::unexpected(opened.error());
+    reader = readers_.insert_or_assign(peer, std::move(*opened)).first;
+  }
+  std::optional<Error> met;
+  for (std::uint64_t index = wanted.first; index <= wanted.last && !piece.is_full(); ++index) {
+    const auto batch = next_valid(reader->second, met);
+    if (const auto doubt = reader->second.doubt()) {
+      if (!met) met = doubt;
+      piece.report_corruption();
+    }
+    const bool fits = batch && batch->header->index == index && piece.add({*batch, reader->second.term()});
+    if (fits) continue;
+    readers_.erase(reader);
+    break;
+  }
+  return met ? std::unexpected(*met) : Result<void>{};
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/snapshot/snapshot_retention.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <utility>
+
+#include "runtime/cluster/snapshot/snapshot_manifest.hpp"
+
+namespace lockstep::cluster {
+
+SnapshotRetention::SnapshotRetention(SnapshotControl* control, JournalWriter& writer,
+                               const std::optional<consensus::Snapshot>& newest)
+    : control_(control), writer_(writer), newest_(newest) {}
+
+Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
+                                 consensus::Update& update) {
+  if (control_ == nullptr) return 0;
+  const std::uint64_t published = control_->published.read();
+  if (published == control_->stored.read()) return 0;
+  if (storing_) {
+    if (writer_.hard_state().snapshot_index != published) return 0;
+    if (auto finished = finish(engine, now_ms, update); !finished) return std::unexpected(finished.error());
+    return 1;
+  }
+  if (agreed < published) return 0;
+  auto mark = engine.mark(published);
+  if (!mark) return 0;  // not durable yet, or not known to be applied: in some turn to come
+  SnapshotMark named = control_->mark;
+  named.term = mark->term;
+  if (newest_ && newest_->mark.index == named.previous_index) {
+    named.base = base_of(newest_->mark);
+    if (named.base.members.size() > log_base_members_bytes)
+      return fail(ErrorCode::full, fmt::format("batch {}: the names of its members take more than the {} bytes that a "
+                                               "hard state has for them; have fewer, or shorter ones",
+                                               named.base.index, log_base_members_bytes));
+  }
+  writer_.store_snapshots(named);
+  storing_ = std::move(*mark);
+  return 1;
+}
+
+Result<void> SnapshotRetention::finish(consensus::Engine& engine, std::uint64_t now_ms, consensus::Update& update) {
+  const SnapshotMark& named = control_->mark;
+  const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
+  // With the entry of the snapshot before it: who stands there is sent what is behind.
+  const consensus::Index trailing = std::min(named.index - named.previous_index + 1, trailing_limit);
+  consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
+  auto taken = engine.snapshot_taken(now_ms, snapshot, trailing, update);
+  if (!taken) return taken;
+  if (control_->keep_from_index != 0) writer_.prune(control_->keep_from_index);
+  newest_ = std::move(snapshot);
+  control_->stored.publish(named.index);
+  return {};
+}
+
+}  // namespace lockstep::cluster

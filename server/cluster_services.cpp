@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/cluster_services.hpp"
+
+#include <fmt/format.h>
+#include <sys/random.h>
+
+#include <algorithm>
+#include <array>
+#include <bit>
+#include <charconv>
+#include <utility>
+
+#include "base/assert.hpp"
+#include "base/clock.hpp"
+#include "base/log.hpp"
+#include "consensus/raft_engine.hpp"
+#include "runtime/cluster/transport/peer_addresses.hpp"
+#include "runtime/io/endpoint.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// After which a snapshot is offered again to who may never have heard of it; one that fetches it passes that over.
+constexpr std::uint32_t install_timeout_ms = 1'000;
+
+/// From when on a certificate's end is warned of.
+constexpr std::int64_t expiry_warning_days = 30;
+
+/// getrandom(2) gives up to 256 bytes whole and, once the kernel is up, at once.
+void draw_random(std::span<std::uint8_t> into) {
+  const ssize_t drawn = ::getrandom(into.data(), into.size(), 0);
+  LOCKSTEP_ASSERT(drawn == static_cast<ssize_t>(into.size()), "the kernel has no random numbers to give");
+}
+
+Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& config) {
+  if (config.cluster_certificate.empty()) return std::nullopt;
+  auto loaded =
+      io::TlsCredentials::load({config.cluster_certificate, config.cluster_certificate_key, config.cluster_authority});
+  if (!loaded) return std::unexpected(loaded.error());
+  const std::int64_t days = (loaded->expiry_s() - SystemClock().real_ns() / 1'000'000'000) / 86'400;
+  if (days < expiry_warning_days)
+    log(LogLevel::warning, "cluster",
+        "{}: it, or who signed it, expires in {} days; have a new one, and start the members anew, one after another",
+        config.cluster_certificate, days);
+  return std::optional(std::move(*loaded));
+}
+
+template <class Integer>
+bool read_number(std::string_view text, Integer& into) {
+  const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), into);
+  return error == std::errc{} && end == text.data() + text.size();
+}
+
+}  // namespace
+
+Result<consensus::Membership> parse_members(std::string_view text) {
+  consensus::Membership members;
+  while (!text.empty()) {
+    const std::size_t end = std::min(text.find(' '), text.size());
+    const std::string_view one = text.substr(0, end);
+    text.remove_prefix(std::min(end + 1, text.size()));
+    if (one.empty()) continue;
+    const std::size_t equals = one.find('=');
+    consensus::Member member;
+    if (equals == std::string_view::npos || !read_number(one.substr(0, equals), member.id))
+      return fail(ErrorCode::usage, fmt::format("[cluster] members: '{}' is not ID=ADDRESS:PORT", one));
+    member.address = one.substr(equals + 1);
+    if (const auto address = parse_endpoint(member.address); !address) return std::unexpected(address.error());
+    members.push_back(std::move(member));
+  }
+  if (const auto fault = consensus::fault_of(members); !fault.empty())
+    return fail(ErrorCode::usage, fmt::format("[cluster] members: {}", fault));
+  return members;
+}
+
+ClusterId cluster_id_of(const std::string& name) {
+  return xxh3_128(std::as_bytes(std::span(name)), 1);
+}
+
+Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config) {
+  auto members = parse_members(config.cluster_members);
+  if (!members) return std::unexpected(members.error());
+  const consensus::Member* const self = consensus::find_member(*members, config.cluster_node);
+  if (self == nullptr)
+    return fail(ErrorCode::usage,
+                fmt::format("[cluster] node is {}, which is none of the members", config.cluster_node));
+  auto key = read_cluster_key(config.cluster_key);
+  if (!key) return std::unexpected(key.error());
+  auto credentials = load_credentials(config);
+  if (!credentials) return std::unexpected(credentials.error());
+  consensus::RaftOptions options;
+  options.id = self->id;
+  options.address = self->address;
+  options.election_timeout_ms = config.election_ms;
+  options.heartbeat_ms = config.heartbeat_ms;
+  // A follower has slabs for no more.
+  options.in_flight_entries = config.batch_slabs;
+  options.install_timeout_ms = install_timeout_ms;
+  // Another at each start: two members whose first timeouts are equal would get into each other's way every time.
+  std::array<std::uint8_t, sizeof options.seed> seed{};
+  draw_random(seed);
+  options.seed = std::bit_cast<std::uint32_t>(seed);
+  auto engine = consensus::make_raft_engine(options);
+  if (!engine) return std::unexpected(engine.error());
+  std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(*members)));
+  member->begin_ = config.cluster_begin;
+  member->join_ = config.cluster_join;
+  member->cluster_id_ = cluster_id_of(config.cluster_name);
+  member->key_ = std::move(*key);
+  member->credentials_ = std::move(*credentials);
+  member->engine_ = std::move(*engine);
+  return member;
+}
+
+RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) const {
+  RecoveryOptions options;
+  options.directory = config.data;
+  options.cluster_id = cluster_id_;
+  options.replica_id = config.cluster_node;
+  options.cluster = true;
+  options.joins = join_;
+  return options;
+}
+
+Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
+  const std::string& directory = recovered.directory;
+  auto stored = read_stored_log(disk, directory, recovered.hard_state.value(), snapshot);
+  if (!stored) return std::unexpected(stored.error());
+  stored_ = std::move(*stored);
+  return check_log(directory);
+}
+
+/// Whether this node may go on by its log. One that was removed is told so by the others.
+Result<void> ClusterServices::check_log(const std::string& directory) const {
+  if (begin_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("{}: it is empty. For a new cluster set [cluster] begin = true on each of its first "
+                          "members; to come to one that runs, set join = true and add this node ('lockstep cluster "
+                          "add'). A member that has lost its disk must not go on as the one it was: it has "
+                          "forgotten how it voted",
+                          directory));
+}
+
+std::optional<std::int64_t> ClusterServices::certificate_expiry_s() const {
+  return credentials_ ? std::optional(credentials_->expiry_s()) : std::nullopt;
+}
+
+Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts) {
+  if (begins()) {
+    const consensus::HardVote vote = stored_.state.vote;
+    stored_.state = consensus::bootstrap_state(members_);
+    if (vote.term > stored_.state.vote.term) stored_.state.vote = vote;
+  }
+  // An empty log knows nobody: whoever leads dials, or is dialled, by the configuration. What such a node takes the
+  // others for does not matter to it.
+  const MembershipHistory history(stored_.state);
+  const consensus::Membership& newest = history.newest() == nullptr ? members_ : history.newest()->membership;
+  std::vector<PeerAddress> peers = peer_addresses(history, self_).peers;
+  for (const consensus::Member& member : members_)
+    if (history.newest() == nullptr && member.id != self_)
+      peers.push_back({member.id, parse_endpoint(member.address).value(), false});
+  if (auto opened = open_mesh(config, parts.network, parts.hello, std::move(peers), newest); !opened) return opened;
+  parts.sequencer.set_stamping(false);
+  std::vector<consensus::NodeId> voters;
+  for (const consensus::Member& member : newest)
+    if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
+  replicator_ = std::make_unique<Replicator>(
+      Replicator::Parts{*engine_, parts.writer, parts.pool, parts.sequencer, *mesh_, parts.disk, config.data,
+                        leadership_, CheckpointAgreement(self_, std::move(voters)), changer_, parts.snapshots,
+                        parts.is_log_only},
+      std::move(stored_.state), parts.committed);
+  return {};
+}
+
+Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
+                               std::vector<PeerAddress> peers, const consensus::Membership& newest) {
+  PeerMesh::Options options;
+  options.hello = hello;
+  options.hello.cluster_id = cluster_id_;
+  options.hello.node = config.cluster_node;
+  options.hello.build = own_build();
+  options.hello.upgrades = config.cluster_upgrade ? 1 : 0;
+  options.key = key_;
+  options.peers = std::move(peers);
+  options.max_batch_bytes = config.max_batch_bytes;
+  options.draw_nonce = draw_random;
+  if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
+  mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
+  const consensus::Member* own = consensus::find_member(newest, self_);
+  if (own == nullptr) own = consensus::find_member(members_, self_);
+  auto at = parse_endpoint(own->address);
+  if (!at) return std::unexpected(at.error());
+  auto bound = mesh_->listen(*at);
+  if (!bound) return std::unexpected(bound.error());
+  endpoint_ = *bound;
+  return {};
+}
+
+/// Who the members are, what is left of the log says as well as it can; whoever leads knows it, and dials.
+Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
+                            const PeerHello& hello) {
+  auto log = read_corrupt_log(disk, recovered.directory, recovered.hard_state.value());
+  if (!log) return std::unexpected(log.error());
+  if (log->members.empty()) log->members = members_;
+  std::vector<PeerAddress> peers;
+  for (const consensus::Member& member : log->members)
+    if (const auto at = parse_endpoint(member.address); at && member.id != self_)
+      peers.push_back({member.id, *at, member.role == consensus::MemberRole::voter});
+  if (auto opened = open_mesh(config, network, hello, std::move(peers), log->members); !opened) return opened;
+  repair_ = std::make_unique<JournalRepair>(*mesh_, disk, std::move(recovered), std::move(*log));
+  return {};
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,46 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <fmt/format.h>
+
+#include <nlohmann/json.hpp>
+#include <string>
+
+#include "base/clock.hpp"
+#include "base/log.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "runtime/cluster/membership/force_reconfigure.hpp"
+
+namespace lockstep {
+
+ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
+  PosixDisk disk;
+  std::vector<Finding> findings;
+  const auto reconfigured = cluster::force_reconfigure(disk,
+                                       {.directory = options.data,
+                                        .address = options.address,
+                                        .accept_tail = options.accept_tail,
+                                        .now_ns = SystemClock().real_ns()},
+                                       &findings);
+  for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
+  if (!reconfigured) return report(reconfigured.error());
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.cluster.rescue/1"},
+                     {"data", options.data},
+                     {"node", reconfigured->member.id},
+                     {"address", reconfigured->member.address},
+                     {"batch", reconfigured->batch},
+                     {"left_out", reconfigured->left_out}});
+    return ExitCode::equal;
+  }
+  std::string left_out;
+  for (const auto node : reconfigured->left_out) left_out += fmt::format("{}{}", left_out.empty() ? "" : ", ", node);
+  fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
+             reconfigured->member.address, reconfigured->batch);
+  if (!left_out.empty())
+    fmt::print("never start the old directories of {} again: clear them, and add the machines as new members\n",
+               left_out);
+  return ExitCode::equal;
+}
+
+}  // namespace lockstep

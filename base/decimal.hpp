@@ -7,8 +7,8 @@
 
 #include <charconv>
 #include <concepts>
-#include <memory>
 #include <cstdint>
+#include <memory>
 #include <optional>
 #include <string>
 #include <string_view>

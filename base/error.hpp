@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Error: why an operation on something outside the process failed, with context enough for an operator. Used in
-/// std::expected at boundaries; never on a hot path. `message` says what was tried, on which object (file, offset,
-/// seq, address), and what to do; `code` is what a program may decide by.
+/// Error describes a failed operation on a file, a socket or other outside input. It is returned in std::expected and
+/// is never created on the hot path.
+///
+/// `message` says what failed, on which object, and what to do. Programs branch on `code`.
 
 #include <expected>
 #include <string>
@@ -12,7 +13,7 @@
 namespace lockstep {
 
 enum class ErrorCode {
-  usage,         ///< a flag or a configuration value is not acceptable
+  usage,         ///< A flag or a configuration value is invalid.
   io,            ///< the kernel refused an operation; the message holds its errno
   corrupt,       ///< bytes at rest are damaged where they were once durable
   ambiguous,     ///< it cannot be told whether what is missing was ever acknowledged
@@ -36,4 +37,24 @@ using Result = std::expected<T, Error>;
   return std::unexpected(Error{code, std::move(message)});
 }
 
+/// Moves the value out of `result`. Unlike operator*, it lets LOCKSTEP_TRY discard the value without a warning.
+template <class T, class E>
+T take_value(std::expected<T, E>& result) {
+  return *std::move(result);
+}
+
 }  // namespace lockstep
+
+/// Evaluates an expression that returns a std::expected. On error, the enclosing function returns that error.
+/// Otherwise the macro yields the value:
+///
+///     const FileId file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
+///     LOCKSTEP_TRY(disk.sync(file));
+///
+/// It uses a statement expression, which g++ and clang support.
+#define LOCKSTEP_TRY(...)                                                             \
+  __extension__({                                                                     \
+    auto lockstep_result = (__VA_ARGS__);                                             \
+    if (!lockstep_result) return std::unexpected(std::move(lockstep_result).error()); \
+    ::lockstep::take_value(lockstep_result);                                                      \
+  })

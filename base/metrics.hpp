@@ -32,5 +32,4 @@ struct Sample {
   std::vector<std::pair<std::string, std::string>> labels;
 };
 
-
 }  // namespace lockstep

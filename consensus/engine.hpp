@@ -68,7 +68,8 @@ struct Update {
   }
 };
 
-/// StoredState::recovery_target_index of who cannot tell: a node that comes to a cluster may have been a member of it before.
+/// StoredState::recovery_target_index of who cannot tell: a node that comes to a cluster may have been a member of it
+/// before.
 inline constexpr Index unknown_recovery_target = UINT64_MAX;
 
 /// What a node finds on its disk.
@@ -96,7 +97,7 @@ struct Status {
   bool settled = false;
   NodeId transferring_to = 0;  ///< while a leader hands over, it takes no submissions
   bool installing = false;     ///< between Update::install and installed()
-  bool recovering = false;          ///< StoredState::recovery_target_index is not made good yet
+  bool recovering = false;     ///< StoredState::recovery_target_index is not made good yet
   Index commit_index = 0;      ///< never falls
   Index applied_index = 0;
   Index durable_index = 0;  ///< all up to here is on this node's disk

@@ -14,7 +14,7 @@ namespace lockstep::consensus {
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options) {
   if (options.id == 0) return fail(ErrorCode::usage, "make a cluster's engine: a node's id is greater than 0");
-  if (auto library = check_raft_library(); !library) return std::unexpected(library.error());
+  LOCKSTEP_TRY(check_raft_library());
   return std::make_unique<RaftCore>(options);
 }
 
@@ -75,8 +75,8 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
 }
 
 Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
-  if (auto valid = check_stored(state); !valid) return valid;
+  LOCKSTEP_TRY(begin_call(now_ms));
+  LOCKSTEP_TRY(check_stored(state));
   Membership newest = state.snapshot ? state.snapshot->mark.membership : Membership{};
   for (const Entry& entry : state.entries)
     if (entry.kind == EntryKind::membership) newest = entry.membership;
@@ -94,14 +94,15 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
       update.vote = state.vote;
     }
   }
-  if (auto started = start_from(state, update); !started) return started;
+  LOCKSTEP_TRY(start_from(state, update));
   return finish(update);
 }
 
 Result<void> RaftCore::start_from(const StoredState& state, Update& update) {
   vote_ = state.vote;
   recovery_target_index_ = state.recovery_target_index;
-  recovery_target_term_ = recovery_target_index_ == unknown_recovery_target ? std::numeric_limits<Term>::max() : state.vote.term;
+  recovery_target_term_ =
+      recovery_target_index_ == unknown_recovery_target ? std::numeric_limits<Term>::max() : state.vote.term;
   if (recovery_target_index_ != 0) raft_set_pre_vote(&raft_, true);
   snapshot_ = state.snapshot;
   log_.reset(state.first_index);
@@ -128,25 +129,24 @@ Result<void> RaftCore::start_from(const StoredState& state, Update& update) {
 }
 
 Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   LOCKSTEP_ASSERT(ticket <= in_flight_.newest(), "an append that was never asked for is called durable");
   const Index index = in_flight_.finish(ticket);
   if (index != 0 && (!options_.rules.clamp_in_flight || (index > raft_.last_stored && !installing_))) {
     raft_event event{};
     event.type = RAFT_PERSISTED_ENTRIES;
     event.persisted_entries.index = index;
-    if (auto done = step(event, "take note of durable entries", update); !done) return done;
+    LOCKSTEP_TRY(step(event, "take note of durable entries", update));
   }
   if (asked_to_stand_ && raft_.last_stored >= asked_to_stand_->request.last_index) {
     const AskedToStand asked = *std::exchange(asked_to_stand_, std::nullopt);
-    if (now_ms_ < asked.until_ms)
-      if (auto stood = on(asked.leader, asked.request, update); !stood) return stood;
+    if (now_ms_ < asked.until_ms) LOCKSTEP_TRY(on(asked.leader, asked.request, update));
   }
   return finish(update);
 }
 
 Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   LOCKSTEP_ASSERT(installing_.has_value(), "a snapshot is installed that was not asked for");
   snapshot_ = *std::exchange(installing_, std::nullopt);
   const SnapshotMark& mark = snapshot_->mark;
@@ -157,12 +157,12 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
   event.type = RAFT_PERSISTED_SNAPSHOT;
   event.persisted_snapshot.metadata = {mark.index, mark.term, to_raft(mark.membership), mark.membership_index};
   event.persisted_snapshot.last = true;
-  if (auto done = step(event, "take note of an installed snapshot", update); !done) return done;
+  LOCKSTEP_TRY(step(event, "take note of an installed snapshot", update));
   return finish(update);
 }
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   // Who may not stand becomes a candidate all the same, silently and without a new term: that is how libraft forgets a
   // leader, and votes again. A sole voter would lead at once.
   if (may_stand() || leads() || !is_sole_voter(membership_)) {
@@ -173,7 +173,7 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
     }
     raft_event event{};
     event.type = RAFT_TIMEOUT;
-    if (auto done = step(event, "let time pass", update); !done) return done;
+    LOCKSTEP_TRY(step(event, "let time pass", update));
   }
   return finish(update);
 }
@@ -191,14 +191,14 @@ Result<Index> RaftCore::append(std::span<const Entry> entries, const char* what,
 }
 
 Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return std::unexpected(begun.error());
+  LOCKSTEP_TRY(begin_call(now_ms));
   LOCKSTEP_ASSERT(!batches.empty(), "nothing is submitted");
   std::vector<Entry> entries;
   entries.reserve(batches.size());
   for (const Descriptor& descriptor : batches) entries.push_back(batch_entry(raft_current_term(&raft_), descriptor));
   auto first = append(entries, "submit batches", update);
   if (!first) return first;
-  if (auto finished = finish(update); !finished) return std::unexpected(finished.error());
+  LOCKSTEP_TRY(finish(update));
   return first;
 }
 
@@ -240,8 +240,8 @@ Result<void> RaftCore::check_change(const Membership& next) const {
 }
 
 Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return std::unexpected(begun.error());
-  if (auto possible = check_change(membership); !possible) return std::unexpected(possible.error());
+  LOCKSTEP_TRY(begin_call(now_ms));
+  LOCKSTEP_TRY(check_change(membership));
   NodeId promoted = 0;
   for (const Member& member : membership)
     if (member.role == MemberRole::voter && !is_voter(membership_, member.id)) promoted = member.id;
@@ -250,19 +250,19 @@ Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership
   if (!index) return index;
   promoted_ = promoted;
   promoted_index_ = *index;
-  if (auto finished = finish(update); !finished) return std::unexpected(finished.error());
+  LOCKSTEP_TRY(finish(update));
   return index;
 }
 
 Result<void> RaftCore::applied(std::uint64_t now_ms, Index index, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   LOCKSTEP_ASSERT(index <= commit_index_ && !installing_, "an entry is applied that is not committed");
   while (applied_index_ < index) {
     const Entry& entry = log_.at(++applied_index_);
     if (leads() && entry.term == raft_current_term(&raft_)) settled_term_ = entry.term;
     if (entry.kind != EntryKind::membership) continue;
     memberships_.push_back({applied_index_, entry.membership});
-    if (auto done = note_change(applied_index_, update); !done) return done;
+    LOCKSTEP_TRY(note_change(applied_index_, update));
   }
   return finish(update);
 }
@@ -291,7 +291,7 @@ Result<SnapshotMark> RaftCore::mark(Index index) const {
 }
 
 Result<void> RaftCore::snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, Index trailing, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   if (installing_ || (snapshot_ && snapshot.mark.index <= snapshot_->mark.index)) return finish(update);
   const SnapshotMark& mark = snapshot.mark;
   LOCKSTEP_ASSERT(mark.index <= applied_index_, "a snapshot holds more than was applied");
@@ -299,16 +299,16 @@ Result<void> RaftCore::snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, I
   event.type = RAFT_SNAPSHOT;
   event.snapshot.metadata = {mark.index, mark.term, to_raft(mark.membership), mark.membership_index};
   event.snapshot.trailing = static_cast<unsigned>(std::min<Index>(trailing, std::numeric_limits<unsigned>::max()));
-  if (auto done = step(event, "take note of a snapshot", update); !done) return done;
+  LOCKSTEP_TRY(step(event, "take note of a snapshot", update));
   snapshot_ = std::move(snapshot);
-  log_.drop_through(raft_.uncommitted.offset);
+  log_.drop_through(raft_.trail.offset);
   while (memberships_.size() > 1 && memberships_[1].index <= snapshot_->mark.index)
     memberships_.erase(memberships_.begin());
   return finish(update);
 }
 
 Result<void> RaftCore::transfer(std::uint64_t now_ms, NodeId to, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   raft_event event{};
   event.type = RAFT_TRANSFER;
   event.transfer.server_id = to;
@@ -317,7 +317,7 @@ Result<void> RaftCore::transfer(std::uint64_t now_ms, NodeId to, Update& update)
 }
 
 Result<void> RaftCore::catch_up(std::uint64_t now_ms, NodeId member, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   const Member* const found = find_member(membership_, member);
   if (!leads()) return fail(ErrorCode::busy, "bring a member up to date: this node does not lead");
   if (found == nullptr || found->role == MemberRole::voter || member == options_.id)
@@ -329,7 +329,7 @@ Result<void> RaftCore::catch_up(std::uint64_t now_ms, NodeId member, Update& upd
   raft_event event{};
   event.type = RAFT_CATCH_UP;
   event.catch_up.server_id = member;
-  if (auto done = step(event, "bring a member up to date", update); !done) return done;
+  LOCKSTEP_TRY(step(event, "bring a member up to date", update));
   return finish(update);
 }
 

@@ -63,7 +63,7 @@ std::string_view fault_of(const ElectNow& request) {
 }  // namespace
 
 Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& update) {
-  if (auto begun = begin_call(now_ms); !begun) return begun;
+  LOCKSTEP_TRY(begin_call(now_ms));
   const NodeId peer = message.peer;
   const auto taken = std::visit(
       [&](auto& body) -> Result<void> {
@@ -101,7 +101,8 @@ bool RaftCore::is_behind(Index last_index, Term last_term) {
 Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& update) {
   const RaftRules& rules = options_.rules;
   const bool after_recovery =
-      recovery_target_index_ != 0 && std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
+      recovery_target_index_ != 0 &&
+      std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
   const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.current_term;
   if (after_recovery || lower_pre_vote) {
     update.messages.push_back({peer, VoteReply{raft_.current_term, false, request.pre_vote}});
@@ -135,7 +136,7 @@ Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& req
   message.type = RAFT_REQUEST_VOTE;
   message.request_vote = {newest_message_version, request.term, peer, request.last_index,
                           request.last_term,      true,         false};
-  if (auto taken = deliver(peer, message, update); !taken) return taken;
+  LOCKSTEP_TRY(deliver(peer, message, update));
   if (raft_.state != RAFT_FOLLOWER || (raft_.voted_for != 0 && raft_.voted_for != peer)) return {};
   raft_.voted_for = peer;
   take_vote(update);
@@ -175,9 +176,8 @@ Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
       count = static_cast<std::size_t>(next - rest.begin());
     }
     if (!rest.empty() && rest.front().kind == EntryKind::membership)
-      if (auto settled = settle_earlier_change(previous_index, previous_term, update); !settled) return settled;
-    if (auto taken = deliver_entries(peer, request, previous_index, previous_term, rest.first(count), update); !taken)
-      return taken;
+      LOCKSTEP_TRY(settle_earlier_change(previous_index, previous_term, update));
+    LOCKSTEP_TRY(deliver_entries(peer, request, previous_index, previous_term, rest.first(count), update));
     if (count == rest.size()) break;
     previous_index += count;
     previous_term = rest[count - 1].term;
@@ -215,18 +215,18 @@ Result<void> RaftCore::deliver_entries(NodeId peer, const AppendRequest& request
 
 /// The snapshot is of committed entries, so this leader has them: its entries may as well begin there.
 void RaftCore::anchor_at_snapshot(AppendRequest& request) const {
-  const Index snapshot = raft_.uncommitted.snapshot.index;
-  if (installing_ || raft_.uncommitted.offset == 0) return;
-  if (request.previous_index > raft_.uncommitted.offset || request.previous_index >= snapshot) return;
+  const Index snapshot = raft_.trail.snapshot.index;
+  if (installing_ || raft_.trail.offset == 0) return;
+  if (request.previous_index > raft_.trail.offset || request.previous_index >= snapshot) return;
   const auto known =
       static_cast<std::ptrdiff_t>(std::min<std::uint64_t>(request.entries.size(), snapshot - request.previous_index));
   request.entries.erase(request.entries.begin(), request.entries.begin() + known);
   request.previous_index = snapshot;
-  request.previous_term = raft_.uncommitted.snapshot.term;
+  request.previous_term = raft_.trail.snapshot.term;
 }
 
 Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update) {
-  if (auto taken = deliver_reply(peer, reply, update); !taken) return taken;
+  LOCKSTEP_TRY(deliver_reply(peer, reply, update));
   const auto offered = offered_to_.find(peer);
   if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
     return {};
@@ -259,7 +259,7 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
   message.append_entries_result = {newest_message_version, term, reply.rejected_index, reply.last_index, 0, 0};
   const auto before = progress(peer);
   const Index committed = commit_index_;
-  if (auto taken = deliver(peer, message, update); !taken) return taken;
+  LOCKSTEP_TRY(deliver(peer, message, update));
   // It has the last entry only now, which was committed without it: an earlier hint was of no use to it, since it takes
   // note of a commit as far as its own disk reaches.
   const auto after = progress(peer);

@@ -151,8 +151,7 @@ Result<void> RaftCore::finish(Update& update) {
     promoted_ = 0;  // of an earlier change the first entry of this term says all
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
-      if (auto appended = append({&barrier, 1}, "begin a term", update); !appended)
-        return std::unexpected(appended.error());
+      LOCKSTEP_TRY(append({&barrier, 1}, "begin a term", update));
     }
   }
   refresh();
@@ -167,7 +166,8 @@ void RaftCore::refresh() {
     membership_ = from_raft(raft_.configuration);
   }
   const Index covered = std::min<Index>(commit_index_, raft_.last_stored);
-  if (recovery_target_index_ != 0 && !installing_ && (covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
+  if (recovery_target_index_ != 0 && !installing_ &&
+      (covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
     recovery_target_index_ = 0;
 
   status_.role = leads() ? Role::leader : raft_.state == RAFT_CANDIDATE ? Role::candidate : Role::follower;

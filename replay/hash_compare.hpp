@@ -12,8 +12,8 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "runtime/core/checkpoint.hpp"
 #include "replay/hash_page.hpp"
+#include "runtime/core/checkpoint.hpp"
 
 namespace lockstep {
 

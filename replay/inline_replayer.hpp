@@ -14,9 +14,9 @@
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/executor/executor.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/executor.hpp"
 
 namespace lockstep {
 
@@ -25,9 +25,9 @@ class InlineReplayer {
   struct Options {
     std::uint32_t executors = 1;
     std::size_t message_ring_bytes = 0;  ///< 0: four times the longest message
-    ByteRing* replies = nullptr;      ///< ReplyFrames; null: dropped
-    ByteRing* queries = nullptr;      ///< QueryFrames; one executor only
-    LogSink* log = nullptr;           ///< where Context::log goes; null: nowhere
+    ByteRing* replies = nullptr;         ///< ReplyFrames; null: dropped
+    ByteRing* queries = nullptr;         ///< QueryFrames; one executor only
+    LogSink* log = nullptr;              ///< where Context::log goes; null: nowhere
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);

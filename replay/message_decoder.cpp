@@ -104,11 +104,10 @@ Result<MessageDecoder> MessageDecoder::from_schema(std::span<const std::byte> sc
     if (schema.size() >= header_bytes) std::memcpy(&length, schema.data(), sizeof length);
     if (schema.size() < header_bytes || length == 0 || length > schema.size() - header_bytes)
       return fail(ErrorCode::corrupt, "the journal's schema block is cut short");
-    auto loaded = load_schema(schema.subspan(header_bytes, length));
-    if (!loaded) return std::unexpected(loaded.error());
-    for (const reflection::Object* object : *(*loaded)->root->objects())
-      state->messages[name_id(object->name()->string_view())] = {loaded->get(), object};
-    state->schemas.push_back(std::move(*loaded));
+    auto loaded = LOCKSTEP_TRY(load_schema(schema.subspan(header_bytes, length)));
+    for (const reflection::Object* object : *loaded->root->objects())
+      state->messages[name_id(object->name()->string_view())] = {loaded.get(), object};
+    state->schemas.push_back(std::move(loaded));
     const std::size_t padded = header_bytes + ((length + 15) & ~std::uint64_t{15});
     schema = schema.subspan(std::min(padded, schema.size()));
   }

@@ -11,11 +11,11 @@
 #include <string_view>
 #include <utility>
 
+#include "base/decimal.hpp"
+#include "base/json_text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
 #include "runtime/core/genesis.hpp"
-#include "base/json_text.hpp"
-#include "base/decimal.hpp"
 
 namespace lockstep {
 

@@ -11,7 +11,7 @@ Result<void> RecordedRoots::begin_at(const Checkpoint& restored) {
 }
 
 Result<void> RecordedRoots::compare(const Checkpoint& now) {
-  if (auto passed = pass(now.batch); !passed) return passed;
+  LOCKSTEP_TRY(pass(now.batch));
   if (next_ == content_.entries.size()) {
     ++not_recorded_;
     return {};
@@ -29,7 +29,7 @@ Result<void> RecordedRoots::compare(const Checkpoint& now) {
 }
 
 Result<void> RecordedRoots::compare_end(const Checkpoint& now) {
-  if (auto passed = pass(now.batch); !passed) return passed;
+  LOCKSTEP_TRY(pass(now.batch));
   if (next_ == content_.entries.size() || content_.entries[next_].index != now.batch) return {};
   return compare_entry(content_.entries[next_], now);
 }

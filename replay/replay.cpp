@@ -37,7 +37,7 @@ class Feed {
         at_end_ = true;
         break;
       }
-      if (auto taken = take(**batch); !taken) return std::unexpected(taken.error());
+      LOCKSTEP_TRY(take(**batch));
       ++fed;
       at_end_ = last_.index >= last_index_;
     }
@@ -125,7 +125,7 @@ Result<void> take_checkpoints(Execution& execution, const ReplaySettings& option
   while (const auto checkpoint = execution.collector().poll()) {
     ++run.checkpoints;
     if (!options.on_checkpoint) continue;
-    if (auto taken = options.on_checkpoint(*checkpoint); !taken) return taken;
+    LOCKSTEP_TRY(options.on_checkpoint(*checkpoint));
   }
   return {};
 }
@@ -133,37 +133,33 @@ Result<void> take_checkpoints(Execution& execution, const ReplaySettings& option
 }  // namespace
 
 Result<std::optional<Genesis>> read_genesis(Disk& disk, const std::string& directory) {
-  auto reader = JournalReader::open(disk, directory);
-  if (!reader) return std::unexpected(reader.error());
-  const auto batch = reader->next();
-  if (!batch) return std::unexpected(batch.error());
-  if (!*batch) return std::nullopt;
-  const auto record = RecordCursor((*batch)->payload).next();
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
+  const auto batch = LOCKSTEP_TRY(reader.next());
+  if (!batch) return std::nullopt;
+  const auto record = RecordCursor(batch->payload).next();
   if (!record || record->header->kind != RecordKind::genesis)
     return fail(ErrorCode::corrupt, fmt::format("{}: the history does not begin with a genesis record", directory));
-  auto genesis = decode_genesis(record->payload);
-  if (!genesis) return std::unexpected(genesis.error());
-  return *genesis;
+  auto genesis = LOCKSTEP_TRY(decode_genesis(record->payload));
+  return genesis;
 }
 
 Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution, Clock& clock,
-                               const ReplaySettings& options) {
+                                    const ReplaySettings& options) {
   ReplayResult run;
   Feed feed(reader, execution.pool(), options);
   ExecutorThreads executor_threads(execution, clock, options.own_threads);
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
-    const auto fed = feed.turn();
-    if (!fed) return std::unexpected(fed.error());
-    executor_threads.turn(*fed > 0);
+    const auto fed = LOCKSTEP_TRY(feed.turn());
+    executor_threads.turn(fed > 0);
     for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
-    if (auto taken = take_checkpoints(execution, options, run); !taken) return std::unexpected(taken.error());
+    LOCKSTEP_TRY(take_checkpoints(execution, options, run));
     const std::uint64_t next_seq = feed.last().first_seq + feed.last().record_count;
     if (options.on_progress && !options.on_progress(next_seq))
       return fail(ErrorCode::incomplete,
                   fmt::format("told to stop before seq {} of the history was executed", next_seq));
   }
   executor_threads.stop();
-  if (auto taken = take_checkpoints(execution, options, run); !taken) return std::unexpected(taken.error());
+  LOCKSTEP_TRY(take_checkpoints(execution, options, run));
   run.last = feed.last();
   run.journal_bytes = feed.journal_bytes();
   if (run.last.index != 0) {

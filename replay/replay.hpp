@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// replay_journal: executes a journal's batches from the first on, or from the one behind a snapshot, as a restart and a
-/// replay do, on the executors of an Execution: each on a thread of its own, or all on the caller's. The result is the
-/// same by the one law; tests hold it to that.
+/// replay_journal: executes a journal's batches from the first on, or from the one behind a snapshot, as a restart and
+/// a replay do, on the executors of an Execution: each on a thread of its own, or all on the caller's. The result is
+/// the same by the one law; tests hold it to that.
 ///
 /// Called by one thread, which reads the journal meanwhile; nobody else may touch the Execution until it returns.
 
@@ -47,6 +47,6 @@ struct ReplayResult {
 
 /// `reader` stands behind `options.from`, and so does the Execution.
 [[nodiscard]] Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution, Clock& clock,
-                                             const ReplaySettings& options);
+                                                  const ReplaySettings& options);
 
 }  // namespace lockstep

@@ -11,8 +11,8 @@
 #include "journal/testing/heap_count.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
-#include "runtime/testing/workload.hpp"
 #include "replay/replay.hpp"
+#include "runtime/testing/workload.hpp"
 
 namespace lockstep {
 namespace {
@@ -123,7 +123,8 @@ class Uneven {
   /// One executor takes a few turns while the others stand still.
   void poll_one() {
     const auto executor = static_cast<std::uint32_t>(random_() % execution_.executors());
-    for (std::uint64_t iterations = 1 + random_() % 3; iterations > 0; --iterations) execution_.agent(executor).do_work({});
+    for (std::uint64_t iterations = 1 + random_() % 3; iterations > 0; --iterations)
+      execution_.agent(executor).do_work({});
     while (execution_.collector().poll()) continue;
   }
 

@@ -7,12 +7,12 @@
 namespace lockstep {
 
 Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& application, const Genesis& of,
-                                                           Execution::Options options) {
+                                                          Execution::Options options) {
   options.last_index = position.index;
-  if (auto room = Execution::require_capacity(application, of, options); !room) return std::unexpected(room.error());
+  LOCKSTEP_TRY(Execution::require_capacity(application, of, options));
   auto made = std::make_unique<Execution>(application, of, options);
   if (!snapshot) return made;
-  if (auto restored = made->restore(*snapshot); !restored) return std::unexpected(restored.error());
+  LOCKSTEP_TRY(made->restore(*snapshot));
   return made;
 }
 
@@ -23,16 +23,12 @@ Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, 
   for (const std::string& why : choice->passed_over) log(LogLevel::warning, "snapshot", "passed over: {}", why);
   ReplayStart start;
   if (!choice->snapshot) {
-    auto genesis = read_genesis(disk, directory);
-    if (!genesis) return std::unexpected(genesis.error());
-    start.genesis = *genesis;
+    start.genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
     return start;
   }
   start.snapshot.emplace(std::move(*choice->snapshot));
   start.position = position_of(start.snapshot->header());
-  auto genesis = decode_genesis(start.snapshot->genesis());
-  if (!genesis) return std::unexpected(genesis.error());
-  start.genesis = *genesis;
+  start.genesis = LOCKSTEP_TRY(decode_genesis(start.snapshot->genesis()));
   return start;
 }
 

@@ -10,9 +10,9 @@
 #include <optional>
 
 #include "base/clock.hpp"
-#include "runtime/core/frames.hpp"
-#include "replay/memory_journal.hpp"
 #include "replay/inline_replayer.hpp"
+#include "replay/memory_journal.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {

@@ -35,15 +35,14 @@ void draw_random(std::span<std::uint8_t> into) {
 
 Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& config) {
   if (config.cluster_certificate.empty()) return std::nullopt;
-  auto loaded =
-      io::TlsCredentials::load({config.cluster_certificate, config.cluster_certificate_key, config.cluster_authority});
-  if (!loaded) return std::unexpected(loaded.error());
-  const std::int64_t days = (loaded->expiry_s() - SystemClock().real_ns() / 1'000'000'000) / 86'400;
+  auto loaded = LOCKSTEP_TRY(
+      io::TlsCredentials::load({config.cluster_certificate, config.cluster_certificate_key, config.cluster_authority}));
+  const std::int64_t days = (loaded.expiry_s() - SystemClock().real_ns() / 1'000'000'000) / 86'400;
   if (days < expiry_warning_days)
     log(LogLevel::warning, "cluster",
         "{}: it, or who signed it, expires in {} days; have a new one, and start the members anew, one after another",
         config.cluster_certificate, days);
-  return std::optional(std::move(*loaded));
+  return std::optional(std::move(loaded));
 }
 
 template <class Integer>
@@ -66,7 +65,7 @@ Result<consensus::Membership> parse_members(std::string_view text) {
     if (equals == std::string_view::npos || !read_number(one.substr(0, equals), member.id))
       return fail(ErrorCode::usage, fmt::format("[cluster] members: '{}' is not ID=ADDRESS:PORT", one));
     member.address = one.substr(equals + 1);
-    if (const auto address = parse_endpoint(member.address); !address) return std::unexpected(address.error());
+    LOCKSTEP_TRY(parse_endpoint(member.address));
     members.push_back(std::move(member));
   }
   if (const auto fault = consensus::fault_of(members); !fault.empty())
@@ -79,16 +78,13 @@ ClusterId cluster_id_of(const std::string& name) {
 }
 
 Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config) {
-  auto members = parse_members(config.cluster_members);
-  if (!members) return std::unexpected(members.error());
-  const consensus::Member* const self = consensus::find_member(*members, config.cluster_node);
+  auto members = LOCKSTEP_TRY(parse_members(config.cluster_members));
+  const consensus::Member* const self = consensus::find_member(members, config.cluster_node);
   if (self == nullptr)
     return fail(ErrorCode::usage,
                 fmt::format("[cluster] node is {}, which is none of the members", config.cluster_node));
-  auto key = read_cluster_key(config.cluster_key);
-  if (!key) return std::unexpected(key.error());
-  auto credentials = load_credentials(config);
-  if (!credentials) return std::unexpected(credentials.error());
+  auto key = LOCKSTEP_TRY(read_cluster_key(config.cluster_key));
+  auto credentials = LOCKSTEP_TRY(load_credentials(config));
   consensus::RaftOptions options;
   options.id = self->id;
   options.address = self->address;
@@ -101,15 +97,14 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   std::array<std::uint8_t, sizeof options.seed> seed{};
   draw_random(seed);
   options.seed = std::bit_cast<std::uint32_t>(seed);
-  auto engine = consensus::make_raft_engine(options);
-  if (!engine) return std::unexpected(engine.error());
-  std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(*members)));
+  auto engine = LOCKSTEP_TRY(consensus::make_raft_engine(options));
+  std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(members)));
   member->begin_ = config.cluster_begin;
   member->join_ = config.cluster_join;
   member->cluster_id_ = cluster_id_of(config.cluster_name);
-  member->key_ = std::move(*key);
-  member->credentials_ = std::move(*credentials);
-  member->engine_ = std::move(*engine);
+  member->key_ = std::move(key);
+  member->credentials_ = std::move(credentials);
+  member->engine_ = std::move(engine);
   return member;
 }
 
@@ -125,9 +120,7 @@ RecoveryOptions ClusterServices::recovery_options(const NodeConfig& config) cons
 
 Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, const SnapshotReader* snapshot) {
   const std::string& directory = recovered.directory;
-  auto stored = read_stored_log(disk, directory, recovered.hard_state.value(), snapshot);
-  if (!stored) return std::unexpected(stored.error());
-  stored_ = std::move(*stored);
+  stored_ = LOCKSTEP_TRY(read_stored_log(disk, directory, recovered.hard_state.value(), snapshot));
   return check_log(directory);
 }
 
@@ -160,7 +153,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
   for (const consensus::Member& member : members_)
     if (history.newest() == nullptr && member.id != self_)
       peers.push_back({member.id, parse_endpoint(member.address).value(), false});
-  if (auto opened = open_mesh(config, parts.network, parts.hello, std::move(peers), newest); !opened) return opened;
+  LOCKSTEP_TRY(open_mesh(config, parts.network, parts.hello, std::move(peers), newest));
   parts.sequencer.set_stamping(false);
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : newest)
@@ -174,7 +167,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
 }
 
 Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
-                               std::vector<PeerAddress> peers, const consensus::Membership& newest) {
+                                        std::vector<PeerAddress> peers, const consensus::Membership& newest) {
   PeerMesh::Options options;
   options.hello = hello;
   options.hello.cluster_id = cluster_id_;
@@ -189,26 +182,22 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
   const consensus::Member* own = consensus::find_member(newest, self_);
   if (own == nullptr) own = consensus::find_member(members_, self_);
-  auto at = parse_endpoint(own->address);
-  if (!at) return std::unexpected(at.error());
-  auto bound = mesh_->listen(*at);
-  if (!bound) return std::unexpected(bound.error());
-  endpoint_ = *bound;
+  auto at = LOCKSTEP_TRY(parse_endpoint(own->address));
+  endpoint_ = LOCKSTEP_TRY(mesh_->listen(at));
   return {};
 }
 
 /// Who the members are, what is left of the log says as well as it can; whoever leads knows it, and dials.
 Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
-                            const PeerHello& hello) {
-  auto log = read_corrupt_log(disk, recovered.directory, recovered.hard_state.value());
-  if (!log) return std::unexpected(log.error());
-  if (log->members.empty()) log->members = members_;
+                                     const PeerHello& hello) {
+  auto log = LOCKSTEP_TRY(read_corrupt_log(disk, recovered.directory, recovered.hard_state.value()));
+  if (log.members.empty()) log.members = members_;
   std::vector<PeerAddress> peers;
-  for (const consensus::Member& member : log->members)
+  for (const consensus::Member& member : log.members)
     if (const auto at = parse_endpoint(member.address); at && member.id != self_)
       peers.push_back({member.id, *at, member.role == consensus::MemberRole::voter});
-  if (auto opened = open_mesh(config, network, hello, std::move(peers), log->members); !opened) return opened;
-  repair_ = std::make_unique<JournalRepair>(*mesh_, disk, std::move(recovered), std::move(*log));
+  LOCKSTEP_TRY(open_mesh(config, network, hello, std::move(peers), log.members));
+  repair_ = std::make_unique<JournalRepair>(*mesh_, disk, std::move(recovered), std::move(log));
   return {};
 }
 

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ClusterServices: all that a node has more than one that stands alone: who the members are, the log as its journal holds it,
-/// the engine, the connections with the peers, and the replicator that drives them. A Node makes it in steps, since
-/// each needs what the step before has found: the stored log says how far history may be executed, and the replicator
-/// begins where that ended. A journal that lacks batches is mended first, by a JournalRepair in the replicator's place.
+/// ClusterServices: all that a node has more than one that stands alone: who the members are, the log as its journal
+/// holds it, the engine, the connections with the peers, and the replicator that drives them. A Node makes it in steps,
+/// since each needs what the step before has found: the stored log says how far history may be executed, and the
+/// replicator begins where that ended. A journal that lacks batches is mended first, by a JournalRepair in the
+/// replicator's place.
 ///
 /// One thread, until the node starts.
 
@@ -19,8 +20,8 @@
 #include "runtime/cluster/repair/journal_repair.hpp"
 #include "runtime/cluster/replicator.hpp"
 #include "runtime/cluster/stored_log.hpp"
-#include "server/config.hpp"
 #include "runtime/io/tls/tls_network.hpp"
+#include "server/config.hpp"
 
 namespace lockstep::cluster {
 

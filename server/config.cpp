@@ -304,13 +304,11 @@ Result<void> validate(const NodeConfig& config) {
   constexpr std::uint32_t record_header_bytes = 64;
   const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
   if (config.data.empty()) return reject("no data directory; name one with --data DIR");
-  if (const auto listen = parse_endpoint(config.listen); !listen) return std::unexpected(listen.error());
-  if (!config.resp.empty())
-    if (const auto resp = parse_endpoint(config.resp); !resp) return std::unexpected(resp.error());
+  LOCKSTEP_TRY(parse_endpoint(config.listen));
+  if (!config.resp.empty()) LOCKSTEP_TRY(parse_endpoint(config.resp));
   if (!config.admin.empty()) {
-    const auto admin = parse_endpoint(config.admin);
-    if (!admin) return std::unexpected(admin.error());
-    if (!is_loopback(*admin))
+    const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
+    if (!is_loopback(admin))
       return reject(
           fmt::format("the admin address {} is not on loopback: whoever reaches it may look and order without "
                       "being asked who he is; use 127.0.0.1:PORT, and come from elsewhere through ssh -L or "

@@ -11,11 +11,10 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "runtime/io/reactor.hpp"
 #include "runtime/core/durability.hpp"
+#include "runtime/io/reactor.hpp"
 
 namespace lockstep {
-
 
 [[nodiscard]] std::string_view durability_name(Durability durability);
 

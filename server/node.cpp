@@ -12,11 +12,11 @@
 #include "base/log.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
-#include "server/admin/membership_page.hpp"
 #include "replay/hash_page.hpp"
-#include "server/node_parts.hpp"
 #include "replay/recorded_roots.hpp"
+#include "server/admin/membership_page.hpp"
 #include "server/admin/prometheus_text.hpp"
+#include "server/node_parts.hpp"
 
 namespace lockstep {
 namespace {
@@ -41,21 +41,18 @@ std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
 }  // namespace
 
 Result<void> Node::Parts::open() {
-  if (const auto valid = validate(config); !valid) return valid;
+  LOCKSTEP_TRY(validate(config));
   layout = choose_layout(config);
   if (is_member()) {
-    auto made = cluster::ClusterServices::make(config);
-    if (!made) return std::unexpected(made.error());
-    member = std::move(*made);
+    member = LOCKSTEP_TRY(cluster::ClusterServices::make(config));
   }
   DirectoriesMade directories(reactors[0]->disk(), config.data);
-  if (auto installed = install_snapshot(); !installed) return installed;
+  LOCKSTEP_TRY(install_snapshot());
   auto found = recover_journal();
   if (!found) return std::unexpected(found.error());
-  auto recovered = found->gaps.empty() ? std::move(found) : repair_without_peers(std::move(*found));
-  if (!recovered) return std::unexpected(recovered.error());
-  const bool created = recovered->created && directories.was_empty();
-  auto opened = recovered->gaps.empty() ? open_on(*recovered) : open_repair(std::move(*recovered));
+  auto recovered = LOCKSTEP_TRY(found->gaps.empty() ? std::move(found) : repair_without_peers(std::move(*found)));
+  const bool created = recovered.created && directories.was_empty();
+  auto opened = recovered.gaps.empty() ? open_on(recovered) : open_repair(std::move(recovered));
   // A first start that is refused leaves nothing; the hold on the directory is still there, so nobody else's goes.
   if (!opened && created) clear_data_directory(reactors[0]->disk(), config.data);
   if (opened) directories.keep();
@@ -65,13 +62,10 @@ Result<void> Node::Parts::open() {
 Result<void> Node::Parts::open_on(Recovered& recovered) {
   identity = recovered.hard_state.value();
   if (member != nullptr)
-    if (auto read = member->read_log(reactors[0]->disk(), recovered,
-                                     replay_start->snapshot ? &*replay_start->snapshot : nullptr);
-        !read)
-      return read;
-  if (auto run = run_journal(recovered.position); !run) return run;
-  if (is_member() && (fence || halted_before))
-    if (auto begun = begin_log_only(); !begun) return begun;
+    LOCKSTEP_TRY(
+        member->read_log(reactors[0]->disk(), recovered, replay_start->snapshot ? &*replay_start->snapshot : nullptr));
+  LOCKSTEP_TRY(run_journal(recovered.position));
+  if (is_member() && (fence || halted_before)) LOCKSTEP_TRY(begin_log_only());
   sequencer = std::make_unique<Sequencer>(log_pool(), log_begin(),
                                           Sequencer::Options{.seal_depth = config.seal_depth,
                                                              .spare_slabs = is_member() ? config.batch_slabs / 4 : 0,
@@ -83,10 +77,9 @@ Result<void> Node::Parts::open_on(Recovered& recovered) {
     sequencer->add_session(session, last_activity_ns);
   if (halted_before && !is_member()) {
     untouched.emplace(std::move(recovered));
-  } else if (auto opened = open_journal(std::move(recovered)); !opened) {
-    return opened;
-  }
-  if (auto bound = open_perimeters(); !bound) return bound;
+  } else
+    LOCKSTEP_TRY(open_journal(std::move(recovered)));
+  LOCKSTEP_TRY(open_perimeters());
   make_runners();
   return open_admin();
 }
@@ -97,9 +90,7 @@ Result<void> Node::Parts::open_journal(Recovered&& recovered) {
   options.segment_bytes = config.segment_bytes;
   options.max_inflight = config.journal_inflight;
   options.max_batch_bytes = config.max_batch_bytes;
-  auto opened = JournalWriter::open(reactors[0]->disk(), std::move(recovered), options, application.schema());
-  if (!opened) return std::unexpected(opened.error());
-  writer = std::move(*opened);
+  writer = LOCKSTEP_TRY(JournalWriter::open(reactors[0]->disk(), std::move(recovered), options, application.schema()));
   for (std::uint32_t i = 0; i < layout.executors; ++i) sequencer->add_due(execution->due(i));
   if (member != nullptr) return join_cluster();
   journal = std::make_unique<JournalAgent>(*writer, execution->pool(), config.durability, execution->snapshots());
@@ -120,11 +111,11 @@ Result<Recovered> Node::Parts::recover_journal() {
 Result<void> Node::Parts::open_perimeters() {
   for (std::uint32_t i = 0; i < config.perimeters; ++i) {
     make_perimeter(i);
-    if (auto bound = listen(*perimeters.back(), config.listen, CodecKind::native, native); !bound) return bound;
+    LOCKSTEP_TRY(listen(*perimeters.back(), config.listen, CodecKind::native, native));
     if (config.resp.empty()) continue;
     if (resp_application == nullptr)
       return fail(ErrorCode::usage, "this program's actors do not speak to Redis clients; leave out --resp");
-    if (auto bound = listen(*perimeters.back(), config.resp, CodecKind::resp, resp); !bound) return bound;
+    LOCKSTEP_TRY(listen(*perimeters.back(), config.resp, CodecKind::resp, resp));
   }
   return {};
 }
@@ -165,36 +156,32 @@ void Node::Parts::make_perimeter(std::uint32_t index) {
 /// The first perimeter binds what was asked for, the others the port it got.
 Result<void> Node::Parts::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec,
                                  io::Endpoint& bound) {
-  auto at = parse_endpoint(wanted);
-  if (!at) return std::unexpected(at.error());
-  at->shared = config.perimeters > 1;
-  if (bound.port != 0) at->port = bound.port;
-  auto listening = perimeter.listen(*at, codec);
-  if (!listening) return std::unexpected(listening.error());
-  bound = *listening;
+  auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
+  at.shared = config.perimeters > 1;
+  if (bound.port != 0) at.port = bound.port;
+  bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
   return {};
 }
 
 Result<void> Node::Parts::open_admin() {
   if (config.admin.empty()) return {};
-  const auto at = parse_endpoint(config.admin);
-  if (!at) return std::unexpected(at.error());
+  const auto at = LOCKSTEP_TRY(parse_endpoint(config.admin));
   const HashOrigin origin{identity.cluster_id, genesis.application, genesis_digest(genesis)};
   auto server = AdminServer::start(
-      *at,
-      {.metrics = [this] { return prometheus_text(samples()); },
-       .status = [this] { return status(); },
-       .hash =
-           [this, origin] {
-             return print_hash_page(
-                 {origin, checkpoints == nullptr ? std::vector<Checkpoint>() : checkpoints->recent()});
-           },
-       .snapshot = [this](bool ask) { return snapshot_page(ask); },
-       .cluster = replicator() == nullptr
-                      ? ClusterHandler()
-                      : [this](const std::string& verb,
-                               const std::map<std::string, std::string>&
-                                   parameters) { return cluster::membership_page(member->changer(), verb, parameters); }});
+      at, {.metrics = [this] { return prometheus_text(samples()); },
+           .status = [this] { return status(); },
+           .hash =
+               [this, origin] {
+                 return print_hash_page(
+                     {origin, checkpoints == nullptr ? std::vector<Checkpoint>() : checkpoints->recent()});
+               },
+           .snapshot = [this](bool ask) { return snapshot_page(ask); },
+           .cluster =
+               replicator() == nullptr
+                   ? ClusterHandler()
+                   : [this](const std::string& verb,
+                            const std::map<std::string, std::string>&
+                                parameters) { return cluster::membership_page(member->changer(), verb, parameters); }});
   if (!server) return std::unexpected(server.error());
   admin = std::move(*server);
   return {};
@@ -251,7 +238,7 @@ Result<void> Node::Parts::close_hash_log() {
   if (pool.executed_by_all() == last && last != hash_log->last_index()) {
     const Checkpoint end = execution->end(pool.header(last));
     const bool is_durable = writer == nullptr || writer->durable_index() >= last;
-    if (const auto added = hash_log->append(hash_entry(end, HashKind::closing, is_durable)); !added) return added;
+    LOCKSTEP_TRY(hash_log->append(hash_entry(end, HashKind::closing, is_durable)));
   }
   return hash_log->sync();
 }
@@ -288,11 +275,10 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   auto parts = std::make_unique<Parts>(application, resp, config, clock);
   parts->progress = progress;
   for (std::uint32_t i = 0; i < config.perimeters; ++i) {
-    auto reactor = make_reactor();
-    if (!reactor) return std::unexpected(reactor.error());
-    parts->reactors.push_back(std::move(*reactor));
+    auto reactor = LOCKSTEP_TRY(make_reactor());
+    parts->reactors.push_back(std::move(reactor));
   }
-  if (auto opened = parts->open(); !opened) return std::unexpected(opened.error());
+  LOCKSTEP_TRY(parts->open());
   return std::unique_ptr<Node>(new Node(std::move(parts)));
 }
 

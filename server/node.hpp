@@ -22,8 +22,8 @@
 #include "consensus/engine.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/resp.hpp"
-#include "server/config.hpp"
 #include "runtime/io/reactor.hpp"
+#include "server/config.hpp"
 
 namespace lockstep {
 

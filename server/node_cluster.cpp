@@ -5,11 +5,11 @@
 #include <cstring>
 #include <nlohmann/json.hpp>
 
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "journal/format/block.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "base/json_text.hpp"
 #include "server/node_parts.hpp"
 
 namespace lockstep {
@@ -17,24 +17,20 @@ namespace lockstep {
 /// Of a member: what it decided to go on from instead of its journal.
 Result<void> Node::Parts::install_snapshot() {
   if (member == nullptr) return {};
-  auto installed = carry_out_install(reactors[0]->disk(), config.data);
-  if (!installed) return std::unexpected(installed.error());
-  if (*installed)
-    log(LogLevel::info, "cluster", "{}: the journal begins behind another member's snapshot", config.data);
+  auto installed = LOCKSTEP_TRY(carry_out_install(reactors[0]->disk(), config.data));
+  if (installed) log(LogLevel::info, "cluster", "{}: the journal begins behind another member's snapshot", config.data);
   return {};
 }
 
 /// Behind the executed history: the rest of the log, which may still lose an election, into slabs.
 Result<void> Node::Parts::load_uncommitted() {
-  auto reader = JournalReader::open(reactors[0]->disk(), config.data, log_begin().index + 1);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(reactors[0]->disk(), config.data, log_begin().index + 1));
   BatchPool& pool = log_pool();
   for (;;) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) return {};
-    const std::uint64_t index = (*batch)->header->index;
-    const std::span<const std::byte> payload = (*batch)->payload;
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return {};
+    const std::uint64_t index = batch->header->index;
+    const std::span<const std::byte> payload = batch->payload;
     if (!pool.can_open(index) || payload.size() > pool.max_batch_bytes())
       return fail(ErrorCode::usage,
                   fmt::format("{}: batch {}, not known to be committed, has no room; raise slabs or max_bytes in "
@@ -42,7 +38,7 @@ Result<void> Node::Parts::load_uncommitted() {
                               config.data, index));
     if (!payload.empty()) std::memcpy(pool.payload(index), payload.data(), payload.size());
     pad_for_journal({pool.payload(index), pool.max_batch_bytes()}, payload.size());
-    pool.header(index) = *(*batch)->header;
+    pool.header(index) = *batch->header;
     sequencer->follow();
     pool.written().publish(index);
   }
@@ -65,8 +61,7 @@ Result<void> Node::Parts::join_cluster() {
     if (!sealed) return fail(ErrorCode::usage, "[batches] there is no room for the first batch");
   }
   sequencer->set_stamping(false);
-  if (!begins)
-    if (auto loaded = load_uncommitted(); !loaded) return loaded;
+  if (!begins) LOCKSTEP_TRY(load_uncommitted());
   io::Network* peers = reactors[0]->peers();
   if (peers == nullptr) peers = &split.emplace(reactors[0]->network()).second();
   auto joined = member->join(config, {.network = *peers,

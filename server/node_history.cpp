@@ -5,13 +5,13 @@
 #include <random>
 
 #include "base/log.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/repair/skips.hpp"
+#include "replay/recorded_roots.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
 #include "server/node_parts.hpp"
-#include "replay/recorded_roots.hpp"
 
 namespace lockstep {
 namespace {
@@ -61,15 +61,12 @@ Genesis Node::Parts::first_genesis() const {
 /// Whatever refuses a start and can be seen beforehand: it then leaves the directory as it was.
 Result<void> Node::Parts::look_before_settling(bool has_gaps) {
   Disk& disk = reactors[0]->disk();
-  auto fenced = cluster::look_for_fence(disk, config.data);
-  if (!fenced) return std::unexpected(fenced.error());
-  fence = *fenced;
+  fence = LOCKSTEP_TRY(cluster::look_for_fence(disk, config.data));
   if (has_gaps) {
     look_at_corrupt();
   } else {
-    auto found = find_replay_start(disk, config.data, StartFrom::newest_snapshot);
-    if (!found) return std::unexpected(found.error());
-    replay_start.emplace(std::move(*found));
+    auto found = LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot));
+    replay_start.emplace(std::move(found));
     genesis = replay_start->genesis.value_or(first_genesis());
   }
   if (genesis.application != application.digest())
@@ -78,14 +75,13 @@ Result<void> Node::Parts::look_before_settling(bool has_gaps) {
                             "serve it with the program that wrote it",
                             config.data, genesis.application, application.digest()));
   if (has_gaps) return validate(genesis);
-  const auto state = look_at_hard_state(disk, config.data);
-  if (!state) return std::unexpected(state.error());
-  if (!is_member() && state->replica_id != 0)
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, config.data));
+  if (!is_member() && state.replica_id != 0)
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: of member {} of a cluster, whose history all members decide together; serve it with "
                             "that member's [cluster] section",
-                            config.data, state->replica_id));
-  if (auto valid = check_hash_log(disk, config.data, state->cluster_id, state->replica_id); !valid) return valid;
+                            config.data, state.replica_id));
+  LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis) warn_of_other_genesis(config.genesis, genesis, config.data);
   return validate(genesis);
 }
@@ -93,14 +89,11 @@ Result<void> Node::Parts::look_before_settling(bool has_gaps) {
 /// Brings the executors to where the journal ends, and holds what they come to against what was recorded.
 Result<void> Node::Parts::run_journal(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
-  if (auto removed = remove_half_made_snapshots(disk, config.data); !removed) return removed;
-  auto options = execution_options(end);
-  if (!options) return std::unexpected(options.error());
-  if (fence) return stand_still(end, *options);
-  auto made = replay_start->execution(application, genesis, std::move(*options));
-  if (!made) return std::unexpected(made.error());
-  execution = std::move(*made);
-  if (auto opened = open_hash_log(end.index); !opened) return opened;
+  LOCKSTEP_TRY(remove_half_made_snapshots(disk, config.data));
+  auto options = LOCKSTEP_TRY(execution_options(end));
+  if (fence) return stand_still(end, options);
+  execution = LOCKSTEP_TRY(replay_start->execution(application, genesis, std::move(options)));
+  LOCKSTEP_TRY(open_hash_log(end.index));
   auto run = run_from(*replay_start, end.seq);
   if (!run && fence) return fence_itself(end, run.error());
   if (!run) return std::unexpected(run.error());
@@ -116,9 +109,9 @@ Result<void> Node::Parts::run_journal(const JournalPosition& end) {
 
 /// Entries behind the journal's end do not say that they were durable: recovery would have refused.
 Result<void> Node::Parts::open_hash_log(std::uint64_t last_index) {
-  auto opened = HashLog::open(reactors[0]->disk(), config.data, identity.cluster_id, identity.replica_id, last_index);
-  if (!opened) return std::unexpected(opened.error());
-  hash_log = std::make_unique<HashLog>(std::move(*opened));
+  auto opened = LOCKSTEP_TRY(
+      HashLog::open(reactors[0]->disk(), config.data, identity.cluster_id, identity.replica_id, last_index));
+  hash_log = std::make_unique<HashLog>(std::move(opened));
   const std::string path = config.data + "/" + hash_log_name;
   if (hash_log->remade())
     log(LogLevel::warning, "node",
@@ -142,18 +135,15 @@ Result<void> Node::Parts::open_hash_log(std::uint64_t last_index) {
 /// For what is executed from here on: lines of the history that was just run again were written when it was new.
 Result<void> Node::Parts::open_actor_log() {
   if (config.actor_log.empty()) return {};
-  auto opened = ActorLog::open(config.actor_log, layout.executors, RecordLogOptions::WhenFull::drop);
-  if (!opened) return std::unexpected(opened.error());
-  actor_log = std::move(*opened);
+  actor_log = LOCKSTEP_TRY(ActorLog::open(config.actor_log, layout.executors, RecordLogOptions::WhenFull::drop));
   for (std::uint32_t i = 0; i < layout.executors; ++i) execution->log_to(i, &actor_log->sink(i));
   return {};
 }
 
 Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64_t last_seq) {
   Disk& disk = reactors[0]->disk();
-  auto content = read_hash_log(disk, config.data);
-  if (!content) return std::unexpected(content.error());
-  RecordedRoots roots(std::move(*content));
+  auto content = LOCKSTEP_TRY(read_hash_log(disk, config.data));
+  RecordedRoots roots(std::move(content));
   // A member whose state differs from what was recorded is fenced by it.
   const auto note = [&](const Checkpoint& at, Result<void> equal) {
     if (!equal && equal.error().code == ErrorCode::diverged && is_member()) fence = cluster::Fence{at.batch, {}};
@@ -161,13 +151,11 @@ Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64
   };
   if (start.snapshot) {
     const Checkpoint restored = checkpoint_of(start.snapshot->header());
-    if (auto equal = note(restored, roots.begin_at(restored)); !equal) return std::unexpected(equal.error());
+    LOCKSTEP_TRY(note(restored, roots.begin_at(restored)));
     checkpoints->remember(restored);
-    if (auto added = hash_log->append(hash_entry(restored, HashKind::resumed, true)); !added)
-      return std::unexpected(added.error());
+    LOCKSTEP_TRY(hash_log->append(hash_entry(restored, HashKind::resumed, true)));
   }
-  auto reader = JournalReader::open(disk, config.data, start.position.index + 1);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config.data, start.position.index + 1));
   ReplaySettings options;
   options.own_threads = layout.own_threads;
   options.from = start.position;
@@ -175,16 +163,15 @@ Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64
   options.stop_before_seq = halted_before ? halted_before->seq : 0;
   if (member != nullptr) options.last_index = member->stored().commit_index;
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
-    if (auto equal = note(checkpoint, roots.compare(checkpoint)); !equal) return equal;
+    LOCKSTEP_TRY(note(checkpoint, roots.compare(checkpoint)));
     checkpoints->remember(checkpoint);
     // Recovery made durable what it found.
     return hash_log->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (progress) options.on_progress = [&](std::uint64_t seq) { return progress(seq, last_seq); };
-  auto run = replay_journal(*reader, *execution, clock, options);
+  auto run = replay_journal(reader, *execution, clock, options);
   if (run && run->end.index != 0 && !halted_before)
-    if (auto equal = note(run->final_state, roots.compare_end(run->final_state)); !equal)
-      return std::unexpected(equal.error());
+    LOCKSTEP_TRY(note(run->final_state, roots.compare_end(run->final_state)));
   return run;
 }
 
@@ -209,13 +196,11 @@ void Node::Parts::make_snapshots(std::uint64_t newest_index) {
 /// Looks at what the last process died of, and at what an operator wants passed over.
 Result<Execution::Options> Node::Parts::execution_options(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
-  auto opened = CrashMarkers::open(disk, config.data);
-  if (!opened) return std::unexpected(opened.error());
-  crash_markers.emplace(std::move(*opened));
-  auto skips = read_skips(disk, config.data);
-  if (!skips) return std::unexpected(skips.error());
+  auto opened = LOCKSTEP_TRY(CrashMarkers::open(disk, config.data));
+  crash_markers.emplace(std::move(opened));
+  auto skips = LOCKSTEP_TRY(read_skips(disk, config.data));
 
-  const auto poison = crash_markers->poison(*skips);
+  const auto poison = crash_markers->poison(skips);
   // Of a member it may lie behind a snapshot that it was given, or before it: the others' disks have it.
   const bool is_ahead = poison && poison->seq > replay_start->position.seq && (is_member() || poison->seq <= end.seq);
   if (is_ahead && !fence) {
@@ -225,20 +210,22 @@ Result<Execution::Options> Node::Parts::execution_options(const JournalPosition&
         "answered on the state before it, requests are refused. {}",
         config.data, poison->count, poison->seq,
         is_member()
-            ? fmt::format("The member goes on storing and voting. Stop it, run 'lockstep cluster unfence --data {}', and "
-                          "serve the directory with a mended program",
-                          config.data)
+            ? fmt::format(
+                  "The member goes on storing and voting. Stop it, run 'lockstep cluster unfence --data {}', and "
+                  "serve the directory with a mended program",
+                  config.data)
             : fmt::format("Stop it, and either remove {0}/{1} and serve the directory with a mended program, or pass "
                           "over the message: lockstep skip {2} --data {0}",
                           config.data, CrashMarkers::file_name, poison->seq));
   }
   if (config.handler_timeout_ms != 0)
-    watchdog = std::make_unique<Watchdog>(std::span(crash_markers->slots(), layout.executors), config.handler_timeout_ms);
+    watchdog =
+        std::make_unique<Watchdog>(std::span(crash_markers->slots(), layout.executors), config.handler_timeout_ms);
   return Execution::Options{.executors = layout.executors,
                             .perimeters = config.perimeters,
                             .slabs = config.batch_slabs,
                             .max_batch_bytes = config.max_batch_bytes,
-                            .skips = std::move(*skips),
+                            .skips = std::move(skips),
                             .crash_markers = crash_markers->slots(),
                             .sweep = {.quota_bytes = config.snapshot_quota_bytes / layout.executors}};
 }

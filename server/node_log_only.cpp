@@ -10,12 +10,11 @@ namespace lockstep {
 /// Executors without a history, whom nobody gives any. The roots that were recorded are shown as they are, and not
 /// added to.
 Result<void> Node::Parts::stand_still(const JournalPosition& end, const Execution::Options& options) {
-  if (auto room = Execution::require_capacity(application, genesis, options); !room) return room;
+  LOCKSTEP_TRY(Execution::require_capacity(application, genesis, options));
   execution = std::make_unique<Execution>(application, genesis, options);
-  if (auto opened = open_hash_log(end.index); !opened) return opened;
-  const auto recorded = read_hash_log(reactors[0]->disk(), config.data);
-  if (!recorded) return std::unexpected(recorded.error());
-  for (const HashEntry& entry : recorded->entries) checkpoints->remember(checkpoint_of(entry));
+  LOCKSTEP_TRY(open_hash_log(end.index));
+  const auto recorded = LOCKSTEP_TRY(read_hash_log(reactors[0]->disk(), config.data));
+  for (const HashEntry& entry : recorded.entries) checkpoints->remember(checkpoint_of(entry));
   replay_start.reset();
   log(LogLevel::error, "cluster",
       "{}: fenced: its state was not the majority's at batch {}. This member stores and votes, and executes nothing. "
@@ -40,13 +39,13 @@ Result<void> Node::Parts::fence_itself(const JournalPosition& end, const Error& 
 
 /// Behind what is known to be committed, however far execution is behind that.
 Result<void> Node::Parts::begin_log_only() {
-  const auto reader = JournalReader::open(reactors[0]->disk(), config.data, member->stored().commit_index + 1);
-  if (!reader) return std::unexpected(reader.error());
-  const JournalPosition& committed = reader->position();
+  const auto reader =
+      LOCKSTEP_TRY(JournalReader::open(reactors[0]->disk(), config.data, member->stored().commit_index + 1));
+  const JournalPosition& committed = reader.position();
   log_only = std::make_unique<LogOnly>(committed, BatchPool::Options{.slabs = config.batch_slabs,
-                                                                        .max_batch_bytes = config.max_batch_bytes,
-                                                                        .executors = 1,
-                                                                        .last_index = committed.index});
+                                                                     .max_batch_bytes = config.max_batch_bytes,
+                                                                     .executors = 1,
+                                                                     .last_index = committed.index});
   return {};
 }
 

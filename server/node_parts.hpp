@@ -11,27 +11,27 @@
 #include <string>
 #include <vector>
 
+#include "base/metrics.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/write/writer.hpp"
-#include "server/admin/admin_server.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/storage/journal_agent.hpp"
-#include "runtime/perimeter/perimeter.hpp"
-#include "runtime/sequencer/sequencer.hpp"
-#include "runtime/storage/snapshot_agent.hpp"
-#include "runtime/executor/crash_markers.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
-#include "server/cluster_services.hpp"
-#include "runtime/executor/execution.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
+#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/core/runner.hpp"
+#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/executor/watchdog.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/log/actor_log.hpp"
-#include "base/metrics.hpp"
+#include "runtime/perimeter/perimeter.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/journal_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "server/admin/admin_server.hpp"
+#include "server/cluster_services.hpp"
 #include "server/node.hpp"
-#include "runtime/core/runner.hpp"
-#include "runtime/executor/watchdog.hpp"
 
 namespace lockstep {
 
@@ -73,9 +73,9 @@ struct Node::Parts {
   std::unique_ptr<Execution> execution;
   std::unique_ptr<LogOnly> log_only;  // null in a node that executes, and in one that stands alone
   std::unique_ptr<Sequencer> sequencer;
-  std::unique_ptr<JournalAgent> journal;    // null in a halted node, and in a cluster's member
+  std::unique_ptr<JournalAgent> journal;             // null in a halted node, and in a cluster's member
   std::unique_ptr<cluster::ClusterServices> member;  // null in a node that stands alone
-  std::optional<io::NetworkSplit> split;    // of a member whose I/O has one network for clients and peers
+  std::optional<io::NetworkSplit> split;             // of a member whose I/O has one network for clients and peers
   std::unique_ptr<CheckpointAgent> checkpoints;
   std::unique_ptr<Disk> snapshot_disk;             // of the snapshots' thread, if they have one
   std::unique_ptr<SnapshotAgent> snapshots;        // null in a node that executes nothing more

@@ -4,10 +4,10 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "base/json_text.hpp"
 #include "server/node_parts.hpp"
 
 namespace lockstep {
@@ -37,9 +37,8 @@ Result<Recovered> Node::Parts::repair_without_peers(Recovered recovered) {
   {
     const Recovered let_go = std::move(recovered);
   }
-  const auto report = repair_journal(reactors[0]->disk(), config.data, false);
-  if (!report) return std::unexpected(report.error());
-  for (const std::string& done : report->done) log(LogLevel::warning, "journal", "{}/{}", config.data, done);
+  const auto report = LOCKSTEP_TRY(repair_journal(reactors[0]->disk(), config.data, false));
+  for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", config.data, done);
   return recover_journal();
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <nlohmann/json.hpp>
 
-#include "runtime/core/frames.hpp"
 #include "base/json_text.hpp"
+#include "runtime/core/frames.hpp"
 #include "server/node_parts.hpp"
 
 namespace lockstep {
@@ -19,7 +19,8 @@ std::vector<Sample> Node::Parts::samples() const {
   using M = PerimeterMetrics;
   add(Kind::gauge, "lockstep_connections", "Clients connected now.", &M::connections);
   add(Kind::counter, "lockstep_connections_total", "Clients that connected.", &M::connections_total);
-  add(Kind::counter, "lockstep_connections_rejected_total", "Clients beyond the limit.", &M::connections_rejected_total);
+  add(Kind::counter, "lockstep_connections_rejected_total", "Clients beyond the limit.",
+      &M::connections_rejected_total);
   add(Kind::counter, "lockstep_client_timeouts_total", "Clients that did not finish a hello or a frame in time.",
       &M::overdue_total);
   add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients that did not read.", &M::cut_off_total);
@@ -31,7 +32,8 @@ std::vector<Sample> Node::Parts::samples() const {
       &M::session_records_total);
   add(Kind::counter, "lockstep_replies_total", "Answers sent.", &M::replies_total);
   add(Kind::counter, "lockstep_replies_orphaned_total", "Answers whose client had gone.", &M::orphans_total);
-  add(Kind::counter, "lockstep_connection_pauses_total", "Times a client was not read, as back-pressure.", &M::holds_total);
+  add(Kind::counter, "lockstep_connection_pauses_total", "Times a client was not read, as back-pressure.",
+      &M::holds_total);
   all.push_back(
       {Kind::gauge, "lockstep_batch_sealed", "Last batch sealed.", static_cast<double>(log_pool().sealed()), {}});
   all.push_back({Kind::gauge,

@@ -15,16 +15,16 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "client/socket.hpp"
+#include "clients/cpp/socket.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
 #include "lockstep/client.hpp"
-#include "server/admin/admin_server.hpp"
-#include "replay/replay.hpp"
-#include "server/node.hpp"
 #include "replay/recorded_roots.hpp"
+#include "replay/replay.hpp"
+#include "server/admin/admin_server.hpp"
+#include "server/node.hpp"
 
 using namespace lockstep;
 
@@ -138,20 +138,17 @@ void serve(const NodeConfig& config, Clock& clock) {
 
 Result<ReplayResult> replay(const std::string& data, std::uint32_t executors, bool own_threads, Clock& clock) {
   PosixDisk disk;
-  const auto genesis = read_genesis(disk, data);
-  if (!genesis) return std::unexpected(genesis.error());
-  auto content = read_hash_log(disk, data);
-  if (!content) return std::unexpected(content.error());
-  RecordedRoots recorded(std::move(*content));
-  auto reader = JournalReader::open(disk, data);
-  if (!reader) return std::unexpected(reader.error());
-  Execution execution(bank_and_store(), genesis->value(), {.executors = executors});
+  const auto genesis = LOCKSTEP_TRY(read_genesis(disk, data));
+  auto content = LOCKSTEP_TRY(read_hash_log(disk, data));
+  RecordedRoots recorded(std::move(content));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data));
+  Execution execution(bank_and_store(), genesis.value(), {.executors = executors});
   ReplaySettings options;
   options.own_threads = own_threads;
   options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
-  auto run = replay_journal(*reader, execution, clock, options);
+  auto run = replay_journal(reader, execution, clock, options);
   if (!run) return run;
-  if (auto equal = recorded.compare_end(run->final_state); !equal) return std::unexpected(equal.error());
+  LOCKSTEP_TRY(recorded.compare_end(run->final_state));
   CHECK(recorded.compared() > 20);
   CHECK(recorded.not_recorded() == 0);
   return run;
@@ -191,7 +188,7 @@ TEST_CASE("a layout that takes more memory than there is is refused before it is
   config.batch_slabs = 1 << 20;
   config.max_batch_bytes = 64 << 20;  // 64 TiB, and the rings
   const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
-                                  [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
+                                   [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().message.find("64 executors and 64 perimeters") != std::string::npos);
   CHECK(rejected.error().message.find("GiB of memory") != std::string::npos);

@@ -6,14 +6,14 @@
 #include <algorithm>
 #include <vector>
 
-#include "journal/format/directory.hpp"
 #include "journal/disk/directory_lock.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/executor/crash_markers.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/executor/crash_markers.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep::cluster {
 namespace {
@@ -34,27 +34,23 @@ std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_
 /// A start compares with what stands there, so it is to hold nothing that may be wrong. Made anew after a crash.
 Result<void> begin_hash_log(Disk& disk, const std::string& directory, const HardState& state,
                             const std::vector<HashEntry>& had, const Fence& fence) {
-  auto log = HashLog::open(disk, directory, state.cluster_id, state.replica_id, UINT64_MAX);
-  if (!log) return std::unexpected(log.error());
+  auto log = LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, UINT64_MAX));
   if (state.snapshot_index < fence.batch) {
     for (const HashEntry& entry : had)
-      if (entry.index <= state.snapshot_index)
-        if (auto added = log->append(entry); !added) return added;
+      if (entry.index <= state.snapshot_index) LOCKSTEP_TRY(log.append(entry));
     // As if a start had gone on from there: checkpoints before it are not missed.
-    if (fence.majority)
-      if (auto added = log->append(hash_entry(*fence.majority, HashKind::resumed, false)); !added) return added;
+    if (fence.majority) LOCKSTEP_TRY(log.append(hash_entry(*fence.majority, HashKind::resumed, false)));
   }
-  return log->sync();
+  return log.sync();
 }
 
 Result<void> move_snapshots(Disk& disk, const std::string& directory, const std::string& folder,
                             std::uint64_t agreed_index) {
-  const auto found = list_snapshots(disk, directory);
-  if (!found) return std::unexpected(found.error());
-  for (const std::uint64_t index : *found) {
+  const auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  for (const std::uint64_t index : found) {
     if (index <= agreed_index) continue;
     const std::string name = snapshot_name(index);
-    if (auto moved = disk.rename(directory + "/" + name, folder + "/" + name); !moved) return moved;
+    LOCKSTEP_TRY(disk.rename(directory + "/" + name, folder + "/" + name));
   }
   return {};
 }
@@ -62,54 +58,49 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
 Result<void> put_away(Disk& disk, const std::string& directory, const std::string& folder, const HardState& state,
                       const Fence& fence) {
   const auto sync = [&]() -> Result<void> {
-    if (auto synced = disk.sync_directory(folder); !synced) return synced;
+    LOCKSTEP_TRY(disk.sync_directory(folder));
     return disk.sync_directory(directory);
   };
   const auto move = [&](const char* name) { return disk.rename(directory + "/" + name, folder + "/" + name); };
-  if (auto made = disk.make_directory(folder); !made) return made;
+  LOCKSTEP_TRY(disk.make_directory(folder));
   if (has_file(disk, directory, hash_log_name) && !has_file(disk, folder, hash_log_name))
-    if (auto moved = move(hash_log_name); !moved) return moved;
-  if (auto moved = move_snapshots(disk, directory, folder, state.snapshot_index); !moved) return moved;
-  if (auto synced = sync(); !synced) return synced;
+    LOCKSTEP_TRY(move(hash_log_name));
+  LOCKSTEP_TRY(move_snapshots(disk, directory, folder, state.snapshot_index));
+  LOCKSTEP_TRY(sync());
   std::vector<HashEntry> had;
   if (has_file(disk, folder, hash_log_name))
     if (auto content = read_hash_log(disk, folder)) had = std::move(content->entries);
-  if (auto begun = begin_hash_log(disk, directory, state, had, fence); !begun) return begun;
-  if (auto moved = move(evidence_name); !moved) return moved;
+  LOCKSTEP_TRY(begin_hash_log(disk, directory, state, had, fence));
+  LOCKSTEP_TRY(move(evidence_name));
   return sync();
 }
 
 }  // namespace
 
 Result<Unfenced> mend(Disk& disk, const std::string& directory) {
-  if (auto there = require_journal(disk, directory); !there) return std::unexpected(there.error());
-  const auto lock = DirectoryLock::take(disk, directory);
-  if (!lock) return std::unexpected(lock.error());
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
-  if (state->replica_id == 0)
+  LOCKSTEP_TRY(require_journal(disk, directory));
+  LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  if (state.replica_id == 0)
     return fail(ErrorCode::usage,
                 fmt::format("{}: of a node that stands alone, whose state nobody else has", directory));
-  const auto evidence = read_evidence(disk, directory);
-  if (!evidence) return std::unexpected(evidence.error());
-  auto crash_markers = CrashMarkers::open(disk, directory);
-  if (!crash_markers) return std::unexpected(crash_markers.error());
-  const auto poison = crash_markers->poison();
-  const bool differed = evidence->fence || evidence->is_undecided;
+  const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
+  auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
+  const auto poison = crash_markers.poison();
+  const bool differed = evidence.fence || evidence.is_undecided;
   if (!differed && !poison)
     return fail(ErrorCode::usage, fmt::format("{}: there is nothing to mend: its member executes", directory));
   Unfenced mended;
-  mended.from_snapshot = state->snapshot_index;
+  mended.from_snapshot = state.snapshot_index;
   if (poison) mended.died_at = poison->seq;
   if (differed) {
-    const Fence fence = evidence->fence.value_or(Fence{evidence->undecided_at, {}});
+    const Fence fence = evidence.fence.value_or(Fence{evidence.undecided_at, {}});
     mended.differed_at = fence.batch;
-    mended.is_compared = fence.majority.has_value() && state->snapshot_index < fence.batch;
+    mended.is_compared = fence.majority.has_value() && state.snapshot_index < fence.batch;
     mended.evidence = choose_folder(disk, directory, fence.batch);
-    if (auto done = put_away(disk, directory, mended.evidence, *state, fence); !done)
-      return std::unexpected(done.error());
+    LOCKSTEP_TRY(put_away(disk, directory, mended.evidence, state, fence));
   }
-  crash_markers->forget();
+  crash_markers.forget();
   return mended;
 }
 

@@ -16,12 +16,12 @@
 #include <type_traits>
 #include <utility>
 
-#include "lockstep/detail/actor_header.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "lockstep/detail/log_sink.hpp"
-#include "lockstep/receives.hpp"
 #include "lockstep/detail/timers.hpp"
+#include "lockstep/receives.hpp"
 
 namespace lockstep {
 

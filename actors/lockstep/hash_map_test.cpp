@@ -12,10 +12,10 @@
 #include "lockstep/vector.hpp"
 
 using lockstep::HashMap;
+using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 

@@ -14,10 +14,10 @@
 
 using lockstep::Array;
 using lockstep::Optional;
+using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::StandaloneArena;
 using lockstep::testing::TwinState;
 
 namespace {

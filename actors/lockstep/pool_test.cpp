@@ -12,8 +12,8 @@
 
 using lockstep::Handle;
 using lockstep::Pool;
-using lockstep::String;
 using lockstep::StandaloneArena;
+using lockstep::String;
 using lockstep::testing::TwinState;
 
 namespace {

@@ -71,8 +71,8 @@ class Command {
  public:
   /// `arguments` has the name first; `name` is the same in capitals.
   Command(std::string_view name, std::span<const std::string_view> arguments, std::uint32_t database,
-          MessageBuilder& builder, std::string& response)
-      : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), reply_(response) {}
+          MessageBuilder& builder, std::string& reply)
+      : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), reply_(reply) {}
   Command(const Command&) = delete;
   Command& operator=(const Command&) = delete;
 
@@ -106,7 +106,7 @@ class Command {
     std::int64_t value = 0;
     const auto [end, failed] = std::from_chars(text.data(), text.data() + text.size(), value);
     if (failed == std::errc{} && end == text.data() + text.size()) return value;
-    response().error("ERR value is not an integer or out of range");
+    reply().error("ERR value is not an integer or out of range");
     return std::nullopt;
   }
 
@@ -126,14 +126,14 @@ class Command {
   }
 
   /// Answers on the spot with what is written to it.
-  [[nodiscard]] Writer response() {
+  [[nodiscard]] Writer reply() {
     replied_ = true;
     return Writer(reply_);
   }
   void fail_arguments() {
     std::string text = "ERR wrong number of arguments for '";
     for (const char c : name_) text += c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
-    response().error(text += "' command");
+    reply().error(text += "' command");
   }
 
   /// A number that render() is given with the reply: which of several shapes the answer has.

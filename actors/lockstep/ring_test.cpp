@@ -11,8 +11,8 @@
 #include "lockstep/testing/twin_state.hpp"
 
 using lockstep::Ring;
-using lockstep::String;
 using lockstep::StandaloneArena;
+using lockstep::String;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 

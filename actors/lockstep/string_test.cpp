@@ -8,9 +8,9 @@
 
 #include "lockstep/testing/twin_state.hpp"
 
+using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::testing::allocated_bytes;
-using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 

@@ -10,10 +10,10 @@
 #include "lockstep/string.hpp"
 #include "lockstep/testing/twin_state.hpp"
 
+using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
-using lockstep::StandaloneArena;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 

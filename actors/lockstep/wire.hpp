@@ -131,7 +131,7 @@ enum class WireError : std::uint32_t {
   window = 11,              ///< the ack distance is not below HelloOk's reply_window; it did not run
   stale = 12,               ///< the session has said that it wants no answer to this number any more; it did not run
   no_session = 13,          ///< no such session, or another secret: it expired or was closed; the connection ends
-  reply_lost = 14,         ///< the request ran before, and its answer was too much to keep
+  reply_lost = 14,          ///< the request ran before, and its answer was too much to keep
   session_moved = 15,       ///< the session was resumed over another connection; this one ends
   not_leader = 16,          ///< another node leads (detail: which; 0 when unknown): go on there; the connection ends
 };

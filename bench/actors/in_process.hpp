@@ -17,8 +17,8 @@
 #include "base/clock.hpp"
 #include "control_generated.h"
 #include "runtime/core/frames.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 #include "runtime/executor/execution.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {
 

@@ -33,7 +33,7 @@ struct LoadPlan {
 struct LoadRun {
   Histogram latency_ns;
   double replies_per_s = 0;  ///< from the start to the last answer
-  bool behind = false;        ///< the sender could not keep to the plan: what it was to send took it a quarter longer
+  bool behind = false;       ///< the sender could not keep to the plan: what it was to send took it a quarter longer
 };
 
 [[nodiscard]] LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns);

@@ -12,9 +12,9 @@
 #include "base/cpu_relax.hpp"
 #include "bench/support/cpu.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/sequencer/sequencer.hpp"
-#include "runtime/executor/execution.hpp"
 #include "runtime/core/runner.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {
 namespace {

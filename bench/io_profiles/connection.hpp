@@ -64,10 +64,10 @@ class Connection {
 
   int fd_;
   std::byte* memory_;
-  std::size_t current_ = 0;   // the buffer that fills
-  std::size_t filled_ = 0;    // bytes in it
+  std::size_t current_ = 0;  // the buffer that fills
+  std::size_t filled_ = 0;   // bytes in it
   std::size_t replied_ = 0;  // of these, whole replies
-  std::size_t held_ = 0;      // buffers before the current one that are not released
+  std::size_t held_ = 0;     // buffers before the current one that are not released
   bool sending_ = false;
 };
 

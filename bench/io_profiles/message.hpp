@@ -22,7 +22,7 @@ enum class MessageKind : std::uint32_t { request = 1, reply = 2 };
 struct Message {
   std::uint32_t length;  ///< bytes behind this field: 60
   MessageKind kind;
-  std::uint64_t number;  ///< of the request; counts up on each connection, in steps of its own
+  std::uint64_t number;    ///< of the request; counts up on each connection, in steps of its own
   std::uint64_t response;  ///< 0 in a request
   std::array<std::uint64_t, 5> payload;
 };

@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "base/aligned_buffer.hpp"
 #include "bench/journal_modes/durable.hpp"
 #include "bench/journal_modes/hot_thread.hpp"
 #include "bench/support/cpu.hpp"
@@ -20,7 +21,6 @@
 #include "bench/support/rounds.hpp"
 #include "bench/support/table.hpp"
 #include "flow_run.hpp"
-#include "base/aligned_buffer.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::bench {

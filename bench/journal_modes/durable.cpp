@@ -12,8 +12,8 @@
 
 #include "base/clock.hpp"
 #include "bench/support/need.hpp"
-#include "journal/format/format.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/format.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/write/writer.hpp"

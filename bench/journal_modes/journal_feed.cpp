@@ -14,9 +14,9 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/write/writer.hpp"
-#include "runtime/storage/journal_agent.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 #include "runtime/io/reactor.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/storage/journal_agent.hpp"
 
 namespace lockstep::bench {
 namespace {

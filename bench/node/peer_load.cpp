@@ -160,7 +160,7 @@ class Load {
       const Received received = protocol_->look_at(std::string_view(connection.input).substr(done), connection.output);
       if (received.kind == Received::Kind::part) break;
       done += received.bytes;
-      if (received.kind == Received::Kind::reply) take_reply(connection);
+      if (received.kind == Received::Kind::response) take_reply(connection);
     }
     connection.input.erase(0, done);
     if (!connection.output.empty()) write(connection);

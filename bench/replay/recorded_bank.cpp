@@ -13,13 +13,13 @@
 #include "base/clock.hpp"
 #include "bench/support/need.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/core/frames.hpp"
-#include "runtime/storage/journal_agent.hpp"
-#include "runtime/sequencer/sequencer.hpp"
-#include "replay/replay.hpp"
 #include "replay/recorded_roots.hpp"
+#include "replay/replay.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/core/runner.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/journal_agent.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -25,8 +25,8 @@
 #include "bench/support/results.hpp"
 #include "bench/support/tsc.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/core/runner.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
 
 namespace lockstep::bench {
 namespace {

@@ -12,8 +12,8 @@
 #include "bank.hpp"
 #include "base/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 #include "runtime/executor/execution.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::bench {
 

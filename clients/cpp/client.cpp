@@ -6,7 +6,7 @@
 #include <cstring>
 #include <utility>
 
-#include "client/connection.hpp"
+#include "clients/cpp/connection.hpp"
 
 namespace lockstep {
 

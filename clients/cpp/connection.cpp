@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "client/connection.hpp"
+#include "clients/cpp/connection.hpp"
 
 #include <fmt/format.h>
 

@@ -17,9 +17,9 @@
 #include <unordered_map>
 #include <vector>
 
-#include "client/frame_reader.hpp"
-#include "client/socket.hpp"
-#include "client/pending_requests.hpp"
+#include "clients/cpp/frame_reader.hpp"
+#include "clients/cpp/pending_requests.hpp"
+#include "clients/cpp/socket.hpp"
 #include "lockstep/client.hpp"
 
 namespace lockstep {
@@ -72,7 +72,7 @@ class Client::Connection {
   client::FrameReader reader_;
   std::string output_;
   std::size_t written_ = 0;         ///< of output_
-  bool handshake_done_ = false;            ///< over this socket
+  bool handshake_done_ = false;     ///< over this socket
   bool asked_for_session_ = false;  ///< over this socket
   bool needs_session_ = false;      ///< there has been a request since the last one was given up
   std::string lost_because_;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "client/socket.hpp"
+#include "clients/cpp/socket.hpp"
 
 #include <fmt/format.h>
 #include <netdb.h>

@@ -126,7 +126,8 @@ void SimulatedCluster::chaos() {
   if (draw < 30) {
     if (target->up && is_up(nodes_.size() - (nodes_.size() - 1) / 2 + (chance(0.2) ? 0 : 1))) {
       crash(*target);
-      const bool others_whole = std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
+      const bool others_whole =
+          std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
       const Index last = target->disk.last_index();
       if (options_.rot && others_whole && chance(0.3) && target->disk.rot(1 + below(5)) != 0) {
         target->recovery_target_index = last;

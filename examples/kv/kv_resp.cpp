@@ -35,7 +35,7 @@ std::optional<std::int64_t> positive_ttl_ms(Command& command, std::size_t index,
   const auto value = command.integer(index);
   if (!value) return std::nullopt;
   if (*value > 0 && *value <= std::numeric_limits<std::int64_t>::max() / unit_ms) return *value * unit_ms;
-  command.response().error("ERR invalid expire time");
+  command.reply().error("ERR invalid expire time");
   return std::nullopt;
 }
 
@@ -63,7 +63,7 @@ void set(Command& command) {
     } else if (same_word(word, "GET")) {
       want_old = true;
     } else {
-      return command.response().error("ERR syntax error");
+      return command.reply().error("ERR syntax error");
     }
   }
   command.ask<Set>(database(command), command.argument(0), command.argument(1), ttl_ms, keep_ttl, condition, want_old);
@@ -97,7 +97,7 @@ void increment(Command& command, std::int64_t sign) {
   const auto by = command.integer(1);
   if (!by) return;
   if (sign < 0 && *by == std::numeric_limits<std::int64_t>::min())
-    return command.response().error("ERR decrement would overflow");
+    return command.reply().error("ERR decrement would overflow");
   command.ask<IncrBy>(database(command), command.argument(0), *by * sign);
 }
 
@@ -107,7 +107,7 @@ void expire(Command& command, std::int64_t unit_ms) {
   if (!value) return;
   constexpr std::int64_t largest = std::numeric_limits<std::int64_t>::max();
   if (*value > largest / unit_ms || *value < -largest / unit_ms)
-    return command.response().error("ERR invalid expire time in 'expire' command");
+    return command.reply().error("ERR invalid expire time in 'expire' command");
   command.ask<Expire>(database(command), command.argument(0), *value * unit_ms);
 }
 

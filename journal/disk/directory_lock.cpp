@@ -29,11 +29,9 @@ DirectoryLock::~DirectoryLock() {
 }
 
 Result<DirectoryLock> DirectoryLock::take(Disk& disk, const std::string& directory) {
-  auto file = disk.open_directory(directory);
-  if (!file) return std::unexpected(file.error());
-  DirectoryLock lock(disk, *file);
-  if (auto locked = lock_with_patience(disk, *file, held_by_another(directory)); !locked)
-    return std::unexpected(locked.error());
+  auto file = LOCKSTEP_TRY(disk.open_directory(directory));
+  DirectoryLock lock(disk, file);
+  LOCKSTEP_TRY(lock_with_patience(disk, file, held_by_another(directory)));
   return lock;
 }
 

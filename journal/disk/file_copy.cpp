@@ -17,16 +17,15 @@ Result<void> copy(Disk& disk, const std::string& from, const std::string& direct
                   ReadErrors errors) {
   const std::string copy_path = directory + "/" + name;
   static_cast<void>(disk.remove(copy_path));  // left by an attempt that did not get further
-  auto source = disk.open(from, OpenMode::read);
-  if (!source) return std::unexpected(source.error());
+  auto source = LOCKSTEP_TRY(disk.open(from, OpenMode::read));
   auto to = disk.open(copy_path, OpenMode::create_direct);
   Result<void> result;
   if (!to) result = std::unexpected(to.error());
   AlignedBuffer piece(copy_piece_bytes);
   std::uint64_t offset = 0;
   while (result) {
-    const Result<std::size_t> got = errors == ReadErrors::pass ? read_past_errors(disk, *source, offset, piece.span())
-                                                               : disk.read(*source, offset, piece.span());
+    const Result<std::size_t> got = errors == ReadErrors::pass ? read_past_errors(disk, source, offset, piece.span())
+                                                               : disk.read(source, offset, piece.span());
     if (!got) result = std::unexpected(got.error());
     if (!got || *got == 0) break;
     const std::size_t whole_blocks = round_up_to_block(*got);
@@ -37,7 +36,7 @@ Result<void> copy(Disk& disk, const std::string& from, const std::string& direct
   if (result) result = disk.truncate(*to, offset);
   if (result) result = disk.sync(*to);
   if (result) result = disk.sync_directory(directory);
-  disk.close(*source);
+  disk.close(source);
   if (to) disk.close(*to);
   if (!result) static_cast<void>(disk.remove(copy_path));  // a part of a copy only takes space
   return result;
@@ -55,23 +54,22 @@ Result<void> copy_corrupt_file(Disk& disk, const std::string& from, const std::s
 }
 
 Result<bool> same_content(Disk& disk, const std::string& one, const std::string& other) {
-  auto first = disk.open(one, OpenMode::read);
-  if (!first) return std::unexpected(first.error());
+  auto first = LOCKSTEP_TRY(disk.open(one, OpenMode::read));
   auto second = disk.open(other, OpenMode::read);
   if (!second) {
-    disk.close(*first);
+    disk.close(first);
     return std::unexpected(second.error());
   }
   AlignedBuffer left(copy_piece_bytes);
   AlignedBuffer right(copy_piece_bytes);
   bool same = true;
   for (std::uint64_t offset = 0; same; offset += left.size()) {
-    const std::size_t got = read_past_errors(disk, *first, offset, left.span());
+    const std::size_t got = read_past_errors(disk, first, offset, left.span());
     same = got == read_past_errors(disk, *second, offset, right.span()) &&
            std::memcmp(left.data(), right.data(), got) == 0;
     if (got < left.size()) break;
   }
-  disk.close(*first);
+  disk.close(first);
   disk.close(*second);
   return same;
 }

@@ -7,8 +7,8 @@
 #include <chrono>
 #include <thread>
 
-#include "journal/format/directory.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 

@@ -146,7 +146,7 @@ Result<void> PosixFiles::zero_fill(FileId file, std::uint64_t bytes) {
   if (reserved != 0 && errno != EOPNOTSUPP) return failure(fmt::format("reserve {} bytes of", bytes), file);
   for (std::uint64_t done = 0; done < bytes; done += zero_block_bytes) {
     const std::size_t piece = std::min<std::uint64_t>(zero_block_bytes, bytes - done);
-    if (auto written = write(file, done, {zero_block, piece}); !written) return written;
+    LOCKSTEP_TRY(write(file, done, {zero_block, piece}));
   }
   return {};
 }

@@ -13,8 +13,8 @@
 ///     +-------------------+------------------------+-----------------------------+-----------+
 ///      48                  64                       80                            96         128
 ///
-/// The payload is the records, one behind the other (journal/format/record.hpp). A batch without records is a tick: it brings
-/// time only, and its two times are equal. Any thread; pure functions.
+/// The payload is the records, one behind the other (journal/format/record.hpp). A batch without records is a tick: it
+/// brings time only, and its two times are equal. Any thread; pure functions.
 
 #include <cstddef>
 #include <cstdint>

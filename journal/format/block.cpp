@@ -105,7 +105,8 @@ BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t 
 }
 
 /// Says which sectors of a payload with a wrong digest or padding are bad, and how.
-BlockExamination reject_payload(const BlockExamination& intact, std::span<const std::byte> block, std::uint64_t offset) {
+BlockExamination reject_payload(const BlockExamination& intact, std::span<const std::byte> block,
+                                std::uint64_t offset) {
   const BlockHeader& header = *intact.header;
   const auto sectors = block.subspan(header.header_bytes);
   BlockExamination result = reject(BlockVerdict::garbage, offset, "the payload's digest or padding differs");

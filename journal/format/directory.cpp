@@ -33,10 +33,9 @@ std::optional<std::uint64_t> segment_id_of(std::string_view name) {
 }
 
 Result<JournalFiles> list_journal(Disk& disk, const std::string& directory) {
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
   JournalFiles files;
-  for (const std::string& name : *names) {
+  for (const std::string& name : names) {
     if (const auto id = segment_id_of(name)) files.segments.push_back(*id);
     if (name == hard_state_name) files.has_hard_state = true;
     if (snapshot_index_of(name)) files.has_snapshots = true;

@@ -6,7 +6,8 @@
 ///     hardstate                     what must survive beside the log (journal/format/hard_state.hpp)
 ///     seg-0000000000000001.jnl ...  segments, ids without gaps
 ///     snap-000000000000002a.snp ... the state at the end of a batch (journal/format/snapshot_format.hpp)
-///     breadcrumbs                   what a process was executing when it died (runtime/executor/crash_markers.hpp); no part of
+///     breadcrumbs                   what a process was executing when it died (runtime/executor/crash_markers.hpp); no
+///     part of
 ///                                   the history
 ///     hashlog                       state roots and effect chains by batch (journal/format/hash_log.hpp)
 ///     *.tmp                         half-made files: ignored, removed at start
@@ -47,8 +48,8 @@
 #include <cstddef>
 #include <cstdint>
 
-#include "base/digest.hpp"
 #include "base/aligned_buffer.hpp"
+#include "base/digest.hpp"
 #include "journal/format/batch.hpp"
 
 namespace lockstep {

@@ -23,13 +23,12 @@ Digest checksum_of(HardState state) {
 Result<void> write_copy(Disk& disk, FileId file, HardState state, std::uint16_t copy, AlignedBuffer& sector) {
   state.copy = copy;
   std::memcpy(sector.data(), &state, sizeof state);
-  if (auto result = disk.write(file, copy_offsets[copy], sector.span()); !result) return result;
+  LOCKSTEP_TRY(disk.write(file, copy_offsets[copy], sector.span()));
   return disk.sync(file);
 }
 
 Result<void> write_copies(Disk& disk, FileId file, const HardState& state, AlignedBuffer& sector) {
-  for (std::uint16_t copy = 0; copy < 2; ++copy)
-    if (auto result = write_copy(disk, file, state, copy, sector); !result) return result;
+  for (std::uint16_t copy = 0; copy < 2; ++copy) LOCKSTEP_TRY(write_copy(disk, file, state, copy, sector));
   return {};
 }
 
@@ -51,10 +50,9 @@ bool is_newer(const HardState& state) {
 }  // namespace
 
 Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path) {
-  const auto bytes = disk.size(file);
-  if (!bytes) return std::unexpected(bytes.error());
-  if (*bytes != hard_state_file_bytes)
-    return fail(ErrorCode::corrupt, fmt::format("{} has {} bytes instead of {}; restore it from a backup", path, *bytes,
+  const auto bytes = LOCKSTEP_TRY(disk.size(file));
+  if (bytes != hard_state_file_bytes)
+    return fail(ErrorCode::corrupt, fmt::format("{} has {} bytes instead of {}; restore it from a backup", path, bytes,
                                                 hard_state_file_bytes));
   std::optional<HardState> copies[2];
   AlignedBuffer sector(disk_block_bytes);
@@ -113,14 +111,13 @@ HardStateFile::~HardStateFile() {
 Result<void> HardStateFile::create(Disk& disk, const std::string& directory, HardState first) {
   const std::string path = directory + "/" + hard_state_name;
   const std::string temporary = path + ".tmp";
-  auto file = disk.open(temporary, OpenMode::create_direct);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(temporary, OpenMode::create_direct));
   first.sequence = 1;
   first.checksum = checksum_of(first);
   AlignedBuffer sector(disk_block_bytes);
-  Result<void> result = disk.zero_fill(*file, hard_state_file_bytes);
-  if (result) result = write_copies(disk, *file, first, sector);
-  disk.close(*file);
+  Result<void> result = disk.zero_fill(file, hard_state_file_bytes);
+  if (result) result = write_copies(disk, file, first, sector);
+  disk.close(file);
   if (result) result = disk.rename(temporary, path);
   if (!result) static_cast<void>(disk.remove(temporary));
   if (result) result = disk.sync_directory(directory);
@@ -129,28 +126,25 @@ Result<void> HardStateFile::create(Disk& disk, const std::string& directory, Har
 
 Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directory) {
   const std::string path = directory + "/" + hard_state_name;
-  auto file = disk.open(path, OpenMode::write_direct);
-  if (!file) return std::unexpected(file.error());
-  HardStateFile opened(disk, *file);
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::write_direct));
+  HardStateFile opened(disk, file);
   // What is decided on must be what a crash leaves behind, not what only the page cache holds.
-  if (auto synced = disk.sync(*file); !synced) return std::unexpected(synced.error());
-  auto value = read_hard_state(disk, *file, path);
-  if (!value) return std::unexpected(value.error());
-  opened.value_ = *value;
-  opened.lagging_copy_ = find_lagging_copy(disk, *file, *value, opened.sector_);
+  LOCKSTEP_TRY(disk.sync(file));
+  auto value = LOCKSTEP_TRY(read_hard_state(disk, file, path));
+  opened.value_ = value;
+  opened.lagging_copy_ = find_lagging_copy(disk, file, value, opened.sector_);
   return opened;
 }
 
 Result<void> HardStateFile::store(HardState next) {
   // The copy that lags comes first: the other may be the only good one, and must not fall two stores behind.
-  if (lagging_copy_)
-    if (auto caught_up = write_copy(*disk_, file_, value_, *lagging_copy_, sector_); !caught_up) return caught_up;
+  if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_, value_, *lagging_copy_, sector_));
   lagging_copy_.reset();
   next.sequence = value_.sequence + 1;
   next.parent = value_.checksum;
   next.copy = 0;
   next.checksum = checksum_of(next);
-  if (auto written = write_copies(*disk_, file_, next, sector_); !written) return written;
+  LOCKSTEP_TRY(write_copies(*disk_, file_, next, sector_));
   value_ = next;
   return {};
 }

@@ -43,7 +43,8 @@ inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | h
 /// the leader has proved that it holds all it may have acknowledged. Kept over starts.
 enum class RecoveryState : std::uint8_t {
   normal = 0,
-  recovering = 1,      ///< a tail was cut, or the member is new: what it acknowledged, up to recovery_target_index, may be missing
+  recovering =
+      1,  ///< a tail was cut, or the member is new: what it acknowledged, up to recovery_target_index, may be missing
   repairing = 2,  ///< acknowledged batches are missing, to be had from other replicas
 };
 

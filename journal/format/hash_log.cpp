@@ -8,8 +8,8 @@
 #include <optional>
 #include <utility>
 
-#include "journal/format/block.hpp"
 #include "journal/disk/corrupt_read.hpp"
+#include "journal/format/block.hpp"
 #include "journal/format/flipped_bit.hpp"
 
 namespace lockstep {
@@ -58,9 +58,8 @@ void restore(HashLogHeader& header) {
 
 /// The last entry that verifies and has all of `flags`, whatever is before or behind it.
 Result<std::optional<HashEntry>> last_entry_with(Disk& disk, FileId file, std::uint32_t flags) {
-  const auto bytes = disk.size(file);
-  if (!bytes) return std::unexpected(bytes.error());
-  std::uint64_t end = (*bytes - std::min<std::uint64_t>(*bytes, sizeof(HashLogHeader))) / sizeof(HashEntry);
+  const auto bytes = LOCKSTEP_TRY(disk.size(file));
+  std::uint64_t end = (bytes - std::min<std::uint64_t>(bytes, sizeof(HashLogHeader))) / sizeof(HashEntry);
   AlignedBuffer piece(entries_per_look * sizeof(HashEntry));
   while (end > 0) {
     const std::uint64_t begin = end - std::min(end, entries_per_look);
@@ -87,14 +86,13 @@ Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& pat
   const auto bytes = std::as_writable_bytes(std::span(&beginning.header, 1));
   const std::size_t got = read_past_errors(disk, file, 0, bytes);
   if (got < sizeof(HashLogHeader) || all_zero(bytes)) {
-    const auto last = last_entry_with(disk, file, 0);
-    if (!last) return std::unexpected(last.error());
-    beginning.empty = !*last;
-    if (*last)
+    const auto last = LOCKSTEP_TRY(last_entry_with(disk, file, 0));
+    beginning.empty = !last;
+    if (last)
       return fail(ErrorCode::corrupt,
                   fmt::format("{}: its header is damaged: zeros, with entries up to batch {} behind it; move the file "
                               "away: the next start derives again what the journal has the messages for",
-                              path, (*last)->index));
+                              path, last->index));
   }
   restore(beginning.header);
   return beginning;
@@ -136,57 +134,51 @@ HashLog::~HashLog() {
 Result<HashLog> HashLog::open(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                               std::uint64_t replica_id, std::uint64_t last_index) {
   const std::string path = directory + "/" + hash_log_name;
-  const auto existed = has_hash_log(disk, directory);
-  if (!existed) return std::unexpected(existed.error());
-  auto file = disk.open(path, OpenMode::append);
-  if (!file) return std::unexpected(file.error());
-  HashLog log(disk, *file, path);
+  const auto existed = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::append));
+  HashLog log(disk, file, path);
   HashLogHeader header;
   header.cluster_id = cluster_id;
   header.replica_id = replica_id;
-  if (auto started = log.start(header, last_index); !started) return std::unexpected(started.error());
-  if (auto synced = disk.sync_directory(directory); !synced) return std::unexpected(synced.error());
-  log.remade_ = log.remade_ && *existed;
+  LOCKSTEP_TRY(log.start(header, last_index));
+  LOCKSTEP_TRY(disk.sync_directory(directory));
+  log.remade_ = log.remade_ && existed;
   return log;
 }
 
 /// Durable before any entry is: entries without a header are damage.
 Result<void> HashLog::write_header(HashLogHeader header) {
   header.checksum = checksum_of(header);
-  if (auto cut = disk_->truncate(file_, 0); !cut) return cut;
-  if (auto written = disk_->write(file_, 0, std::as_bytes(std::span(&header, 1))); !written) return written;
+  LOCKSTEP_TRY(disk_->truncate(file_, 0));
+  LOCKSTEP_TRY(disk_->write(file_, 0, std::as_bytes(std::span(&header, 1))));
   return disk_->sync(file_);
 }
 
 Result<void> HashLog::start(const HashLogHeader& wanted, std::uint64_t last_index) {
-  const auto beginning = read_beginning(*disk_, file_, path_);
-  if (!beginning) return std::unexpected(beginning.error());
-  remade_ = beginning->empty;
-  if (beginning->empty) return write_header(wanted);
-  if (auto checked = check_header(beginning->header, path_); !checked) return checked;
-  if (auto checked = check_owner(beginning->header, path_, wanted.cluster_id, wanted.replica_id); !checked)
-    return checked;
+  const auto beginning = LOCKSTEP_TRY(read_beginning(*disk_, file_, path_));
+  remade_ = beginning.empty;
+  if (beginning.empty) return write_header(wanted);
+  LOCKSTEP_TRY(check_header(beginning.header, path_));
+  LOCKSTEP_TRY(check_owner(beginning.header, path_, wanted.cluster_id, wanted.replica_id));
   std::vector<HashEntry> entries = read_entries(*disk_, file_);
   const std::size_t good = entries.size();
   if (!entries.empty() && entries.back().index > last_index) cut_index_ = entries.back().index;
   while (!entries.empty() && entries.back().index > last_index) entries.pop_back();
   entries_ = entries.size();
   last_index_ = entries.empty() ? 0 : entries.back().index;
-  const auto bytes = disk_->size(file_);
-  if (!bytes) return std::unexpected(bytes.error());
-  if (*bytes == offset_of(entries_)) return {};
-  torn_bytes_ = *bytes - std::min(*bytes, offset_of(good));
-  if (auto cut = disk_->truncate(file_, offset_of(entries_)); !cut) return cut;
+  const auto bytes = LOCKSTEP_TRY(disk_->size(file_));
+  if (bytes == offset_of(entries_)) return {};
+  torn_bytes_ = bytes - std::min(bytes, offset_of(good));
+  LOCKSTEP_TRY(disk_->truncate(file_, offset_of(entries_)));
   // Before anything is appended: a crash could else bring back entries of a history that was cut.
   return disk_->sync(file_);
 }
 
 Result<void> HashLog::append(HashEntry entry) {
   if (entry.index <= last_index_) {
-    auto stored = find(entry.index);
-    if (!stored) return std::unexpected(stored.error());
-    if (*stored) {
-      const HashEntry& before = **stored;
+    auto stored = LOCKSTEP_TRY(find(entry.index));
+    if (stored) {
+      const HashEntry& before = *stored;
       const char* what = before.chain != entry.chain             ? "history"
                          : before.effects != entry.effects       ? "effects"
                          : before.state_root != entry.state_root ? "state"
@@ -216,9 +208,8 @@ Result<std::optional<HashEntry>> HashLog::find(std::uint64_t index) {
   while (low < high) {
     const std::uint64_t middle = low + (high - low) / 2;
     HashEntry entry;
-    const auto got = disk_->read(file_, offset_of(middle), std::as_writable_bytes(std::span(&entry, 1)));
-    if (!got) return std::unexpected(got.error());
-    if (*got < sizeof entry || entry.checksum != checksum_of(entry))
+    const auto got = LOCKSTEP_TRY(disk_->read(file_, offset_of(middle), std::as_writable_bytes(std::span(&entry, 1))));
+    if (got < sizeof entry || entry.checksum != checksum_of(entry))
       return fail(ErrorCode::corrupt, fmt::format("{}: offset {}: the entry is damaged", path_, offset_of(middle)));
     if (entry.index == index) return entry;
     if (entry.index < index) low = middle + 1;
@@ -238,10 +229,9 @@ const HashEntry* HashLogContent::find(std::uint64_t index) const {
 
 Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
   const std::string path = directory + "/" + hash_log_name;
-  auto file = disk.open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   HashLogContent content;
-  const auto beginning = read_beginning(disk, *file, path);
+  const auto beginning = read_beginning(disk, file, path);
   Result<std::vector<HashEntry>> entries;
   if (!beginning) {
     entries = std::unexpected(beginning.error());
@@ -254,10 +244,10 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
     entries = std::unexpected(checked.error());
   } else {
     content.header = beginning->header;
-    entries = read_entries(disk, *file);
+    entries = read_entries(disk, file);
   }
-  const auto bytes = disk.size(*file);
-  disk.close(*file);
+  const auto bytes = disk.size(file);
+  disk.close(file);
   if (!entries) return std::unexpected(entries.error());
   if (!bytes) return std::unexpected(bytes.error());
   content.entries = std::move(*entries);
@@ -266,22 +256,19 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
 }
 
 Result<bool> has_hash_log(Disk& disk, const std::string& directory) {
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
-  return std::ranges::find(*names, hash_log_name) != names->end();
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  return std::ranges::find(names, hash_log_name) != names.end();
 }
 
 Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                                                 std::uint64_t replica_id, std::uint64_t last_index) {
-  const auto there = has_hash_log(disk, directory);
-  if (!there) return std::unexpected(there.error());
-  if (!*there) return std::vector<HashEntry>{};
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!there) return std::vector<HashEntry>{};
   auto content = read_hash_log(disk, directory);
   if (!content && content.error().code == ErrorCode::incomplete) return std::vector<HashEntry>{};
   if (!content) return std::unexpected(content.error());
   const std::string path = directory + "/" + hash_log_name;
-  if (auto owned = check_owner(content->header, path, cluster_id, replica_id); !owned)
-    return std::unexpected(owned.error());
+  LOCKSTEP_TRY(check_owner(content->header, path, cluster_id, replica_id));
   const bool reaches = !content->entries.empty() && content->entries.back().index >= last_index;
   if (content->torn_bytes != 0 && !reaches)
     return fail(ErrorCode::incomplete,
@@ -292,17 +279,15 @@ Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& d
 
 Result<void> check_hash_log(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                             std::uint64_t replica_id) {
-  const auto there = has_hash_log(disk, directory);
-  if (!there) return std::unexpected(there.error());
-  if (!*there) return {};
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!there) return {};
   const std::string path = directory + "/" + hash_log_name;
-  auto file = disk.open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
-  const auto beginning = read_beginning(disk, *file, path);
-  disk.close(*file);
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
+  const auto beginning = read_beginning(disk, file, path);
+  disk.close(file);
   if (!beginning) return std::unexpected(beginning.error());
   if (beginning->empty) return {};
-  if (auto checked = check_header(beginning->header, path); !checked) return checked;
+  LOCKSTEP_TRY(check_header(beginning->header, path));
   return check_owner(beginning->header, path, cluster_id, replica_id);
 }
 
@@ -317,22 +302,20 @@ Result<void> check_owner(const HashLogHeader& header, const std::string& path, c
 
 Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
                                                    const ClusterId& cluster_id, std::uint64_t replica_id) {
-  const auto there = has_hash_log(disk, directory);
-  if (!there) return std::unexpected(there.error());
-  if (!*there) return std::nullopt;
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!there) return std::nullopt;
   const std::string path = directory + "/" + hash_log_name;
-  auto file = disk.open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   HashLogHeader header;
-  static_cast<void>(read_past_errors(disk, *file, 0, std::as_writable_bytes(std::span(&header, 1))));
+  static_cast<void>(read_past_errors(disk, file, 0, std::as_writable_bytes(std::span(&header, 1))));
   restore(header);
   // Behind a damaged header, entries still show what was there; a sound one may say that they are another's.
   const auto checked = check_header(header, path);
   const bool anothers =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;
   Result<std::optional<HashEntry>> root;
-  if (!anothers) root = last_entry_with(disk, *file, hash_entry_durable);
-  disk.close(*file);
+  if (!anothers) root = last_entry_with(disk, file, hash_entry_durable);
+  disk.close(file);
   return root;
 }
 

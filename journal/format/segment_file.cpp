@@ -6,8 +6,8 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/format/directory.hpp"
 #include "journal/disk/file_copy.hpp"
+#include "journal/format/directory.hpp"
 
 namespace lockstep {
 
@@ -34,19 +34,16 @@ Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHea
 Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64_t segment_id) {
   const std::string name = segment_name(segment_id);
   const std::string path = directory + "/" + name;
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
   std::string kept = name + ".bad";
-  for (int copies = 1; std::ranges::find(*names, kept) != names->end();
-       kept = fmt::format("{}.{}.bad", name, ++copies)) {
-    const auto equal = same_content(disk, path, directory + "/" + kept);
-    if (!equal) return std::unexpected(equal.error());
-    if (*equal) return disk.sync_directory(directory);
+  for (int copies = 1; std::ranges::find(names, kept) != names.end(); kept = fmt::format("{}.{}.bad", name, ++copies)) {
+    const auto equal = LOCKSTEP_TRY(same_content(disk, path, directory + "/" + kept));
+    if (equal) return disk.sync_directory(directory);
   }
   // A crash must leave no part of a copy under the name of a whole one.
   const std::string temporary = name + ".bad.tmp";
-  if (auto copied = copy_corrupt_file(disk, path, directory, temporary); !copied) return copied;
-  if (auto renamed = disk.rename(directory + "/" + temporary, directory + "/" + kept); !renamed) return renamed;
+  LOCKSTEP_TRY(copy_corrupt_file(disk, path, directory, temporary));
+  LOCKSTEP_TRY(disk.rename(directory + "/" + temporary, directory + "/" + kept));
   return disk.sync_directory(directory);
 }
 

@@ -6,8 +6,8 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/format/block.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/format/block.hpp"
 
 namespace lockstep {
 

@@ -25,9 +25,8 @@ Known known_of(const HardState& state, const std::optional<HashEntry>& durable_r
 }
 
 Result<Known> look_at_known(Disk& disk, const std::string& directory, const HardState& state) {
-  const auto root = last_durable_root(disk, directory, state.cluster_id, state.replica_id);
-  if (!root) return std::unexpected(root.error());
-  return known_of(state, *root);
+  const auto root = LOCKSTEP_TRY(last_durable_root(disk, directory, state.cluster_id, state.replica_id));
+  return known_of(state, root);
 }
 
 std::uint64_t known_durable(const HardState& state) {

@@ -13,8 +13,8 @@
 #include <string_view>
 #include <vector>
 
-#include "journal/format/batch.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/format/batch.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/verdict.hpp"

@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "base/assert.hpp"
-#include "journal/read/corrupt_header.hpp"
 #include "journal/disk/corrupt_read.hpp"
+#include "journal/read/corrupt_header.hpp"
 
 namespace lockstep {
 
@@ -36,13 +36,9 @@ BlockStream& BlockStream::operator=(BlockStream&& other) noexcept {
 
 Result<void> BlockStream::open(const std::string& path) {
   close();
-  auto file = disk_->open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
-  file_ = *file;
+  file_ = LOCKSTEP_TRY(disk_->open(path, OpenMode::read));
   path_ = path;
-  auto bytes = disk_->size(file_);
-  if (!bytes) return std::unexpected(bytes.error());
-  file_bytes_ = *bytes;
+  file_bytes_ = LOCKSTEP_TRY(disk_->size(file_));
   refresh();
   read_header();
   offset_ = sizeof header_;

@@ -87,7 +87,7 @@ std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::strin
 
 Result<void> open_past_header(BlockStream& segment, Disk& disk, const std::string& directory, std::uint64_t id,
                               const HardState& state) {
-  if (auto opened = segment.open(directory + "/" + segment_name(id)); !opened) return opened;
+  LOCKSTEP_TRY(segment.open(directory + "/" + segment_name(id)));
   const auto& defect = segment.header_defect();
   if (!defect || defect->incompatible || segment.header_known()) return {};
   if (const auto header = derived_segment_header(disk, directory, id, state)) segment.assume(*header);

@@ -9,8 +9,8 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/read/block_stream.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/block_stream.hpp"
 
 namespace lockstep {
 

@@ -166,7 +166,8 @@ TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it show
     const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
     REQUIRE_MESSAGE(recovered, recovered.error().message);
     CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
-    CHECK(recovered->hard_state.value().recovery_target_index >= 40 + small_journal.segment_bytes / disk_block_bytes - 2);
+    CHECK(recovered->hard_state.value().recovery_target_index >=
+          40 + small_journal.segment_bytes / disk_block_bytes - 2);
   }
   SUBCASE("bytes that are no block of it: the operator's word is asked for, and helps") {
     Killed journal;

@@ -4,10 +4,10 @@
 #include <algorithm>
 #include <deque>
 
-#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
-#include "journal/read/segment_scan.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/read/preallocated.hpp"
+#include "journal/read/segment_scan.hpp"
 
 namespace lockstep {
 namespace {
@@ -54,11 +54,11 @@ class GapSearch {
 void GapSearch::open_gap(std::uint64_t id, std::string_view cause) {
   if (open_) return;
   open_ = Gap{.segment_id = id,
-               .before = position_.value_or(JournalPosition{}),
-               .chain = std::nullopt,
-               .committed = committed_.position,
-               .committed_segment_id = committed_.segment_id,
-               .cause = std::string(cause)};
+              .before = position_.value_or(JournalPosition{}),
+              .chain = std::nullopt,
+              .committed = committed_.position,
+              .committed_segment_id = committed_.segment_id,
+              .cause = std::string(cause)};
 }
 
 void GapSearch::close_gap(const JournalPosition& start) {
@@ -159,13 +159,13 @@ Result<void> GapSearch::search(std::uint64_t id, bool last) {
     }
     const JournalPosition at = position_.value_or(JournalPosition{});
     gaps_.push_back({.segment_id = id,
-                      .before = at,
-                      .last_index = at.index,
-                      .chain = at.chain,
-                      .committed = committed_.position,
-                      .committed_segment_id = committed_.segment_id,
-                      .cause = std::string(defect->cause),
-                      .header = segment_.header_restored() ? Gap::Header::restored : Gap::Header::derived});
+                     .before = at,
+                     .last_index = at.index,
+                     .chain = at.chain,
+                     .committed = committed_.position,
+                     .committed_segment_id = committed_.segment_id,
+                     .cause = std::string(defect->cause),
+                     .header = segment_.header_restored() ? Gap::Header::restored : Gap::Header::derived});
   }
   if (header.segment_id != id) {
     open_gap(id, "its header names another segment");
@@ -176,24 +176,22 @@ Result<void> GapSearch::search(std::uint64_t id, bool last) {
 
 Result<void> GapSearch::check_origin(const std::vector<std::uint64_t>& ids) {
   for (const std::uint64_t id : ids) {
-    if (auto opened = segment_.open(path_of(id)); !opened) return opened;
+    LOCKSTEP_TRY(segment_.open(path_of(id)));
     if (auto error = foreign(segment_, hard_state_)) return std::unexpected(std::move(*error));
   }
   return {};
 }
 
 Result<std::vector<Gap>> GapSearch::run() {
-  auto files = list_journal(disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  std::vector<std::uint64_t>& ids = files->segments;
+  auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
+  std::vector<std::uint64_t>& ids = files.segments;
   std::erase_if(ids, [&](std::uint64_t id) { return id < hard_state_.oldest_segment_id; });
   if (hard_state_.oldest_segment_id == 1) position_ = JournalPosition{};
-  if (auto checked = check_origin(ids); !checked) return std::unexpected(checked.error());
-  const auto used = count_used(disk_, directory_, ids, hard_state_);
-  if (!used) return std::unexpected(used.error());
-  const std::uint64_t last_used = *used == 0 ? hard_state_.oldest_segment_id - 1 : ids[*used - 1];
+  LOCKSTEP_TRY(check_origin(ids));
+  const auto used = LOCKSTEP_TRY(count_used(disk_, directory_, ids, hard_state_));
+  const std::uint64_t last_used = used == 0 ? hard_state_.oldest_segment_id - 1 : ids[used - 1];
   for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
-    if (auto searched = search(id, id == last_used); !searched) return std::unexpected(searched.error());
+    LOCKSTEP_TRY(search(id, id == last_used));
   // What is gone behind a SEAL may have been used.
   const std::uint64_t next = last_used + 1;
   const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
@@ -217,11 +215,9 @@ Result<std::vector<Gap>> GapSearch::run() {
 }  // namespace
 
 Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory) {
-  const auto hard_state = look_at_hard_state(disk, directory);
-  if (!hard_state) return std::unexpected(hard_state.error());
-  const auto known = look_at_known(disk, directory, *hard_state);
-  if (!known) return std::unexpected(known.error());
-  return GapSearch(disk, directory, *known).run();
+  const auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto known = LOCKSTEP_TRY(look_at_known(disk, directory, hard_state));
+  return GapSearch(disk, directory, known).run();
 }
 
 }  // namespace lockstep

@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "journal/read/block_stream.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/block_stream.hpp"
 
 namespace lockstep {
 

@@ -5,9 +5,9 @@
 
 #include <algorithm>
 
+#include "journal/format/directory.hpp"
 #include "journal/read/anchors.hpp"
 #include "journal/read/corrupt_header.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/read/segment_scan.hpp"
 
 namespace lockstep {
@@ -32,7 +32,8 @@ bool surely_unsealed(BlockStream& segment, const HardState& state) {
   }
 }
 
-Finding check_preallocated_segment(const PreallocationDefect& flaw, const HardState& state, const JournalPosition& last, bool never_used) {
+Finding check_preallocated_segment(const PreallocationDefect& flaw, const HardState& state, const JournalPosition& last,
+                                   bool never_used) {
   Finding finding{flaw.file, 0, 0, last.index + 1, never_used ? TailClass::torn : flaw.if_used, flaw.cause};
   const std::uint64_t durable = known_durable(state);
   if (!never_used && durable > last.index) {
@@ -53,19 +54,18 @@ Result<std::size_t> count_used(Disk& disk, const std::string& directory, std::sp
   BlockStream segment(disk);
   std::size_t used = ids.size();
   for (; used > 0; --used) {
-    if (auto opened = open_past_header(segment, disk, directory, ids[used - 1], state); !opened)
-      return std::unexpected(opened.error());
+    LOCKSTEP_TRY(open_past_header(segment, disk, directory, ids[used - 1], state));
     if (holds_block(segment)) break;
   }
   if (used == ids.size() || ids[used] > state.newest_segment_id) return used;
   BlockStream next(disk);
-  if (auto opened = next.open(directory + "/" + segment_name(ids[used])); !opened)
-    return std::unexpected(opened.error());
+  LOCKSTEP_TRY(next.open(directory + "/" + segment_name(ids[used])));
   if (is_blank(next) || (used > 0 && surely_unsealed(segment, state))) return used;
   return used + 1;
 }
 
-std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, std::uint64_t id, const HardState& state) {
+std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, std::uint64_t id,
+                                                        const HardState& state) {
   const SegmentHeader& header = segment.header();
   const auto flaw = [&](std::string cause, TailClass if_used) {
     return PreallocationDefect{id, segment.path(), std::move(cause), if_used};
@@ -88,7 +88,8 @@ PreallocationDefect missing_preallocated(const std::string& directory, std::uint
           TailClass::corrupt};
 }
 
-std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws, const HardState& state, const UsedEnd& end) {
+std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws, const HardState& state,
+                                                 const UsedEnd& end) {
   std::ranges::sort(flaws, {}, &PreallocationDefect::segment_id);
   std::vector<Finding> findings;
   for (const PreallocationDefect& flaw : flaws) {

@@ -12,8 +12,8 @@
 #include <string>
 #include <vector>
 
-#include "journal/read/block_stream.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/block_stream.hpp"
 #include "journal/read/verdict.hpp"
 
 namespace lockstep {
@@ -32,9 +32,11 @@ struct PreallocationDefect {
                                              std::span<const std::uint64_t> ids, const HardState& state);
 
 /// What is wrong with an opened segment that was not used; nothing when it is as it was made.
-[[nodiscard]] std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, std::uint64_t id, const HardState& state);
+[[nodiscard]] std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, std::uint64_t id,
+                                                                      const HardState& state);
 /// The same for one that is not there.
-[[nodiscard]] PreallocationDefect missing_preallocated(const std::string& directory, std::uint64_t id, const HardState& state);
+[[nodiscard]] PreallocationDefect missing_preallocated(const std::string& directory, std::uint64_t id,
+                                                       const HardState& state);
 
 /// Where the history ends, as far as segments hold it.
 struct UsedEnd {
@@ -43,7 +45,7 @@ struct UsedEnd {
   bool unsealed = false;  ///< that segment surely has no SEAL
 };
 /// The flaws of all that is behind.
-[[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws, const HardState& state,
-                                                const UsedEnd& end);
+[[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws,
+                                                               const HardState& state, const UsedEnd& end);
 
 }  // namespace lockstep

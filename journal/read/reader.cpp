@@ -6,8 +6,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/read/segment_scan.hpp"
 
 namespace lockstep {
@@ -15,22 +15,21 @@ namespace lockstep {
 Result<JournalReader> JournalReader::open(Disk& disk, const std::string& directory, std::uint64_t from_index) {
   auto reader = begin(disk, directory, from_index);
   if (!reader) return reader;
-  if (auto passed = reader->pass(UINT64_MAX); !passed) return std::unexpected(passed.error());
+  LOCKSTEP_TRY(reader->pass(UINT64_MAX));
   return reader;
 }
 
 Result<JournalReader> JournalReader::begin(Disk& disk, const std::string& directory, std::uint64_t from_index) {
-  auto hard_state = look_at_hard_state(disk, directory);
-  if (!hard_state) return std::unexpected(hard_state.error());
-  JournalReader reader(disk, directory, *hard_state, from_index);
-  if (auto found = reader.find_start(); !found) return std::unexpected(found.error());
+  auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  JournalReader reader(disk, directory, hard_state, from_index);
+  LOCKSTEP_TRY(reader.find_start());
   if ((reader.hard_state_.flags & hard_state_has_truncates) != 0)
     reader.ahead_.emplace(disk, directory, reader.segment_id_ + 1);
   return reader;
 }
 
 Result<std::optional<JournalPosition>> JournalReader::start_of(std::uint64_t id) {
-  if (auto opened = segment_.open(directory_ + "/" + segment_name(id)); !opened) return std::unexpected(opened.error());
+  LOCKSTEP_TRY(segment_.open(directory_ + "/" + segment_name(id)));
   if (!segment_.header_known()) return std::nullopt;
   const BlockExamination first = segment_.examine();
   if (first.verdict != BlockVerdict::valid) return std::nullopt;
@@ -38,13 +37,10 @@ Result<std::optional<JournalPosition>> JournalReader::start_of(std::uint64_t id)
 }
 
 Result<void> JournalReader::find_start() {
-  auto files = list_journal(*disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  std::vector<std::uint64_t>& ids = files->segments;
+  auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
+  std::vector<std::uint64_t>& ids = files.segments;
   // Read behind the listing: what it calls the oldest was there then, or is lost.
-  auto hard_state = look_at_hard_state(*disk_, directory_);
-  if (!hard_state) return std::unexpected(hard_state.error());
-  hard_state_ = *hard_state;
+  hard_state_ = LOCKSTEP_TRY(look_at_hard_state(*disk_, directory_));
   std::erase_if(ids, [&](std::uint64_t id) { return id < hard_state_.oldest_segment_id; });
   std::uint64_t start = hard_state_.oldest_segment_id;
   if (!ids.empty() && ids.front() != start)
@@ -57,16 +53,14 @@ Result<void> JournalReader::find_start() {
   std::size_t low = 0;
   for (std::size_t high = ids.size(); from_index_ > 1 && high - low > 1;) {
     const std::size_t middle = low + (high - low) / 2;
-    const auto before = start_of(ids[middle]);
-    if (!before) return std::unexpected(before.error());
-    (*before && (*before)->index + passed < from_index_ ? low : high) = middle;
+    const auto before = LOCKSTEP_TRY(start_of(ids[middle]));
+    (before && before->index + passed < from_index_ ? low : high) = middle;
   }
   if (!ids.empty() && ids[low] > 1) {
     start = ids[low];
-    const auto before = start_of(start);
-    if (!before) return std::unexpected(before.error());
-    position_known_ = before->has_value();
-    if (position_known_) position_ = **before;
+    const auto before = LOCKSTEP_TRY(start_of(start));
+    position_known_ = before.has_value();
+    if (position_known_) position_ = *before;
   }
   if (position_known_ && from_index_ != 0 && from_index_ <= position_.index)
     return fail(ErrorCode::incomplete, fmt::format("{} begins at batch {}: what is before it was pruned; start from "
@@ -94,16 +88,14 @@ Result<bool> JournalReader::open_segment(std::uint64_t id) {
   const std::string path = directory_ + "/" + segment_name(id);
   const SegmentHeader previous = segment_.header();
   if (auto opened = open_past_header(segment_, *disk_, directory_, id, hard_state_); !opened) {
-    auto files = list_journal(*disk_, directory_);
-    if (!files) return std::unexpected(files.error());
+    auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
     // Read again: a restart takes back the segments that were made ahead.
-    auto hard_state = look_at_hard_state(*disk_, directory_);
-    if (!hard_state) return std::unexpected(hard_state.error());
-    if (id < hard_state->oldest_segment_id)
+    auto hard_state = LOCKSTEP_TRY(look_at_hard_state(*disk_, directory_));
+    if (id < hard_state.oldest_segment_id)
       return fail(ErrorCode::incomplete,
                   fmt::format("{} was pruned while it was read; start again behind batch {}", path, position_.index));
-    const bool expected = id <= hard_state->newest_segment_id ||
-                          std::ranges::any_of(files->segments, [&](std::uint64_t other) { return other >= id; });
+    const bool expected = id <= hard_state.newest_segment_id ||
+                          std::ranges::any_of(files.segments, [&](std::uint64_t other) { return other >= id; });
     if (expected) return fail(ErrorCode::corrupt, fmt::format("{} is missing: {}", path, opened.error().message));
     return false;
   }
@@ -145,17 +137,15 @@ Result<std::optional<BatchView>> JournalReader::next() {
 Result<std::optional<BatchView>> JournalReader::next_batch() {
   for (;;) {
     if (sealed_) {
-      const auto opened = next_segment();
-      if (!opened) return std::unexpected(opened.error());
-      if (!*opened) return std::nullopt;
+      const auto opened = LOCKSTEP_TRY(next_segment());
+      if (!opened) return std::nullopt;
     }
     const BlockExamination block = segment_.examine();
     if (auto error = unusable(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) {
-      const auto ended = at_end(block);
-      if (!ended) return std::unexpected(ended.error());
-      if (*ended) return std::nullopt;
+      const auto ended = LOCKSTEP_TRY(at_end(block));
+      if (ended) return std::nullopt;
       continue;
     }
     const BlockHeader& header = *block.header;
@@ -195,9 +185,8 @@ Result<bool> JournalReader::skip_corruption() {
   if (!sealed_ && segment_.resume_after()) return true;
   if (sealed_) ++segment_id_;  // the next one could not be opened
   sealed_ = true;
-  auto files = list_journal(*disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  return !files->segments.empty() && files->segments.back() > segment_id_;
+  auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
+  return !files.segments.empty() && files.segments.back() > segment_id_;
 }
 
 Result<bool> JournalReader::at_end(const BlockExamination& bad) {
@@ -207,9 +196,7 @@ Result<bool> JournalReader::at_end(const BlockExamination& bad) {
   const bool judged_before = std::exchange(judged_offset_, segment_.offset()) == segment_.offset();
   EndJudgement end;
   if (!judged_before) {
-    auto later = later_segment_has_blocks();
-    if (!later) return std::unexpected(later.error());
-    context.later_segment_has_blocks = *later;
+    context.later_segment_has_blocks = LOCKSTEP_TRY(later_segment_has_blocks());
     end = judge_end(segment_, bad, position_, context);
   }
   // A writer may have gone on since the block was looked at.
@@ -224,13 +211,11 @@ Result<bool> JournalReader::at_end(const BlockExamination& bad) {
 }
 
 Result<bool> JournalReader::later_segment_has_blocks() const {
-  auto files = list_journal(*disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  for (const std::uint64_t id : files->segments) {
+  auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
+  for (const std::uint64_t id : files.segments) {
     if (id <= segment_id_) continue;
     BlockStream segment(*disk_);
-    if (auto opened = segment.open(directory_ + "/" + segment_name(id)); !opened)
-      return std::unexpected(opened.error());
+    LOCKSTEP_TRY(segment.open(directory_ + "/" + segment_name(id)));
     if (holds_block(segment)) return true;
   }
   return false;

@@ -5,16 +5,16 @@
 /// chain, and sequence numbers, indexes and times that follow. It never writes and takes no lock, so it works on a live
 /// journal too: at its end next() returns nothing and may be called again later. Damage that was once durable is an
 /// Error; a torn or ambiguous tail is an end, and tail() says so. A pruned history begins later than with batch 1.
-/// Batches that a cluster's member took back are not returned (journal/read/look_ahead.hpp); of its live journal, one that
-/// is taken back later may have been, and indexes then run back. One thread.
+/// Batches that a cluster's member took back are not returned (journal/read/look_ahead.hpp); of its live journal, one
+/// that is taken back later may have been, and indexes then run back. One thread.
 
 #include <algorithm>
 #include <optional>
 #include <string>
 #include <vector>
 
-#include "journal/read/block_stream.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/block_stream.hpp"
 #include "journal/read/look_ahead.hpp"
 #include "journal/read/verdict.hpp"
 

@@ -7,9 +7,9 @@
 #include <cstring>
 #include <ranges>
 
+#include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"

@@ -5,7 +5,6 @@
 
 #include <algorithm>
 
-
 namespace lockstep {
 namespace {
 
@@ -22,14 +21,15 @@ std::optional<std::string_view> seal_defect(const SegmentScan& scan, std::span<c
 
 /// What speaks against a block that is sound in itself.
 std::optional<std::string_view> defect_in_sequence(const SegmentScan& scan, const BlockExamination& block,
-                                                  const ScanContext& context) {
+                                                   const ScanContext& context) {
   const BlockHeader& header = *block.header;
   if (is_ignorable(header.type)) return std::nullopt;
   if (const auto defect = continuity_defect(scan.position, header)) return defect;
   if (header.type == BlockType::seal) return seal_defect(scan, block.payload, context.from_middle);
   if (header.type == BlockType::truncate && context.uncommitted != nullptr) {
     const auto target = parse_truncate(block.payload);
-    return target ? context.uncommitted->defect_of(*target) : std::optional<std::string_view>("its length does not fit");
+    return target ? context.uncommitted->defect_of(*target)
+                  : std::optional<std::string_view>("its length does not fit");
   }
   if (header.type != BlockType::batch || !context.check_records) return std::nullopt;
   const BatchHeader batch = batch_header_of(header);
@@ -179,7 +179,8 @@ Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& contex
       segment.refresh();
       block = examine_in_sequence(segment, scan, context);
     }
-    if (auto error = unusable(segment, block, context.uncommitted != nullptr)) return std::unexpected(std::move(*error));
+    if (auto error = unusable(segment, block, context.uncommitted != nullptr))
+      return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) break;
     end = {};
     take(scan, block, segment.offset(), context.uncommitted);

@@ -8,9 +8,9 @@
 #include <span>
 #include <vector>
 
+#include "journal/format/segment_file.hpp"
 #include "journal/read/anchors.hpp"
 #include "journal/read/block_stream.hpp"
-#include "journal/format/segment_file.hpp"
 #include "journal/read/uncommitted_positions.hpp"
 #include "journal/read/verdict.hpp"
 
@@ -26,8 +26,9 @@ struct ScanContext {
   bool later_segment_has_blocks = false;
   bool from_middle = false;    ///< the scan begins behind damage, and so does what is counted
   bool check_records = false;  ///< each record by its own check too, not only each batch
-  UncommittedPositions* uncommitted = nullptr;      ///< where TRUNCATE blocks may occur: kept over the segments of a history
-  std::span<Anchor> anchors;   ///< those passed are met
+  UncommittedPositions* uncommitted =
+      nullptr;                ///< where TRUNCATE blocks may occur: kept over the segments of a history
+  std::span<Anchor> anchors;  ///< those passed are met
 };
 
 struct SegmentScan {

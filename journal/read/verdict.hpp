@@ -30,7 +30,7 @@ struct TailEvidence {
   bool hard_state_covers = false;  ///< the hard state's durable index reaches the batch that should be at e
   bool garbage = false;            ///< some bad sector is not merely unwritten
   bool short_file = false;         ///< smaller than it was made
-  bool data_follows = false;   ///< not only zeros from e on
+  bool data_follows = false;       ///< not only zeros from e on
 };
 [[nodiscard]] TailClass judge_tail(const TailEvidence& evidence);
 

@@ -8,11 +8,11 @@
 #include <optional>
 #include <utility>
 
-#include "journal/read/corrupt_header.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/read/corrupt_header.hpp"
+#include "journal/read/preallocated.hpp"
 #include "journal/read/segment_scan.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "journal/read/preallocated.hpp"
 
 namespace lockstep {
 namespace {
@@ -68,12 +68,9 @@ class Inspection {
 
 /// Before the segments: what a live node records meanwhile may be of batches that were not there when those were read.
 Result<void> Inspection::look_at_hash_log() {
-  auto known = look_at_known(disk_, directory_, info_.hard_state);
-  if (!known) return std::unexpected(known.error());
-  known_ = *known;
-  const auto there = has_hash_log(disk_, directory_);
-  if (!there) return std::unexpected(there.error());
-  if (!*there) return {};
+  known_ = LOCKSTEP_TRY(look_at_known(disk_, directory_, info_.hard_state));
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk_, directory_));
+  if (!there) return {};
   const auto add = [&](TailClass tail, const std::string& evidence) {
     of_hash_log_.push_back({directory_ + "/" + hash_log_name, 0, 0, recorded_index_, tail, evidence});
   };
@@ -104,17 +101,13 @@ void Inspection::judge_hash_log() {
 }
 
 Result<void> Inspection::list_segments() {
-  auto files = list_journal(disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  ids_ = std::move(files->segments);
+  auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
+  ids_ = std::move(files.segments);
   // A live node may have pruned since the first look; what it made since is looked at next time.
-  auto now = look_at_hard_state(disk_, directory_);
-  if (!now) return std::unexpected(now.error());
-  info_.hard_state.oldest_segment_id = now->oldest_segment_id;
+  auto now = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  info_.hard_state.oldest_segment_id = now.oldest_segment_id;
   std::erase_if(ids_, [&](std::uint64_t id) { return id < info_.hard_state.oldest_segment_id; });
-  const auto used = count_used(disk_, directory_, ids_, known_.state);
-  if (!used) return std::unexpected(used.error());
-  used_ = *used;
+  used_ = LOCKSTEP_TRY(count_used(disk_, directory_, ids_, known_.state));
   const std::uint64_t last_used = last_used_id();
   for (std::uint64_t id = info_.hard_state.oldest_segment_id;
        id <= std::max(last_used, info_.hard_state.newest_segment_id); ++id) {
@@ -148,10 +141,9 @@ Result<void> Inspection::scan_after_corruption(BlockStream& segment, SegmentInfo
   context.before.reset();
   context.from_middle = true;
   while (!info.sealed && segment.resume_after()) {
-    auto scan = scan_segment(segment, context);
-    if (!scan) return std::unexpected(scan.error());
-    add(info, *scan);
-    if (scan->tail == TailClass::clean) break;
+    auto scan = LOCKSTEP_TRY(scan_segment(segment, context));
+    add(info, scan);
+    if (scan.tail == TailClass::clean) break;
   }
   return {};
 }
@@ -166,13 +158,12 @@ Result<void> Inspection::scan_used(BlockStream& segment, SegmentInfo& info, std:
   if ((info_.hard_state.flags & hard_state_has_truncates) != 0) context.uncommitted = &uncommitted_;
   context.check_records = depth_ != InspectDepth::blocks;
   context.begins_journal = at == 0 && info_.hard_state.oldest_segment_id > 1;
-  auto first = scan_segment(segment, context);
-  if (!first) return std::unexpected(first.error());
-  if (info_.segments.empty()) info_.first_index = first->before.index + 1, info_.first_seq = first->before.seq + 1;
-  add(info, *first);
-  before_ = first->position;
-  unsealed_ = !first->sealed && (first->tail == TailClass::clean || first->tail == TailClass::torn);
-  if (first->tail != TailClass::corrupt) return {};
+  auto first = LOCKSTEP_TRY(scan_segment(segment, context));
+  if (info_.segments.empty()) info_.first_index = first.before.index + 1, info_.first_seq = first.before.seq + 1;
+  add(info, first);
+  before_ = first.position;
+  unsealed_ = !first.sealed && (first.tail == TailClass::clean || first.tail == TailClass::torn);
+  if (first.tail != TailClass::corrupt) return {};
   before_.reset();
   return scan_after_corruption(segment, info, context);
 }
@@ -209,7 +200,7 @@ Result<void> Inspection::scan(std::size_t at) {
       corrupt(segment.path(), fmt::format("{}; 'lockstep journal repair {}' writes it anew, and its blocks are judged "
                                           "by themselves",
                                           defect->cause, directory_));
-    if (auto scanned = scan_used(segment, info, at); !scanned) return scanned;
+    LOCKSTEP_TRY(scan_used(segment, info, at));
   }
   info_.segments.push_back(std::move(info));
   return {};
@@ -232,24 +223,22 @@ Result<void> Inspection::check_snapshots() {
 }
 
 Result<JournalInfo> Inspection::run() {
-  auto hard_state = look_at_hard_state(disk_, directory_);
-  if (!hard_state) return std::unexpected(hard_state.error());
-  info_.hard_state = *hard_state;
-  if (auto looked = look_at_hash_log(); !looked) return std::unexpected(looked.error());
-  if (auto listed = list_segments(); !listed) return std::unexpected(listed.error());
+  auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  info_.hard_state = hard_state;
+  LOCKSTEP_TRY(look_at_hash_log());
+  LOCKSTEP_TRY(list_segments());
   if (info_.hard_state.oldest_segment_id == 1) before_ = JournalPosition{};
   uncommitted_.start({});
-  for (std::size_t i = 0; i < ids_.size(); ++i)
-    if (auto scanned = scan(i); !scanned) return std::unexpected(scanned.error());
-  std::ranges::move(check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), info_.last, unsealed_}),
-                    std::back_inserter(info_.findings));
+  for (std::size_t i = 0; i < ids_.size(); ++i) LOCKSTEP_TRY(scan(i));
+  std::ranges::move(
+      check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), info_.last, unsealed_}),
+      std::back_inserter(info_.findings));
   if (std::ranges::find(info_.findings, TailClass::corrupt, &Finding::tail) == info_.findings.end())
-    std::ranges::copy(contradictions(known_.anchors, *hard_state, info_.first_index, info_.last, directory_),
+    std::ranges::copy(contradictions(known_.anchors, hard_state, info_.first_index, info_.last, directory_),
                       std::back_inserter(info_.findings));
   judge_hash_log();
   check_flags();
-  if (depth_ == InspectDepth::state && info_.valid())
-    if (auto checked = check_snapshots(); !checked) return std::unexpected(checked.error());
+  if (depth_ == InspectDepth::state && info_.valid()) LOCKSTEP_TRY(check_snapshots());
   std::ranges::sort(info_.schema_ids);
   const auto repeated = std::ranges::unique(info_.schema_ids);
   info_.schema_ids.erase(repeated.begin(), repeated.end());

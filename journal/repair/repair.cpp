@@ -9,13 +9,13 @@
 #include <ranges>
 
 #include "base/assert.hpp"
-#include "journal/read/corrupt_header.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/disk/file_copy.hpp"
-#include "journal/repair/inspect.hpp"
-#include "journal/write/recovery.hpp"
-#include "journal/repair/segment_builder.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/read/corrupt_header.hpp"
 #include "journal/read/segment_scan.hpp"
+#include "journal/repair/inspect.hpp"
+#include "journal/repair/segment_builder.hpp"
+#include "journal/write/recovery.hpp"
 
 namespace lockstep {
 namespace {
@@ -38,25 +38,22 @@ Result<SegmentHeader> header_for(Disk& disk, const std::string& directory, std::
 
 /// Makes the file that is ready under `temporary` the segment, and keeps a copy of the one it replaces.
 Result<void> replace_segment(Disk& disk, const std::string& directory, std::uint64_t id, const std::string& temporary) {
-  const auto files = list_journal(disk, directory);
-  if (!files) return std::unexpected(files.error());
-  if (std::ranges::binary_search(files->segments, id))
-    if (auto kept = keep_bad_copy(disk, directory, id); !kept) return kept;
-  if (auto renamed = disk.rename(temporary, path_of(directory, id)); !renamed) return renamed;
+  const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
+  if (std::ranges::binary_search(files.segments, id)) LOCKSTEP_TRY(keep_bad_copy(disk, directory, id));
+  LOCKSTEP_TRY(disk.rename(temporary, path_of(directory, id)));
   return disk.sync_directory(directory);
 }
 
 /// The segment as it is, but for its header.
 Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_t id, const SegmentHeader& header) {
   const std::string name = segment_name(id) + ".tmp";
-  if (auto copied = copy_corrupt_file(disk, path_of(directory, id), directory, name); !copied) return copied;
-  auto file = disk.open(directory + "/" + name, OpenMode::write_direct);
-  if (!file) return std::unexpected(file.error());
+  LOCKSTEP_TRY(copy_corrupt_file(disk, path_of(directory, id), directory, name));
+  auto file = LOCKSTEP_TRY(disk.open(directory + "/" + name, OpenMode::write_direct));
   AlignedBuffer sector(sizeof header);
   std::memcpy(sector.data(), &header, sizeof header);
-  auto result = disk.write(*file, 0, sector.span());
-  if (result) result = disk.sync(*file);
-  disk.close(*file);
+  auto result = disk.write(file, 0, sector.span());
+  if (result) result = disk.sync(file);
+  disk.close(file);
   if (result) result = replace_segment(disk, directory, id, directory + "/" + name);
   if (!result) static_cast<void>(disk.remove(directory + "/" + name));
   return result;
@@ -110,8 +107,7 @@ Result<void> Filling::check_batches() const {
     if (gap_.chain && header.index > gap_.last_index) return reject("the hole ends before it");
     if (gap_.chain && header.index == gap_.last_index && header.chain != *gap_.chain)
       return reject("its chain differs from what follows the hole");
-    if (gap_.term_after != 0 && term > gap_.term_after)
-      return reject("what follows the hole is of an earlier term");
+    if (gap_.term_after != 0 && term > gap_.term_after) return reject("what follows the hole is of an earlier term");
   }
   return {};
 }
@@ -165,9 +161,8 @@ Result<void> Filling::add_schema(SegmentBuilder& file) {
                                                    : 0;
   const bool has_one = std::ranges::any_of(kept_, [](const Kept& k) { return k.header.type == BlockType::schema; });
   if (wanted == 0 || has_one) return {};
-  auto files = list_journal(disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  for (const std::uint64_t id : files->segments) {
+  auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
+  for (const std::uint64_t id : files.segments) {
     BlockStream segment(disk_);
     if (!segment.open(path_of(directory_, id)) || !segment.header_known()) continue;
     const BlockExamination block = segment.examine();
@@ -182,11 +177,10 @@ Result<void> Filling::add_schema(SegmentBuilder& file) {
 }
 
 Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
-  auto source = disk_.open(path_of(directory_, gap_.segment_id), OpenMode::read);
-  if (!source) return std::unexpected(source.error());
+  auto source = LOCKSTEP_TRY(disk_.open(path_of(directory_, gap_.segment_id), OpenMode::read));
   AlignedBuffer block(kept.header.total_bytes);
-  const auto got = disk_.read(*source, kept.offset, block.span());
-  disk_.close(*source);
+  const auto got = disk_.read(source, kept.offset, block.span());
+  disk_.close(source);
   if (!got) return std::unexpected(got.error());
   const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
@@ -197,44 +191,38 @@ Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
 }
 
 Result<void> Filling::write_file(SegmentBuilder& file, std::size_t& filled) {
-  if (auto started = file.start(); !started) return started;
-  if (auto added = add_schema(file); !added) return added;
+  LOCKSTEP_TRY(file.start());
+  LOCKSTEP_TRY(add_schema(file));
   for (const Kept& kept : kept_)
-    if (!kept.is_behind)
-      if (auto added = add_kept(file, kept); !added) return added;
+    if (!kept.is_behind) LOCKSTEP_TRY(add_kept(file, kept));
   for (; filled < batches_.size(); ++filled) {
     const auto& [batch, term, is_committed] = batches_[filled];
     if (block_total_bytes(batch.payload.size()) + bytes_behind_ > file.room()) break;
     BlockHeader header = batch_block(*batch.header);
     header.term = term;
     header.commit_index = term == 0 || !is_committed ? 0 : batch.header->index;
-    if (auto added = file.add(header, batch.payload); !added) return added;
+    LOCKSTEP_TRY(file.add(header, batch.payload));
   }
   for (const Kept& kept : kept_)
-    if (kept.is_behind)
-      if (auto added = add_kept(file, kept); !added) return added;
+    if (kept.is_behind) LOCKSTEP_TRY(add_kept(file, kept));
   return file.finish();
 }
 
 Result<std::size_t> Filling::run() {
-  if (auto checked = check_batches(); !checked) return std::unexpected(checked.error());
-  const auto state = look_at_hard_state(disk_, directory_);
-  if (!state) return std::unexpected(state.error());
-  state_ = *state;
-  const auto header = header_for(disk_, directory_, gap_.segment_id, state_);
-  if (!header) return std::unexpected(header.error());
+  LOCKSTEP_TRY(check_batches());
+  state_ = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  const auto header = LOCKSTEP_TRY(header_for(disk_, directory_, gap_.segment_id, state_));
   if (gap_.header == Gap::Header::restored) {
-    if (auto written = write_header(disk_, directory_, gap_.segment_id, *header); !written)
-      return std::unexpected(written.error());
+    LOCKSTEP_TRY(write_header(disk_, directory_, gap_.segment_id, header));
     return 0;
   }
-  if (auto gathered = gather(); !gathered) return std::unexpected(gathered.error());
+  LOCKSTEP_TRY(gather());
 
   const std::string temporary = path_of(directory_, gap_.segment_id) + ".tmp";
   std::size_t filled = 0;
   Result<void> result;
   {
-    SegmentBuilder file(disk_, temporary, *header, before_);
+    SegmentBuilder file(disk_, temporary, header, before_);
     result = write_file(file, filled);
   }
   if (result) result = replace_segment(disk_, directory_, gap_.segment_id, temporary);
@@ -245,7 +233,7 @@ Result<std::size_t> Filling::run() {
 
 std::string range_text(const Gap& gap) {
   return gap.chain ? fmt::format("batches {} to {}", gap.before.index + 1, gap.last_index)
-                    : fmt::format("batches {} to {} at least", gap.before.index + 1, gap.last_index);
+                   : fmt::format("batches {} to {} at least", gap.before.index + 1, gap.last_index);
 }
 
 /// What a hole's repair did, in a line.
@@ -273,8 +261,7 @@ bool may_be_written(std::span<const Gap> gaps, const Gap& gap, bool accept_tail)
 
 /// Which hole needs no other data, the first of them; holes.size() when none does.
 std::size_t find_derivable(std::span<const Gap> gaps, bool accept_tail) {
-  const auto found =
-      std::ranges::find_if(gaps, [&](const Gap& gap) { return may_be_written(gaps, gap, accept_tail); });
+  const auto found = std::ranges::find_if(gaps, [&](const Gap& gap) { return may_be_written(gaps, gap, accept_tail); });
   return static_cast<std::size_t>(found - gaps.begin());
 }
 
@@ -286,14 +273,13 @@ std::string describe(const Gap& gap) {
 }
 
 Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
-                              std::span<const StoredBatch> batches) {
+                             std::span<const StoredBatch> batches) {
   return Filling(disk, directory, gap, batches).run();
 }
 
 Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap) {
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
-  const auto header = header_for(disk, directory, gap.segment_id, *state);
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto header = header_for(disk, directory, gap.segment_id, state);
   return header ? Result<std::uint64_t>(header->segment_bytes) : std::unexpected(header.error());
 }
 
@@ -304,14 +290,13 @@ Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateF
   LOCKSTEP_ASSERT(gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
                   "a journal would end before what is known to be there");
   next.newest_segment_id = gap.segment_id;
-  if (auto stored = state.store(next); !stored) return stored;
-  const auto files = list_journal(disk, directory);
-  if (!files) return std::unexpected(files.error());
-  for (const std::uint64_t id : std::ranges::reverse_view(files->segments)) {
+  LOCKSTEP_TRY(state.store(next));
+  const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
+  for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
     if (id <= gap.segment_id) break;
-    if (auto kept = keep_bad_copy(disk, directory, id); !kept) return kept;
-    if (auto removed = disk.remove(path_of(directory, id)); !removed) return removed;
-    if (auto synced = disk.sync_directory(directory); !synced) return synced;
+    LOCKSTEP_TRY(keep_bad_copy(disk, directory, id));
+    LOCKSTEP_TRY(disk.remove(path_of(directory, id)));
+    LOCKSTEP_TRY(disk.sync_directory(directory));
   }
   Gap end = gap;
   end.chain.reset();
@@ -321,40 +306,37 @@ Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateF
 }
 
 Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bool accept_tail) {
-  if (auto there = require_journal(disk, directory); !there) return std::unexpected(there.error());
+  LOCKSTEP_TRY(require_journal(disk, directory));
   RepairReport report;
   {
-    const auto lock = DirectoryLock::take(disk, directory);
-    if (!lock) return std::unexpected(lock.error());
+    LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
     for (std::optional<Gap> last;;) {
-      auto gaps = find_gaps(disk, directory);
-      if (!gaps) return std::unexpected(gaps.error());
-      const std::size_t derivable = find_derivable(*gaps, accept_tail);
-      const Gap* next = derivable < gaps->size() ? &(*gaps)[derivable] : nullptr;
+      auto gaps = LOCKSTEP_TRY(find_gaps(disk, directory));
+      const std::size_t derivable = find_derivable(gaps, accept_tail);
+      const Gap* next = derivable < gaps.size() ? &gaps[derivable] : nullptr;
       const bool no_progress = next != nullptr && last && last->segment_id == next->segment_id &&
                                last->before == next->before && last->header == next->header;
       if (next == nullptr || no_progress) {
-        report.left = std::move(*gaps);
+        report.left = std::move(gaps);
         break;
       }
-      if (auto filled = fill_gap(disk, directory, *next, {}); !filled) return std::unexpected(filled.error());
+      LOCKSTEP_TRY(fill_gap(disk, directory, *next, {}));
       last = *next;
       report.done.push_back(done_text(*next));
     }
   }
   if (!report.left.empty() || !accept_tail) return report;
-  const auto info = inspect_journal(disk, directory, InspectDepth::blocks);
-  if (!info) return std::unexpected(info.error());
+  const auto info = LOCKSTEP_TRY(inspect_journal(disk, directory, InspectDepth::blocks));
   // Without one there is nothing to give up, and all else is the next start's.
-  if (std::ranges::find(info->findings, TailClass::ambiguous, &Finding::tail) == info->findings.end()) return report;
+  if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
   std::vector<Finding> findings;
-  const auto recovered = recover(disk, {.directory = directory, .create = false, .accept_tail = true}, &findings);
-  if (!recovered) return std::unexpected(recovered.error());
+  const auto recovered =
+      LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .accept_tail = true}, &findings));
   for (const Finding& finding : findings)
     report.done.push_back(
         finding.tail == TailClass::ambiguous
             ? fmt::format("{}; cut: the history ends at batch {}; the file is kept as it was with .bad behind its name",
-                          describe(finding), recovered->position.index)
+                          describe(finding), recovered.position.index)
             : fmt::format("{}; cut, or left out, as a start does", describe(finding)));
   return report;
 }

@@ -12,8 +12,8 @@
 #include <string>
 #include <vector>
 
-#include "journal/read/gaps.hpp"
 #include "journal/format/stored_batch.hpp"
+#include "journal/read/gaps.hpp"
 #include "journal/read/verdict.hpp"
 
 namespace lockstep {
@@ -22,7 +22,7 @@ namespace lockstep {
 /// them it had room for: the others belong to the segments behind, whose hole find_gaps() shows then. None for a hole
 /// that lacks none. Refuses a batch that does not belong there (ErrorCode::diverged) and changes nothing then.
 [[nodiscard]] Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
-                                            std::span<const StoredBatch> batches);
+                                           std::span<const StoredBatch> batches);
 
 /// How large the segment is that fill_gap() would write: more than that does not go into it. An Error when nothing
 /// tells what the segment was.
@@ -33,14 +33,14 @@ namespace lockstep {
 /// each file that changes is kept. `state` is the directory's own; not for a hole that begins before the newest
 /// snapshot.
 [[nodiscard]] Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state,
-                                           const Gap& gap);
+                                          const Gap& gap);
 
 /// One line: "seg-…: batches 17 to 19 are missing: …".
 [[nodiscard]] std::string describe(const Gap& gap);
 
 struct RepairReport {
   std::vector<std::string> done;  ///< what was changed, one line each
-  std::vector<Gap> left;         ///< what only a copy of the data fills
+  std::vector<Gap> left;          ///< what only a copy of the data fills
 };
 
 /// What can be done without other copies of the data: writes anew the segments that have lost only what can be derived,

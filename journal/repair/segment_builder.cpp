@@ -7,9 +7,7 @@ namespace lockstep {
 
 Result<void> SegmentBuilder::start() {
   static_cast<void>(disk_.remove(path_));  // left by an attempt that did not get further
-  auto file = disk_.open(path_, OpenMode::create_direct);
-  if (!file) return std::unexpected(file.error());
-  file_ = *file;
+  file_ = LOCKSTEP_TRY(disk_.open(path_, OpenMode::create_direct));
   AlignedBuffer sector(sizeof header_);
   std::memcpy(sector.data(), &header_, sizeof header_);
   last_checksum_ = header_.checksum;
@@ -47,7 +45,7 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
 }
 
 Result<void> SegmentBuilder::finish() {
-  if (auto sealed = add(control_header(BlockType::seal, header_, position_), seal_.payload()); !sealed) return sealed;
+  LOCKSTEP_TRY(add(control_header(BlockType::seal, header_, position_), seal_.payload()));
   return disk_.sync(file_);
 }
 

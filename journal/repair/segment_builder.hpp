@@ -9,8 +9,8 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/format/block.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/format/block.hpp"
 #include "journal/format/segment_file.hpp"
 
 namespace lockstep {

@@ -7,9 +7,9 @@
 #include <optional>
 #include <utility>
 
-#include "journal/write/append_record.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
+#include "journal/write/append_record.hpp"
 #include "journal/write/recovery.hpp"
 
 namespace lockstep {
@@ -28,23 +28,21 @@ struct Surroundings {
 };
 
 Result<Surroundings> look_around(Disk& disk, const std::string& directory, std::uint64_t seq) {
-  auto reader = JournalReader::open(disk, directory, 0);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   Surroundings found;
   std::uint64_t schema_id = 0;
-  found.snapshot_index = reader->hard_state().snapshot_index;
+  found.snapshot_index = reader.hard_state().snapshot_index;
   for (;;) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) break;
-    const BatchHeader& header = *(*batch)->header;
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) break;
+    const BatchHeader& header = *batch->header;
     if (holds(header, seq)) found.batch = header.index;
     schema_id = header.schema_id;
-    RecordCursor records((*batch)->payload);
+    RecordCursor records(batch->payload);
     while (const auto record = records.next())
       found.skipped = found.skipped || (record->header->kind == RecordKind::skip && record->header->key == seq);
   }
-  const auto schema = reader->schema(schema_id);
+  const auto schema = reader.schema(schema_id);
   found.schema.assign(schema.begin(), schema.end());
   return found;
 }
@@ -60,24 +58,22 @@ Result<void> check_legal(Disk& disk, const std::string& directory, std::uint64_t
   if (found.batch <= found.snapshot_index)
     return fail(ErrorCode::usage, fmt::format("{}: seq {} was executed: it is in the snapshot of batch {}", directory,
                                               seq, found.snapshot_index));
-  const auto has_roots = has_hash_log(disk, directory);
-  if (!has_roots) return std::unexpected(has_roots.error());
-  if (!*has_roots)
+  const auto has_roots = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!has_roots)
     return fail(ErrorCode::incomplete, fmt::format("{} has no {}, so it cannot be told whether seq {} was executed; "
                                                    "start the node once, which makes it anew",
                                                    directory, hash_log_name, seq));
-  const auto roots = read_hash_log(disk, directory);
-  if (!roots) return std::unexpected(roots.error());
-  if (roots->torn_bytes != 0)
+  const auto roots = LOCKSTEP_TRY(read_hash_log(disk, directory));
+  if (roots.torn_bytes != 0)
     return fail(ErrorCode::incomplete,
                 fmt::format("{}, so it cannot be told whether seq {} was executed; start the node "
                             "once, which derives it again",
-                            describe_torn(*roots, directory), seq));
-  if (!roots->entries.empty() && roots->entries.back().last_seq >= seq)
+                            describe_torn(roots, directory), seq));
+  if (!roots.entries.empty() && roots.entries.back().last_seq >= seq)
     return fail(ErrorCode::usage,
                 fmt::format("{}: seq {} was executed: a state root is recorded at seq {}. Passing over it now would "
                             "make another history of it",
-                            directory, seq, roots->entries.back().last_seq));
+                            directory, seq, roots.entries.back().last_seq));
   if (deadly != seq)
     return fail(ErrorCode::usage,
                 fmt::format("{}: nothing shows that the program dies of seq {}; {}", directory, seq,
@@ -88,17 +84,14 @@ Result<void> check_legal(Disk& disk, const std::string& directory, std::uint64_t
 
 }  // namespace
 
-
 Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory, bool look) {
   std::vector<std::uint64_t> skips;
-  auto reader = JournalReader::open(disk, directory, 0);
-  if (!reader) return std::unexpected(reader.error());
-  if (!look && (reader->hard_state().flags & hard_state_has_skips) == 0) return skips;
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+  if (!look && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
   for (;;) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) break;
-    RecordCursor records((*batch)->payload);
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) break;
+    RecordCursor records(batch->payload);
     while (const auto record = records.next())
       if (record->header->kind == RecordKind::skip) skips.push_back(record->header->key);
   }
@@ -113,30 +106,25 @@ Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std:
                                   const JournalOptions& options, std::vector<Finding>* findings) {
   Surroundings found;
   const auto look = [&](bool) -> Result<void> {
-    const auto state = look_at_hard_state(disk, directory);
-    if (!state) return std::unexpected(state.error());
-    if (state->replica_id != 0)
+    const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+    if (state.replica_id != 0)
       return fail(ErrorCode::usage,
                   fmt::format("{}: of member {} of a cluster, whose history all members decide together: nothing is "
                               "added to the journal of one; serve all with a mended program",
-                              directory, state->replica_id));
-    auto looked = look_around(disk, directory, seq);
-    if (!looked) return std::unexpected(looked.error());
-    found = std::move(*looked);
+                              directory, state.replica_id));
+    found = LOCKSTEP_TRY(look_around(disk, directory, seq));
     return check_legal(disk, directory, seq, deadly, found);
   };
-  auto recovered = recover(disk, {.directory = directory, .create = false, .consent = look}, findings);
-  if (!recovered) return std::unexpected(recovered.error());
+  auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .consent = look}, findings));
 
   // The flag first: one without a skip costs a look, a skip without the flag would be overlooked.
-  HardState flagged = recovered->hard_state.value();
+  HardState flagged = recovered.hard_state.value();
   flagged.flags |= hard_state_has_skips;
-  if (auto stored = recovered->hard_state.store(flagged); !stored) return std::unexpected(stored.error());
+  LOCKSTEP_TRY(recovered.hard_state.store(flagged));
 
-  const auto batch = append_record(disk, std::move(*recovered), {.kind = RecordKind::skip, .key = seq}, {}, now_ns,
-                                   found.schema, options);
-  if (!batch) return std::unexpected(batch.error());
-  return batch->first_seq;
+  const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(recovered), {.kind = RecordKind::skip, .key = seq}, {},
+                                                now_ns, found.schema, options));
+  return batch.first_seq;
 }
 
 }  // namespace lockstep

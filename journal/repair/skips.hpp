@@ -20,7 +20,6 @@
 
 namespace lockstep {
 
-
 /// The sequence numbers to pass over, ascending. The hard state's flag is right behind a start, which sets it when it
 /// meets a skip; before one, say by `look` that there are some, or may be: a hard state restored from a backup may be
 /// older than they.
@@ -29,10 +28,10 @@ namespace lockstep {
 
 /// Adds a skip of `seq`, stamped `now_ns` (or the last stamp, if that is later), to a journal that no process uses;
 /// durable when it returns, with the sequence number of the skip itself. `deadly` is the one that a node halts before
-/// (runtime/executor/crash_markers.hpp), and no other may be passed over: whatever else is in the journal was executed, perhaps
-/// answered, or will be, and without it there would be another history. Refuses, too, one that the journal does not
-/// hold, and one that a recorded root or a snapshot shows to have been executed. A refusal changes nothing; else what a
-/// start would cut or make good is, and is told in `findings`.
+/// (runtime/executor/crash_markers.hpp), and no other may be passed over: whatever else is in the journal was executed,
+/// perhaps answered, or will be, and without it there would be another history. Refuses, too, one that the journal does
+/// not hold, and one that a recorded root or a snapshot shows to have been executed. A refusal changes nothing; else
+/// what a start would cut or make good is, and is told in `findings`.
 [[nodiscard]] Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std::uint64_t seq,
                                                 std::optional<std::uint64_t> deadly, std::int64_t now_ns,
                                                 const JournalOptions& options = {},

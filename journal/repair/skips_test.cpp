@@ -4,8 +4,8 @@
 #include <doctest/doctest.h>
 
 #include "journal/format/hash_log.hpp"
-#include "journal/repair/inspect.hpp"
 #include "journal/read/reader.hpp"
+#include "journal/repair/inspect.hpp"
 #include "journal/repair/slice.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"

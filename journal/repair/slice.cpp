@@ -6,8 +6,8 @@
 #include <algorithm>
 #include <memory>
 
-#include "journal/format/directory.hpp"
 #include "journal/disk/file_copy.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/segment_builder.hpp"
@@ -53,18 +53,16 @@ class Cut {
 };
 
 Result<void> Cut::make_directory() {
-  if (auto made = make_data_directory(disk_, request_.to); !made) return made;
-  const auto names = disk_.list(request_.to);
-  if (!names) return std::unexpected(names.error());
-  if (!names->empty()) return fail(ErrorCode::usage, fmt::format("{} is not empty; name a new directory", request_.to));
+  LOCKSTEP_TRY(make_data_directory(disk_, request_.to));
+  const auto names = LOCKSTEP_TRY(disk_.list(request_.to));
+  if (!names.empty()) return fail(ErrorCode::usage, fmt::format("{} is not empty; name a new directory", request_.to));
   return {};
 }
 
 /// The newest sound snapshot that was taken before the first batch wanted.
 Result<void> Cut::take_snapshot() {
-  const auto found = list_snapshots(disk_, request_.from);
-  if (!found) return std::unexpected(found.error());
-  for (const std::uint64_t index : *found) {
+  const auto found = LOCKSTEP_TRY(list_snapshots(disk_, request_.from));
+  for (const std::uint64_t index : found) {
     const std::string path = request_.from + "/" + snapshot_name(index);
     auto snapshot = SnapshotReader::open(disk_, path);
     if (!snapshot || snapshot->header().seq >= request_.first_seq || !verify_snapshot(disk_, path)) continue;
@@ -79,12 +77,10 @@ Result<void> Cut::take_snapshot() {
 }
 
 Result<void> Cut::choose_start() {
-  if (request_.with_snapshot)
-    if (auto taken = take_snapshot(); !taken) return taken;
+  if (request_.with_snapshot) LOCKSTEP_TRY(take_snapshot());
   if (!snapshot_) {
-    auto reader = JournalReader::open(disk_, request_.from, 0);
-    if (!reader) return std::unexpected(reader.error());
-    reader_.emplace(std::move(*reader));
+    auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0));
+    reader_.emplace(std::move(reader));
   }
   const bool from_the_first = reader_->hard_state().oldest_segment_id == 1;
   if (snapshot_ || (from_the_first && request_.first_seq <= 1)) return {};
@@ -115,7 +111,7 @@ Result<void> Cut::begin_segment(std::uint64_t schema_id) {
   finish_segment_header(header_);
   segment_ =
       std::make_unique<SegmentBuilder>(disk_, request_.to + "/" + segment_name(header_.segment_id), header_, position_);
-  if (auto started = segment_->start(); !started) return started;
+  LOCKSTEP_TRY(segment_->start());
   const auto schema = reader_->schema(schema_id);
   if (schema.empty()) return {};
   BlockHeader block = control_header(BlockType::schema, header_, position_);
@@ -145,23 +141,20 @@ Result<void> Cut::write_batches() {
   has_skips_ = (reader_->hard_state().flags & hard_state_has_skips) != 0;
   bool ended = false;
   for (;;) {
-    const auto batch = reader_->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) break;
-    const BatchHeader& header = *(*batch)->header;
+    const auto batch = LOCKSTEP_TRY(reader_->next());
+    if (!batch) break;
+    const BatchHeader& header = *batch->header;
     ended = ended || header.first_seq > request_.last_seq;
     if (ended && !has_skips_) break;
     if (ended) {
-      if (auto counted = count_skip(**batch); !counted) return counted;
+      LOCKSTEP_TRY(count_skip(*batch));
       continue;
     }
     const bool full = segment_ != nullptr && segment_->room() < block_total_bytes(header.payload_bytes);
-    if (full || header.schema_id != schema_id_)
-      if (auto finished = end_segment(); !finished) return finished;
-    if (segment_ == nullptr)
-      if (auto begun = begin_segment(header.schema_id); !begun) return begun;
-    if (auto added = segment_->add(batch_block(header), (*batch)->payload); !added) return added;
-    if (is_skip(**batch)) has_skips_ = true;
+    if (full || header.schema_id != schema_id_) LOCKSTEP_TRY(end_segment());
+    if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
+    LOCKSTEP_TRY(segment_->add(batch_block(header), batch->payload));
+    if (is_skip(*batch)) has_skips_ = true;
     position_ = position_after(header);
   }
   if (position_.seq < request_.first_seq)
@@ -174,15 +167,13 @@ Result<void> Cut::write_batches() {
 /// What the live run came to, so that a replay of the slice has something to be compared with.
 Result<void> Cut::copy_roots() {
   const HardState& state = reader_->hard_state();
-  const auto recorded = recorded_entries(disk_, request_.from, state.cluster_id, state.replica_id, slice_.last.index);
-  if (!recorded) return std::unexpected(recorded.error());
-  if (recorded->empty()) return {};
-  auto log = HashLog::open(disk_, request_.to, state.cluster_id, nobody, slice_.last.index);
-  if (!log) return std::unexpected(log.error());
-  for (const HashEntry& entry : *recorded)
-    if (entry.index >= slice_.before.index && entry.index <= slice_.last.index)
-      if (auto added = log->append(entry); !added) return added;
-  return log->sync();
+  const auto recorded =
+      LOCKSTEP_TRY(recorded_entries(disk_, request_.from, state.cluster_id, state.replica_id, slice_.last.index));
+  if (recorded.empty()) return {};
+  auto log = LOCKSTEP_TRY(HashLog::open(disk_, request_.to, state.cluster_id, nobody, slice_.last.index));
+  for (const HashEntry& entry : recorded)
+    if (entry.index >= slice_.before.index && entry.index <= slice_.last.index) LOCKSTEP_TRY(log.append(entry));
+  return log.sync();
 }
 
 Result<void> Cut::write_hard_state() {
@@ -208,21 +199,21 @@ Result<void> Cut::write_hard_state() {
 }
 
 Result<void> Cut::fill_directory() {
-  if (auto written = write_batches(); !written) return written;
+  LOCKSTEP_TRY(write_batches());
   if (snapshot_) {
     const std::string name = snapshot_name(snapshot_->index);
-    if (auto copied = copy_file(disk_, request_.from + "/" + name, request_.to, name); !copied) return copied;
+    LOCKSTEP_TRY(copy_file(disk_, request_.from + "/" + name, request_.to, name));
   }
-  if (auto copied = copy_roots(); !copied) return copied;
+  LOCKSTEP_TRY(copy_roots());
   // Last, when all else is durable under its name: a directory without it is no journal.
-  if (auto synced = disk_.sync_directory(request_.to); !synced) return synced;
+  LOCKSTEP_TRY(disk_.sync_directory(request_.to));
   return write_hard_state();
 }
 
 Result<Slice> Cut::run() {
-  if (auto chosen = choose_start(); !chosen) return std::unexpected(chosen.error());
+  LOCKSTEP_TRY(choose_start());
   DirectoriesMade directories(disk_, request_.to);
-  if (auto made = make_directory(); !made) return std::unexpected(made.error());
+  LOCKSTEP_TRY(make_directory());
   oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // 1 would say that nothing is before it
   auto filled = fill_directory();
   if (filled) {

@@ -11,8 +11,8 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/format/batch.hpp"
 #include "journal/disk/disk.hpp"
+#include "journal/format/batch.hpp"
 
 namespace lockstep {
 

@@ -16,8 +16,7 @@ Result<void> make_sealed_start(Disk& disk, const std::string& directory, const S
   segment.max_inflight = 1;
   segment.max_batch_bytes = batch_bytes_limit;
   segment.max_record_bytes = batch_bytes_limit;
-  auto file = make_segment(disk, directory, segment);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(make_segment(disk, directory, segment));
   SealBuilder seal;
   seal.start(segment, position_of(behind));
   const auto payload = seal.payload();
@@ -28,9 +27,9 @@ Result<void> make_sealed_start(Disk& disk, const std::string& directory, const S
   block.prev_block = segment.checksum;
   AlignedBuffer bytes(seal_block_bytes);
   build_block(block, payload, bytes.span());
-  auto written = disk.write(*file, disk_block_bytes, bytes.span());
-  if (written) written = disk.sync(*file);
-  disk.close(*file);
+  auto written = disk.write(file, disk_block_bytes, bytes.span());
+  if (written) written = disk.sync(file);
+  disk.close(file);
   return written;
 }
 

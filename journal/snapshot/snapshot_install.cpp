@@ -8,8 +8,8 @@
 #include <utility>
 
 #include "base/aligned_buffer.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/disk/directory_lock.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/snapshot/sealed_start.hpp"
 #include "journal/snapshot/snapshots.hpp"
 
@@ -23,11 +23,10 @@ Digest checksum_of(const InstallPage& page) {
 }
 
 Result<InstallPage> read_page(Disk& disk, const std::string& path) {
-  auto file = disk.open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   InstallPage page;
-  const auto got = disk.read(*file, 0, std::as_writable_bytes(std::span(&page, 1)));
-  disk.close(*file);
+  const auto got = disk.read(file, 0, std::as_writable_bytes(std::span(&page, 1)));
+  disk.close(file);
   if (!got) return std::unexpected(got.error());
   if (*got == sizeof page && page.magic == install_magic && page.version > install_version)
     return fail(ErrorCode::incompatible, fmt::format("{}: written by a newer version; use that", path));
@@ -60,47 +59,41 @@ class Install {
 };
 
 Result<void> Install::carry_out() {
-  auto state = HardStateFile::open(disk_, directory_);
-  if (!state) return std::unexpected(state.error());
-  if (auto locked = lock_with_patience(disk_, state->file(), held_by_another(directory_)); !locked) return locked;
-  if (state->value().cluster_id != page_.cluster_id)
+  auto state = LOCKSTEP_TRY(HardStateFile::open(disk_, directory_));
+  LOCKSTEP_TRY(lock_with_patience(disk_, state.file(), held_by_another(directory_)));
+  if (state.value().cluster_id != page_.cluster_id)
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: of another cluster than the journal; remove it", path(install_name)));
-  const bool named = state->value().snapshot_index == page_.index && state->value().snapshot_digest == page_.digest;
+  const bool named = state.value().snapshot_index == page_.index && state.value().snapshot_digest == page_.digest;
   if (!named) {
-    auto header = take_snapshot();
-    if (!header) return std::unexpected(header.error());
-    if (auto begun = begin_journal(*state, *header); !begun) return begun;
+    auto header = LOCKSTEP_TRY(take_snapshot());
+    LOCKSTEP_TRY(begin_journal(state, header));
   }
   return clean_up();
 }
 
 /// Under its name, durably; of the bytes that were decided on.
 Result<SnapshotHeader> Install::take_snapshot() {
-  const auto names = disk_.list(directory_);
-  if (!names) return std::unexpected(names.error());
+  const auto names = LOCKSTEP_TRY(disk_.list(directory_));
   const std::string named = path(snapshot_name(page_.index));
-  if (std::ranges::find(*names, install_snapshot_name) != names->end())
-    if (auto renamed = disk_.rename(path(install_snapshot_name), named); !renamed)
-      return std::unexpected(renamed.error());
-  if (auto synced = disk_.sync_directory(directory_); !synced) return std::unexpected(synced.error());
-  const auto snapshot = SnapshotReader::open(disk_, named);
-  if (!snapshot) return std::unexpected(snapshot.error());
-  if (snapshot->digest() != page_.digest || snapshot->header().chain != page_.chain)
+  if (std::ranges::find(names, install_snapshot_name) != names.end())
+    LOCKSTEP_TRY(disk_.rename(path(install_snapshot_name), named));
+  LOCKSTEP_TRY(disk_.sync_directory(directory_));
+  const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, named));
+  if (snapshot.digest() != page_.digest || snapshot.header().chain != page_.chain)
     return fail(ErrorCode::corrupt, fmt::format("{} is not the snapshot that was fetched to go on from", named));
-  return snapshot->header();
+  return snapshot.header();
 }
 
 /// From the store on, the old segments are as good as gone.
 Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& header) {
-  const auto files = list_journal(disk_, directory_);
-  if (!files) return std::unexpected(files.error());
-  for (const std::string& half_made : files->temporary)  // of a segment, by a crash
-    if (auto removed = disk_.remove(path(half_made)); !removed) return removed;
+  const auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
+  for (const std::string& half_made : files.temporary)  // of a segment, by a crash
+    LOCKSTEP_TRY(disk_.remove(path(half_made)));
   HardState next = state.value();
   std::uint64_t last = std::max<std::uint64_t>(next.newest_segment_id, 1);
-  if (!files->segments.empty()) last = std::max(last, files->segments.back());
-  if (auto made = make_sealed_start(disk_, directory_, header, next.replica_id, last + 1); !made) return made;
+  if (!files.segments.empty()) last = std::max(last, files.segments.back());
+  LOCKSTEP_TRY(make_sealed_start(disk_, directory_, header, next.replica_id, last + 1));
   next.oldest_segment_id = next.newest_segment_id = last + 1;
   next.snapshot_index = next.durable_index = page_.index;
   next.snapshot_chain = next.durable_chain = page_.chain;
@@ -109,21 +102,20 @@ Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& 
   next.config_index = page_.config_index;
   next.config_bytes = page_.config_bytes;
   std::memcpy(next.config, page_.config, sizeof next.config);
-  const auto base = log_base_of(next);
-  if (!base) return std::unexpected(base.error());
-  next.snapshot_term = (*base)->term;
-  if (next.recovery_target_index <= page_.index) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
+  const auto base = LOCKSTEP_TRY(log_base_of(next));
+  next.snapshot_term = base->term;
+  if (next.recovery_target_index <= page_.index)
+    next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
   return state.store(next);
 }
 
 Result<void> Install::clean_up() {
-  const auto others = list_snapshots(disk_, directory_);
-  if (!others) return std::unexpected(others.error());
-  for (const std::uint64_t index : *others) {
+  const auto others = LOCKSTEP_TRY(list_snapshots(disk_, directory_));
+  for (const std::uint64_t index : others) {
     if (index == page_.index) continue;
-    if (auto removed = disk_.remove(path(snapshot_name(index))); !removed) return removed;
+    LOCKSTEP_TRY(disk_.remove(path(snapshot_name(index))));
   }
-  if (auto removed = disk_.remove(path(install_name)); !removed) return removed;
+  LOCKSTEP_TRY(disk_.remove(path(install_name)));
   return disk_.sync_directory(directory_);
 }
 
@@ -144,13 +136,12 @@ Result<void> decide_install(Disk& disk, const std::string& directory, const Clus
   page.checksum = checksum_of(page);
   const std::string temporary = directory + "/" + temporary_name;
   static_cast<void>(disk.remove(temporary));
-  auto file = disk.open(temporary, OpenMode::create_direct);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(temporary, OpenMode::create_direct));
   AlignedBuffer bytes(sizeof page);
   std::memcpy(bytes.data(), &page, sizeof page);
-  auto result = disk.write(*file, 0, bytes.span());
-  if (result) result = disk.sync(*file);
-  disk.close(*file);
+  auto result = disk.write(file, 0, bytes.span());
+  if (result) result = disk.sync(file);
+  disk.close(file);
   // The name of what it speaks of is durable before its own.
   if (result) result = disk.sync_directory(directory);
   if (result) result = disk.rename(temporary, directory + "/" + install_name);
@@ -165,19 +156,16 @@ Result<bool> carry_out_install(Disk& disk, const std::string& directory) {
     return std::ranges::find(names, name) != names.end();
   };
   if (!has(*there, install_name) && !has(*there, install_snapshot_name) && !has(*there, temporary_name)) return false;
-  const auto lock = DirectoryLock::take(disk, directory);
-  if (!lock) return std::unexpected(lock.error());
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
-  const bool decided = has(*names, install_name);
+  LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  const bool decided = has(names, install_name);
   if (decided) {
-    const auto page = read_page(disk, directory + "/" + install_name);
-    if (!page) return std::unexpected(page.error());
-    if (auto done = Install(disk, directory, *page).carry_out(); !done) return std::unexpected(done.error());
+    const auto page = LOCKSTEP_TRY(read_page(disk, directory + "/" + install_name));
+    LOCKSTEP_TRY(Install(disk, directory, page).carry_out());
   }
   for (const char* const name : {install_snapshot_name, temporary_name}) {
-    if (!has(*names, name) || (decided && name == install_snapshot_name)) continue;
-    if (auto removed = disk.remove(directory + "/" + name); !removed) return std::unexpected(removed.error());
+    if (!has(names, name) || (decided && name == install_snapshot_name)) continue;
+    LOCKSTEP_TRY(disk.remove(directory + "/" + name));
   }
   return decided;
 }

@@ -28,12 +28,11 @@ bool is_newer(const SnapshotHeader& header, const SnapshotFooter& footer) {
 }  // namespace
 
 Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path, OpenMode mode) {
-  auto file = disk.open(path, mode);
-  if (!file) return std::unexpected(file.error());
-  SnapshotReader reader(disk, path, *file);
+  auto file = LOCKSTEP_TRY(disk.open(path, mode));
+  SnapshotReader reader(disk, path, file);
   reader.buffer_ = AlignedBuffer(disk_block_bytes);
-  if (auto checked = reader.read_ends(); !checked) return std::unexpected(checked.error());
-  if (auto checked = reader.read_table(); !checked) return std::unexpected(checked.error());
+  LOCKSTEP_TRY(reader.read_ends());
+  LOCKSTEP_TRY(reader.read_table());
   reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(piece_bytes, reader.header_.image_bytes));
   return reader;
 }
@@ -60,21 +59,19 @@ std::unexpected<Error> SnapshotReader::corrupt(const std::string& what) const {
 }
 
 Result<void> SnapshotReader::read_at(std::uint64_t offset, std::span<std::byte> into) {
-  const auto got = disk_->read(file_, offset, into);
-  if (!got) return std::unexpected(got.error());
-  if (*got != into.size()) return corrupt(fmt::format("it ends at offset {}", offset + *got));
+  const auto got = LOCKSTEP_TRY(disk_->read(file_, offset, into));
+  if (got != into.size()) return corrupt(fmt::format("it ends at offset {}", offset + got));
   return {};
 }
 
 Result<void> SnapshotReader::read_ends() {
-  const auto bytes = disk_->size(file_);
-  if (!bytes) return std::unexpected(bytes.error());
-  if (*bytes < 3 * disk_block_bytes || *bytes % disk_block_bytes != 0)
-    return corrupt(fmt::format("{} bytes are not the size of a whole snapshot", *bytes));
+  const auto bytes = LOCKSTEP_TRY(disk_->size(file_));
+  if (bytes < 3 * disk_block_bytes || bytes % disk_block_bytes != 0)
+    return corrupt(fmt::format("{} bytes are not the size of a whole snapshot", bytes));
   const auto page = buffer_.span().first(disk_block_bytes);
-  if (auto read = read_at(0, page); !read) return read;
+  LOCKSTEP_TRY(read_at(0, page));
   std::memcpy(&header_, page.data(), sizeof header_);
-  if (auto read = read_at(*bytes - disk_block_bytes, page); !read) return read;
+  LOCKSTEP_TRY(read_at(bytes - disk_block_bytes, page));
   std::memcpy(&footer_, page.data(), sizeof footer_);
   digest_ = footer_.checksum;
   if (footer_.magic != snapshot_end_magic || footer_.checksum != page_checksum(footer_))
@@ -85,8 +82,8 @@ Result<void> SnapshotReader::read_ends() {
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path_));
   if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("its byte order is unknown");
   if (footer_.header_checksum != header_.checksum) return corrupt("header and footer are not of one snapshot");
-  if (header_.total_bytes != *bytes || footer_.total_bytes != *bytes)
-    return corrupt(fmt::format("it has {} bytes instead of {}", *bytes, header_.total_bytes));
+  if (header_.total_bytes != bytes || footer_.total_bytes != bytes)
+    return corrupt(fmt::format("it has {} bytes instead of {}", bytes, header_.total_bytes));
   return {};
 }
 
@@ -102,7 +99,7 @@ Result<void> SnapshotReader::read_table() {
   if (!all_zero(std::as_bytes(std::span(header_.genesis)).subspan(header_.genesis_bytes)))
     return corrupt("there is something behind its genesis");
   AlignedBuffer table(header_.table_bytes);
-  if (auto read = read_at(disk_block_bytes + header_.image_bytes, table.span()); !read) return read;
+  LOCKSTEP_TRY(read_at(disk_block_bytes + header_.image_bytes, table.span()));
   if (xxh3_128(table.span().first(header_.table_bytes)) != footer_.table_digest ||
       !all_zero(table.span().subspan(header_.table_bytes)))
     return corrupt("its table is damaged");
@@ -132,7 +129,7 @@ Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t most) {
   if (buffered_.empty() && buffered_until_ < header_.image_bytes) {
     const auto into =
         buffer_.span().first(std::min<std::uint64_t>(buffer_.size(), header_.image_bytes - buffered_until_));
-    if (auto read = read_at(disk_block_bytes + buffered_until_, into); !read) return std::unexpected(read.error());
+    LOCKSTEP_TRY(read_at(disk_block_bytes + buffered_until_, into));
     buffered_until_ += into.size();
     buffered_ = into;
   }
@@ -144,15 +141,14 @@ Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t most) {
 Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   std::uint64_t left = round_up_to_block(into.size());
   while (left > 0) {
-    const auto bytes = next(left);
-    if (!bytes) return std::unexpected(bytes.error());
-    if (bytes->empty()) return corrupt("it has fewer images than were asked for");
-    for (std::size_t at = 0; at < bytes->size(); at += disk_block_bytes) {
-      const auto page = bytes->subspan(at, std::min(disk_block_bytes, into.size()));
+    const auto bytes = LOCKSTEP_TRY(next(left));
+    if (bytes.empty()) return corrupt("it has fewer images than were asked for");
+    for (std::size_t at = 0; at < bytes.size(); at += disk_block_bytes) {
+      const auto page = bytes.subspan(at, std::min(disk_block_bytes, into.size()));
       if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
       into = into.subspan(page.size());
     }
-    left -= bytes->size();
+    left -= bytes.size();
   }
   return {};
 }
@@ -165,19 +161,18 @@ Result<bool> SnapshotVerifier::step() {
   const auto& arenas = reader_.arenas();
   for (std::uint64_t left = piece_bytes; left > 0;) {
     if (state_.left_bytes() == 0) {
-      if (std::exchange(started_, true))
-        if (auto ended = end_arena(); !ended) return std::unexpected(ended.error());
+      if (std::exchange(started_, true)) LOCKSTEP_TRY(end_arena());
       if (arena_ == arenas.size()) {
-        if (auto ended = end_shards(); !ended) return std::unexpected(ended.error());
+        LOCKSTEP_TRY(end_shards());
         return true;
       }
       if (arenas_left_ == 0) arenas_left_ = reader_.shards()[shard_].arenas;
       state_.begin_arena(arenas[arena_].image_bytes);
     }
-    const auto pages = reader_.next(std::min<std::uint64_t>(left, round_up_to_block(state_.left_bytes())));
-    if (!pages) return std::unexpected(pages.error());
-    if (auto taken = take(*pages); !taken) return std::unexpected(taken.error());
-    left -= pages->size();
+    const auto pages =
+        LOCKSTEP_TRY(reader_.next(std::min<std::uint64_t>(left, round_up_to_block(state_.left_bytes()))));
+    LOCKSTEP_TRY(take(pages));
+    left -= pages.size();
   }
   return false;
 }
@@ -211,13 +206,11 @@ Result<void> SnapshotVerifier::end_shards() {
 }
 
 Result<void> verify_snapshot(Disk& disk, const std::string& path) {
-  auto reader = SnapshotReader::open(disk, path);
-  if (!reader) return std::unexpected(reader.error());
-  SnapshotVerifier verifier(std::move(*reader));
+  auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  SnapshotVerifier verifier(std::move(reader));
   for (;;) {
-    const auto done = verifier.step();
-    if (!done) return std::unexpected(done.error());
-    if (*done) return {};
+    const auto done = LOCKSTEP_TRY(verifier.step());
+    if (done) return {};
   }
 }
 

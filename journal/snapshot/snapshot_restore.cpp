@@ -3,9 +3,9 @@
 
 #include <fmt/format.h>
 
-#include "journal/format/directory.hpp"
 #include "journal/disk/directory_lock.hpp"
 #include "journal/disk/file_copy.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/sealed_start.hpp"
@@ -15,14 +15,13 @@ namespace lockstep {
 namespace {
 
 Result<void> check_empty(Disk& disk, const std::string& directory) {
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
-  if (names->empty()) return {};
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  if (names.empty()) return {};
   const auto files = list_journal(disk, directory);
   const bool interrupted = files && files->half_made();
   return fail(
       ErrorCode::usage,
-      fmt::format("{} is not empty ({}, …): name a directory that is missing or empty{}", directory, names->front(),
+      fmt::format("{} is not empty ({}, …): name a directory that is missing or empty{}", directory, names.front(),
                   interrupted ? "; an interrupted restore or cut left this one, and it may be "
                                 "removed"
                               : ""));
@@ -42,8 +41,7 @@ HardState state_of(const SnapshotHeader& header, const Digest& digest) {
 Result<HardState> make_journal(Disk& disk, const std::string& directory, const SnapshotHeader& header,
                                const Digest& digest) {
   constexpr std::uint64_t segment_id = 2;
-  if (auto made = make_sealed_start(disk, directory, header, 0, segment_id); !made)
-    return std::unexpected(made.error());
+  LOCKSTEP_TRY(make_sealed_start(disk, directory, header, 0, segment_id));
   HardState state = state_of(header, digest);
   state.oldest_segment_id = state.newest_segment_id = segment_id;
   return state;
@@ -52,11 +50,9 @@ Result<HardState> make_journal(Disk& disk, const std::string& directory, const S
 /// The segments from the last one that begins at or before the batch behind the snapshot.
 Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::string& directory,
                                const SnapshotHeader& header, const Digest& digest) {
-  if (auto there = require_journal(disk, from); !there) return std::unexpected(there.error());
-  const auto lock = DirectoryLock::take(disk, from);
-  if (!lock) return std::unexpected(lock.error());
-  auto state = look_at_hard_state(disk, from);
-  if (!state) return std::unexpected(state.error());
+  LOCKSTEP_TRY(require_journal(disk, from));
+  LOCKSTEP_TRY(DirectoryLock::take(disk, from));
+  auto state = LOCKSTEP_TRY(look_at_hard_state(disk, from));
   const auto segments = journal_goes_on_from(disk, from, header);
   if (!segments)
     return fail(segments.error().code, fmt::format("{}; nothing was restored: name the journal that the snapshot was "
@@ -64,29 +60,27 @@ Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::s
                                                    segments.error().message));
   for (const std::uint64_t id : *segments) {
     const std::string name = segment_name(id);
-    if (auto copied = copy_file(disk, fmt::format("{}/{}", from, name), directory, name); !copied)
-      return std::unexpected(copied.error());
+    LOCKSTEP_TRY(copy_file(disk, fmt::format("{}/{}", from, name), directory, name));
   }
-  state->oldest_segment_id = segments->front();
-  state->newest_segment_id = segments->back();  // blank ones were made ahead, and are not copied
-  state->snapshot_index = header.index;
-  state->snapshot_term = header.term;
-  state->snapshot_chain = header.chain;
-  state->snapshot_digest = digest;
-  state->previous_snapshot_index = 0;
-  if (state->durable_index < header.index) {
-    state->durable_index = header.index;
-    state->durable_chain = header.chain;
+  state.oldest_segment_id = segments->front();
+  state.newest_segment_id = segments->back();  // blank ones were made ahead, and are not copied
+  state.snapshot_index = header.index;
+  state.snapshot_term = header.term;
+  state.snapshot_chain = header.chain;
+  state.snapshot_digest = digest;
+  state.previous_snapshot_index = 0;
+  if (state.durable_index < header.index) {
+    state.durable_index = header.index;
+    state.durable_chain = header.chain;
   }
-  return *state;
+  return state;
 }
 
 /// The roots that the directory's history is to be compared by: the snapshot's own, and behind it those that the source
 /// recorded. A source that recorded another root for the snapshot's batch is refused.
 Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const SnapshotHeader& header,
                            const HardState& state) {
-  auto log = HashLog::open(disk, restore.directory, state.cluster_id, state.replica_id, UINT64_MAX);
-  if (!log) return std::unexpected(log.error());
+  auto log = LOCKSTEP_TRY(HashLog::open(disk, restore.directory, state.cluster_id, state.replica_id, UINT64_MAX));
   HashEntry start;
   start.kind = HashKind::resumed;
   start.index = header.index;
@@ -95,15 +89,14 @@ Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const Sna
   start.state_root = header.root;
   start.effects = header.effects;
   start.chain = header.chain;
-  if (auto added = log->append(start); !added) return added;
+  LOCKSTEP_TRY(log.append(start));
   const auto recorded = restore.journal
                             ? recorded_entries(disk, *restore.journal, state.cluster_id, state.replica_id, UINT64_MAX)
                             : Result<std::vector<HashEntry>>{};
   if (!recorded) return std::unexpected(recorded.error());
   for (const HashEntry& entry : *recorded)
-    if (entry.index >= header.index)
-      if (auto added = log->append(entry); !added) return added;
-  return log->sync();
+    if (entry.index >= header.index) LOCKSTEP_TRY(log.append(entry));
+  return log.sync();
 }
 
 /// Everything is durable under its name before the hard state gets its own.
@@ -114,27 +107,25 @@ Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const Sn
   if (!state) return std::unexpected(state.error());
   auto copied = copy_file(disk, restore.snapshot, restore.directory, snapshot_name(header.index));
   if (!copied) return copied;
-  if (auto made = make_hash_log(disk, restore, header, *state); !made) return made;
+  LOCKSTEP_TRY(make_hash_log(disk, restore, header, *state));
   return HardStateFile::create(disk, restore.directory, *state);
 }
 
 }  // namespace
 
 Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore) {
-  if (auto verified = verify_snapshot(disk, restore.snapshot); !verified) return std::unexpected(verified.error());
-  const auto snapshot = SnapshotReader::open(disk, restore.snapshot);
-  if (!snapshot) return std::unexpected(snapshot.error());
+  LOCKSTEP_TRY(verify_snapshot(disk, restore.snapshot));
+  const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, restore.snapshot));
   DirectoriesMade directories(disk, restore.directory);
-  if (auto made = make_data_directory(disk, restore.directory); !made) return std::unexpected(made.error());
-  const auto lock = DirectoryLock::take(disk, restore.directory);
-  if (!lock) return std::unexpected(lock.error());
-  if (auto empty = check_empty(disk, restore.directory); !empty) return std::unexpected(empty.error());
-  if (auto filled = fill_directory(disk, restore, *snapshot); !filled) {
+  LOCKSTEP_TRY(make_data_directory(disk, restore.directory));
+  LOCKSTEP_TRY(DirectoryLock::take(disk, restore.directory));
+  LOCKSTEP_TRY(check_empty(disk, restore.directory));
+  if (auto filled = fill_directory(disk, restore, snapshot); !filled) {
     clear_data_directory(disk, restore.directory);
     return std::unexpected(filled.error());
   }
   directories.keep();
-  return snapshot->header();
+  return snapshot.header();
 }
 
 }  // namespace lockstep

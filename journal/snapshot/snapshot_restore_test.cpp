@@ -7,11 +7,11 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/write/retention.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/example_snapshot.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "journal/write/retention.hpp"
 
 namespace lockstep {
 namespace {

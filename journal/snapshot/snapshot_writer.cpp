@@ -19,9 +19,8 @@ constexpr std::size_t piece_bytes = std::size_t{1} << 20;
 Result<SnapshotWriter> SnapshotWriter::create(Disk& disk, const std::string& directory, std::uint64_t index) {
   const std::string path = directory + "/" + snapshot_name(index) + ".tmp";
   static_cast<void>(disk.remove(path));  // left by an attempt that a crash ended
-  auto file = disk.open(path, OpenMode::create_direct);
-  if (!file) return std::unexpected(file.error());
-  return SnapshotWriter(disk, directory, index, *file);
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::create_direct));
+  return SnapshotWriter(disk, directory, index, file);
 }
 
 SnapshotWriter::SnapshotWriter(Disk& disk, std::string directory, std::uint64_t index, FileId file)
@@ -88,7 +87,7 @@ Result<void> SnapshotWriter::put(std::span<const std::byte> bytes) {
     buffered_ += taken;
     bytes = bytes.subspan(taken);
     if (buffered_ < buffer_.size()) break;
-    if (auto flushed = flush(); !flushed) return flushed;
+    LOCKSTEP_TRY(flush());
   }
   return {};
 }
@@ -116,7 +115,7 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
         fmt::format("the snapshot of batch {} came to root {} effects {}, and its checkpoint to root {} effects "
                     "{}: memory of this process was changed outside of handlers",
                     index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
-  if (auto flushed = flush(); !flushed) return flushed;
+  LOCKSTEP_TRY(flush());
   header.index = index_;
   header.image_bytes = offset_ - disk_block_bytes;
   header.shard_count = static_cast<std::uint32_t>(shards_.size());
@@ -148,9 +147,8 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
 
 Result<bool> SnapshotWriter::verify() {
   if (!verifier_) {
-    auto reader = SnapshotReader::open(*disk_, temporary_path(), OpenMode::write_direct);
-    if (!reader) return std::unexpected(reader.error());
-    verifier_.emplace(std::move(*reader));
+    auto reader = LOCKSTEP_TRY(SnapshotReader::open(*disk_, temporary_path(), OpenMode::write_direct));
+    verifier_.emplace(std::move(reader));
   }
   return verifier_->step();
 }

@@ -24,25 +24,23 @@ constexpr std::size_t index_digits = 16;
 /// Whether the journal goes on from a snapshot; nothing: its history begins behind it.
 Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std::string& path,
                              const SnapshotHeader& header) {
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
-  if (state->cluster_id != header.cluster_id)
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  if (state.cluster_id != header.cluster_id)
     return fail(ErrorCode::incompatible,
                 fmt::format("{} is of cluster {}, and {} of cluster {}; remove the one that does not belong there",
-                            path, header.cluster_id.hex(), directory, state->cluster_id.hex()));
+                            path, header.cluster_id.hex(), directory, state.cluster_id.hex()));
   auto reader = JournalReader::open(disk, directory, header.index + 1);
   if (!reader && reader.error().code == ErrorCode::incomplete) return false;
   if (!reader) return std::unexpected(reader.error());
-  const auto batch = reader->next();
-  if (!batch) return std::unexpected(batch.error());
+  const auto batch = LOCKSTEP_TRY(reader->next());
   const JournalPosition& end = reader->position();
-  if (!*batch && end.index == 0) return true;  // no journal yet: what was made from this snapshot
-  if (!*batch && end.index < header.index)
+  if (!batch && end.index == 0) return true;  // no journal yet: what was made from this snapshot
+  if (!batch && end.index < header.index)
     return fail(ErrorCode::corrupt,
                 fmt::format("{} holds the state of batch {}, and the journal beside it ends at batch {}: its end was "
                             "lost; restore the directory from a backup or from another replica",
                             path, header.index, end.index));
-  const Digest& chain = *batch ? (*batch)->header->prev_chain : end.chain;
+  const Digest& chain = batch ? batch->header->prev_chain : end.chain;
   if (chain == header.chain) return true;
   return fail(ErrorCode::incompatible,
               fmt::format("{} is of another history than the journal beside it: at batch {} its chain is {}, and the "
@@ -59,16 +57,15 @@ Result<bool> begins_at_first_batch(Disk& disk, const std::string& directory) {
 
 /// What is decided on must be what a crash leaves behind, not what only the page cache holds.
 Result<void> sync_file(Disk& disk, const std::string& path) {
-  auto file = disk.open(path, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
-  auto synced = disk.sync(*file);
-  disk.close(*file);
+  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
+  auto synced = disk.sync(file);
+  disk.close(file);
   return synced;
 }
 
 Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
-  if (auto synced = sync_file(disk, path); !synced) return std::unexpected(synced.error());
-  if (auto verified = verify_snapshot(disk, path); !verified) return std::unexpected(verified.error());
+  LOCKSTEP_TRY(sync_file(disk, path));
+  LOCKSTEP_TRY(verify_snapshot(disk, path));
   return SnapshotReader::open(disk, path);
 }
 
@@ -104,50 +101,44 @@ bool is_half_made_snapshot(std::string_view name) {
 }
 
 Result<std::vector<std::uint64_t>> list_snapshots(Disk& disk, const std::string& directory) {
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
   std::vector<std::uint64_t> found;
-  for (const std::string& name : *names)
+  for (const std::string& name : names)
     if (const auto index = snapshot_index_of(name)) found.push_back(*index);
   std::ranges::sort(found, std::greater{});
   return found;
 }
 
 Result<void> remove_half_made_snapshots(Disk& disk, const std::string& directory) {
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
-  for (const std::string& name : *names) {
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  for (const std::string& name : names) {
     if (!is_half_made_snapshot(name)) continue;
-    if (auto removed = disk.remove(directory + "/" + name); !removed) return removed;
+    LOCKSTEP_TRY(disk.remove(directory + "/" + name));
   }
   return {};
 }
 
 Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
                                     std::uint64_t previous_index) {
-  const auto found = list_snapshots(disk, directory);
-  if (!found) return std::unexpected(found.error());
+  const auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
   Result<void> result;
-  for (std::size_t i = keep; i < found->size(); ++i) {
-    if ((*found)[i] >= previous_index) continue;
-    if (auto removed = disk.remove(directory + "/" + snapshot_name((*found)[i])); !removed) result = removed;
+  for (std::size_t i = keep; i < found.size(); ++i) {
+    if (found[i] >= previous_index) continue;
+    if (auto removed = disk.remove(directory + "/" + snapshot_name(found[i])); !removed) result = removed;
   }
   return result;
 }
 
 Result<std::vector<std::uint64_t>> journal_goes_on_from(Disk& disk, const std::string& directory,
                                                         const SnapshotHeader& snapshot) {
-  const auto reached = reaches_back_to(disk, directory, snapshot_name(snapshot.index), snapshot);
-  if (!reached) return std::unexpected(reached.error());
-  auto files = list_journal(disk, directory);
-  if (!files) return std::unexpected(files.error());
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
+  const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, snapshot_name(snapshot.index), snapshot));
+  auto files = LOCKSTEP_TRY(list_journal(disk, directory));
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
   std::vector<std::uint64_t> needed;
-  for (const std::uint64_t id : std::ranges::reverse_view(files->segments)) {
-    if (!*reached || id < state->oldest_segment_id) break;
+  for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
+    if (!reached || id < state.oldest_segment_id) break;
     BlockStream segment(disk);
-    if (auto opened = segment.open(directory + "/" + segment_name(id)); !opened) return std::unexpected(opened.error());
+    LOCKSTEP_TRY(segment.open(directory + "/" + segment_name(id)));
     if (!holds_block(segment)) continue;
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid)
@@ -162,15 +153,13 @@ Result<std::vector<std::uint64_t>> journal_goes_on_from(Disk& disk, const std::s
 }
 
 Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, SnapshotPreference preference) {
-  const auto whole = begins_at_first_batch(disk, directory);
-  if (!whole) return std::unexpected(whole.error());
+  const auto whole = LOCKSTEP_TRY(begins_at_first_batch(disk, directory));
   SnapshotChoice choice;
-  if (*whole && preference == SnapshotPreference::first_batch) return choice;
-  auto found = list_snapshots(disk, directory);
-  if (!found) return std::unexpected(found.error());
-  if (preference == SnapshotPreference::first_batch) std::ranges::reverse(*found);
-  put_unnamed_last(disk, directory, *whole, *found);
-  for (const std::uint64_t index : *found) {
+  if (whole && preference == SnapshotPreference::first_batch) return choice;
+  auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
+  if (preference == SnapshotPreference::first_batch) std::ranges::reverse(found);
+  put_unnamed_last(disk, directory, whole, found);
+  for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);
     auto reader = open_verified(disk, path);
     if (reader && reader->header().index != index)
@@ -180,16 +169,15 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
       choice.passed_over.push_back(reader.error().message);
       continue;
     }
-    const auto reached = reaches_back_to(disk, directory, path, reader->header());
-    if (!reached) return std::unexpected(reached.error());
-    if (!*reached) {
+    const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, path, reader->header()));
+    if (!reached) {
       choice.passed_over.push_back(fmt::format("{}: the journal begins behind batch {}", path, index + 1));
       continue;
     }
     choice.snapshot.emplace(std::move(*reader));
     return choice;
   }
-  if (*whole) return choice;
+  if (whole) return choice;
   return fail(ErrorCode::corrupt,
               fmt::format("{}: the journal does not begin at batch 1, and no snapshot reaches it ({}); copy one of its "
                           "snapshots (snap-*.snp) from a backup or another replica into it, or restore the directory",

@@ -54,22 +54,19 @@ struct ExampleSnapshot {
 
   /// All that a node does to make it, but for the hard state.
   [[nodiscard]] Result<void> write(Disk& disk, const std::string& directory) const {
-    auto writer = SnapshotWriter::create(disk, directory, header.index);
-    if (!writer) return std::unexpected(writer.error());
+    auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, directory, header.index));
     for (std::size_t number = 0; number < shards.size(); ++number) {
-      writer->begin_shard(effects_of(number));
+      writer.begin_shard(effects_of(number));
       for (const Arena& arena : shards[number]) {
-        writer->begin_arena(arena.actor_key == 0 ? 0 : 7, arena.actor_key, arena.image_bytes);
-        if (auto added = writer->add_pages(arena.pages); !added) return added;
+        writer.begin_arena(arena.actor_key == 0 ? 0 : 7, arena.actor_key, arena.image_bytes);
+        if (auto added = writer.add_pages(arena.pages); !added) return added;
       }
     }
-    if (auto sealed = writer->seal(header); !sealed) return sealed;
+    if (auto sealed = writer.seal(header); !sealed) return sealed;
     for (bool done = false; !done;) {
-      const auto step = writer->verify();
-      if (!step) return std::unexpected(step.error());
-      done = *step;
+      done = LOCKSTEP_TRY(writer.verify());
     }
-    return writer->publish();
+    return writer.publish();
   }
 };
 

@@ -8,8 +8,8 @@
 #include <memory>
 
 #include "journal/read/reader.hpp"
-#include "journal/write/recovery.hpp"
 #include "journal/testing/batches.hpp"
+#include "journal/write/recovery.hpp"
 #include "journal/write/writer.hpp"
 
 namespace lockstep {
@@ -25,13 +25,10 @@ class JournalRun {
                                                                  std::uint64_t seed = 1,
                                                                  const JournalOptions& options = small_journal,
                                                                  std::span<const std::byte> schema = {}) {
-    auto recovered = recover(disk, {.directory = directory, .seed = seed});
-    if (!recovered) return std::unexpected(recovered.error());
-    history.resize(std::min<std::size_t>(history.size(), recovered->position.index));
-    std::unique_ptr<JournalRun> run(new JournalRun(history, seed, recovered->position, schema_id_of(schema)));
-    auto writer = JournalWriter::open(disk, std::move(*recovered), options, schema);
-    if (!writer) return std::unexpected(writer.error());
-    run->writer_ = std::move(*writer);
+    auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .seed = seed}));
+    history.resize(std::min<std::size_t>(history.size(), recovered.position.index));
+    std::unique_ptr<JournalRun> run(new JournalRun(history, seed, recovered.position, schema_id_of(schema)));
+    run->writer_ = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
     return run;
   }
 
@@ -79,15 +76,12 @@ class JournalRun {
 /// the journal cannot be read.
 [[nodiscard]] inline Result<std::uint64_t> read_and_compare(Disk& disk, const std::string& directory,
                                                             const std::vector<BatchHeader>& history) {
-  auto reader = JournalReader::open(disk, directory);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
   for (std::uint64_t count = 0;; ++count) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) return count;
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return count;
     const bool equal = count < history.size() &&
-                       std::memcmp((*batch)->header, &history[count], sizeof(BatchHeader)) == 0 &&
-                       !batch_defect(**batch);
+                       std::memcmp(batch->header, &history[count], sizeof(BatchHeader)) == 0 && !batch_defect(*batch);
     if (!equal) return fail(ErrorCode::diverged, "a batch was read that was not appended so");
   }
 }

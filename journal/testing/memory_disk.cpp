@@ -9,9 +9,9 @@
 #include <optional>
 #include <utility>
 
+#include "base/aligned_buffer.hpp"
 #include "base/assert.hpp"
 #include "base/system_error.hpp"
-#include "base/aligned_buffer.hpp"
 
 namespace lockstep {
 namespace {
@@ -90,7 +90,7 @@ Result<FileId> MemoryDisk::open(const std::string& path, OpenMode mode) {
   if (found != names_.end() && mode == OpenMode::create_direct)
     return std::unexpected(system_error("open", path, EEXIST));
   if (found == names_.end()) {
-    if (auto stepped = step_or_fail("open", path); !stepped) return std::unexpected(stepped.error());
+    LOCKSTEP_TRY(step_or_fail("open", path));
     change_name({path, std::make_shared<MemoryFile>(), ""});
     found = names_.find(path);
   }
@@ -122,38 +122,33 @@ Result<std::shared_ptr<std::byte[]>> MemoryDisk::map_shared(const std::string& p
 }
 
 Result<void> MemoryDisk::lock(FileId file) {
-  auto handle = handle_of(file, "lock");
-  if (!handle) return std::unexpected(handle.error());
-  const void* identity = (*handle)->file.get();
+  auto handle = LOCKSTEP_TRY(handle_of(file, "lock"));
+  const void* identity = handle->file.get();
   if (identity == nullptr) {
-    auto& directory = directory_identity_[(*handle)->path];
+    auto& directory = directory_identity_[handle->path];
     if (directory == nullptr) directory = std::make_shared<int>(0);
     identity = directory.get();
   }
   const auto held = locks_.find(static_cast<std::int32_t>(file));
   if (held != locks_.end()) return {};
-  if (!locked_files_.insert(identity).second)
-    return std::unexpected(system_error("lock", (*handle)->path, EWOULDBLOCK));
+  if (!locked_files_.insert(identity).second) return std::unexpected(system_error("lock", handle->path, EWOULDBLOCK));
   locks_[static_cast<std::int32_t>(file)] = identity;
   return {};
 }
 
 Result<std::uint64_t> MemoryDisk::size(FileId file) {
-  auto handle = handle_of(file, "read the size of");
-  if (!handle) return std::unexpected(handle.error());
-  return (*handle)->file->view().size();
+  auto handle = LOCKSTEP_TRY(handle_of(file, "read the size of"));
+  return handle->file->view().size();
 }
 
 Result<std::size_t> MemoryDisk::read(FileId file, std::uint64_t offset, std::span<std::byte> into) {
-  auto handle = handle_of(file, "read");
-  if (!handle) return std::unexpected(handle.error());
-  const std::string& path = (*handle)->path;
+  auto handle = LOCKSTEP_TRY(handle_of(file, "read"));
+  const std::string& path = handle->path;
   if (faults_.dead()) return std::unexpected(system_error("read", path, EIO));
-  if (auto aligned = check_direct(**handle, offset, into.size(), into.data()); !aligned)
-    return std::unexpected(aligned.error());
+  LOCKSTEP_TRY(check_direct(*handle, offset, into.size(), into.data()));
   if (faults_.read_fails(path, offset, into.size()))
     return std::unexpected(system_error(fmt::format("read {} bytes at {} of", into.size(), offset), path, EIO));
-  const auto& view = (*handle)->file->view();
+  const auto& view = handle->file->view();
   if (offset >= view.size()) return 0;
   const std::size_t got = std::min<std::uint64_t>(into.size(), view.size() - offset);
   std::memcpy(into.data(), view.data() + offset, got);
@@ -174,15 +169,14 @@ void MemoryDisk::misdirect(const MemoryFile* meant, std::uint64_t offset, std::s
 }
 
 Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) {
-  auto handle = handle_of(file, "write");
-  if (!handle) return std::unexpected(handle.error());
-  if (auto aligned = check_direct(**handle, offset, bytes.size(), bytes.data()); !aligned) return aligned;
-  MemoryFile& target = *(*handle)->file;
+  auto handle = LOCKSTEP_TRY(handle_of(file, "write"));
+  LOCKSTEP_TRY(check_direct(*handle, offset, bytes.size(), bytes.data()));
+  MemoryFile& target = *handle->file;
   const bool was_dead = faults_.dead();
   const auto fault = faults_.next(Operation::write);
   const auto reject = [&](int error) {
     return std::unexpected(
-        system_error(fmt::format("write {} bytes at {} of", bytes.size(), offset), (*handle)->path, error));
+        system_error(fmt::format("write {} bytes at {} of", bytes.size(), offset), handle->path, error));
   };
   if (was_dead) return reject(EIO);
   if (fault) {
@@ -192,7 +186,7 @@ Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<cons
         return reject(fault->error);
       case Fault::error:
       case Fault::short_write:
-        target.write_some(offset, bytes, (*handle)->buffered, random_);
+        target.write_some(offset, bytes, handle->buffered, random_);
         return reject(fault->error);
       case Fault::misdirected_write:
         misdirect(&target, offset, bytes);
@@ -202,15 +196,14 @@ Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<cons
     }
   }
   if (!reserve(target, offset + bytes.size())) return reject(ENOSPC);
-  target.write(offset, bytes, (*handle)->buffered);
+  target.write(offset, bytes, handle->buffered);
   return {};
 }
 
 Result<void> MemoryDisk::sync(FileId file) {
-  auto handle = handle_of(file, "sync");
-  if (!handle) return std::unexpected(handle.error());
-  MemoryFile& target = *(*handle)->file;
-  if (auto stepped = step_or_fail("sync", (*handle)->path); !stepped) {
+  auto handle = LOCKSTEP_TRY(handle_of(file, "sync"));
+  MemoryFile& target = *handle->file;
+  if (auto stepped = step_or_fail("sync", handle->path); !stepped) {
     if (!faults_.dead()) target.fail_sync(target.settled(), random_);
     return stepped;
   }
@@ -219,7 +212,7 @@ Result<void> MemoryDisk::sync(FileId file) {
 }
 
 Result<void> MemoryDisk::sync_directory(const std::string& path) {
-  if (auto stepped = step_or_fail("sync directory", path); !stepped) return stepped;
+  LOCKSTEP_TRY(step_or_fail("sync directory", path));
   const std::string directory = without_trailing_slash(path);
   const auto covered = [&](const NameChange& change) { return directory_of(change.path) == directory; };
   for (const NameChange& change : name_changes_)
@@ -229,24 +222,22 @@ Result<void> MemoryDisk::sync_directory(const std::string& path) {
 }
 
 Result<void> MemoryDisk::zero_fill(FileId file, std::uint64_t bytes) {
-  auto handle = handle_of(file, "zero-fill");
-  if (!handle) return std::unexpected(handle.error());
-  if (auto stepped = step_or_fail("zero-fill", (*handle)->path); !stepped) return stepped;
-  MemoryFile& target = *(*handle)->file;
+  auto handle = LOCKSTEP_TRY(handle_of(file, "zero-fill"));
+  LOCKSTEP_TRY(step_or_fail("zero-fill", handle->path));
+  MemoryFile& target = *handle->file;
   if (!reserve(target, bytes)) {
     target.zero_fill(free_bytes_);  // as much as there was
     free_bytes_ = 0;
-    return std::unexpected(system_error("reserve space for", (*handle)->path, ENOSPC));
+    return std::unexpected(system_error("reserve space for", handle->path, ENOSPC));
   }
   target.zero_fill(bytes);
   return {};
 }
 
 Result<void> MemoryDisk::truncate(FileId file, std::uint64_t bytes) {
-  auto handle = handle_of(file, "truncate");
-  if (!handle) return std::unexpected(handle.error());
-  if (auto stepped = step_or_fail("truncate", (*handle)->path); !stepped) return stepped;
-  MemoryFile& target = *(*handle)->file;
+  auto handle = LOCKSTEP_TRY(handle_of(file, "truncate"));
+  LOCKSTEP_TRY(step_or_fail("truncate", handle->path));
+  MemoryFile& target = *handle->file;
   release(target.view().size() - std::min<std::uint64_t>(bytes, target.view().size()));
   target.resize(bytes);
   return {};
@@ -255,19 +246,19 @@ Result<void> MemoryDisk::truncate(FileId file, std::uint64_t bytes) {
 Result<void> MemoryDisk::rename(const std::string& from, const std::string& to) {
   const auto found = names_.find(from);
   if (found == names_.end()) return std::unexpected(system_error("rename", from, ENOENT));
-  if (auto stepped = step_or_fail("rename", from); !stepped) return stepped;
+  LOCKSTEP_TRY(step_or_fail("rename", from));
   change_name({to, found->second, from});
   return {};
 }
 
 Result<void> MemoryDisk::remove(const std::string& path) {
   if (const auto names = list(path); names && names->empty()) {
-    if (auto stepped = step_or_fail("remove", path); !stepped) return stepped;
+    LOCKSTEP_TRY(step_or_fail("remove", path));
     directories_.erase(without_trailing_slash(path));
     return {};
   }
   if (!names_.contains(path)) return std::unexpected(system_error("remove", path, ENOENT));
-  if (auto stepped = step_or_fail("remove", path); !stepped) return stepped;
+  LOCKSTEP_TRY(step_or_fail("remove", path));
   change_name({path, nullptr, ""});
   return {};
 }

@@ -54,15 +54,14 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
                                   std::span<const std::byte> schema, const JournalOptions& options,
                                   std::uint64_t term) {
   const JournalPosition after = recovered.position;
-  auto writer = JournalWriter::open(disk, std::move(recovered), options, schema);
-  if (!writer) return std::unexpected(writer.error());
-  const RecordBatch batch(after, record, payload, now_ns, (*writer)->schema_id());
-  if (auto room = poll_until(**writer, [&] { return (*writer)->can_append(); }); !room)
+  auto writer = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
+  const RecordBatch batch(after, record, payload, now_ns, writer->schema_id());
+  if (auto room = poll_until(*writer, [&] { return writer->can_append(); }); !room)
     return std::unexpected(room.error());
-  (*writer)->append(batch.view(), term);
-  if (auto durable = poll_until(**writer, [&] { return (*writer)->durable_index() == batch.header.index; }); !durable)
+  writer->append(batch.view(), term);
+  if (auto durable = poll_until(*writer, [&] { return writer->durable_index() == batch.header.index; }); !durable)
     return std::unexpected(durable.error());
-  if (auto closed = (*writer)->close(); !closed) return std::unexpected(closed.error());
+  LOCKSTEP_TRY(writer->close());
   return batch.header;
 }
 

@@ -8,7 +8,8 @@
 
 namespace lockstep {
 
-JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string directory, std::vector<SegmentStart> segments)
+JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string directory,
+                                       std::vector<SegmentStart> segments)
     : hard_state_(std::move(hard_state)),
       directory_(std::move(directory)),
       state_(hard_state_.value()),
@@ -20,7 +21,7 @@ bool JournalMaintenance::due(std::uint64_t durable_index) const {
 }
 
 HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
-                                    const Digest& durable_chain) const {
+                                         const Digest& durable_chain) const {
   HardState next = state_;
   next.newest_segment_id = newest_segment_id;
   next.durable_index = durable_index;

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalMaintenance: what a live journal changes beside appending: its hard state, and which segments it still keeps. It
-/// owns the hard state, so that there is one place that stores it, one store at a time. Wishes are taken at any time;
-/// begin() makes one piece of work of all that are due, run() does it in the background, finish() takes its result in.
+/// JournalMaintenance: what a live journal changes beside appending: its hard state, and which segments it still keeps.
+/// It owns the hard state, so that there is one place that stores it, one store at a time. Wishes are taken at any
+/// time; begin() makes one piece of work of all that are due, run() does it in the background, finish() takes its
+/// result in.
 ///
 /// A segment is removed only when the hard state no longer names it, so a crash at any step leaves a journal that
 /// starts, and files below the oldest named one, which the next start removes. What is kept always reaches back to the

@@ -8,8 +8,8 @@
 #include <utility>
 
 #include "journal/format/directory.hpp"
-#include "journal/read/segment_scan.hpp"
 #include "journal/read/preallocated.hpp"
+#include "journal/read/segment_scan.hpp"
 
 namespace lockstep {
 namespace {
@@ -67,7 +67,7 @@ class Recovery {
   SegmentScan last_;  ///< of the last used segment
   std::vector<Finding> findings_;
   std::vector<PreallocationDefect> flaws_;  ///< of segments behind the last used one
-  bool corrupt_ = false;          ///< what was acknowledged
+  bool corrupt_ = false;                    ///< what was acknowledged
   bool has_skips_ = false;
   std::vector<Gap> gaps_;
 };
@@ -86,16 +86,12 @@ Result<void> Recovery::check_identity() const {
 
 /// What it says was durable must be there.
 Result<void> Recovery::look_at_hash_log() {
-  auto known = look_at_known(disk_, options_.directory, hard_state_.value());
-  if (!known) return std::unexpected(known.error());
-  known_ = *known;
+  known_ = LOCKSTEP_TRY(look_at_known(disk_, options_.directory, hard_state_.value()));
   return {};
 }
 
 Result<void> Recovery::list_segments() {
-  auto files = list_journal(disk_, options_.directory);
-  if (!files) return std::unexpected(files.error());
-  files_ = std::move(*files);
+  files_ = LOCKSTEP_TRY(list_journal(disk_, options_.directory));
   const auto oldest = std::ranges::lower_bound(files_.segments, hard_state_.value().oldest_segment_id);
   pruned_.assign(files_.segments.begin(), oldest);
   files_.segments.erase(files_.segments.begin(), oldest);
@@ -118,25 +114,22 @@ void Recovery::check_ids() {
 
 Result<void> Recovery::settle_writes() {
   for (const std::uint64_t id : files_.segments) {
-    auto file = disk_.open(path_of(id), OpenMode::read);
-    if (!file) return std::unexpected(file.error());
+    auto file = LOCKSTEP_TRY(disk_.open(path_of(id), OpenMode::read));
     auto synced = lock_with_patience(
-        disk_, *file,
+        disk_, file,
         fmt::format("{} still has a write of a process that ended in flight; start again when its disk answers",
                     path_of(id)));
-    if (synced) synced = disk_.sync(*file);
-    disk_.close(*file);
+    if (synced) synced = disk_.sync(file);
+    disk_.close(file);
     if (!synced) return synced;
   }
   return disk_.sync_directory(options_.directory);
 }
 
 Result<void> Recovery::find_last_used() {
-  const auto used = count_used(disk_, options_.directory, files_.segments, known_.state);
-  if (!used) return std::unexpected(used.error());
-  used_ = *used;
+  used_ = LOCKSTEP_TRY(count_used(disk_, options_.directory, files_.segments, known_.state));
   if (used_ == 0) return {};
-  if (auto opened = segment_.open(path_of(files_.segments[used_ - 1])); !opened) return opened;
+  LOCKSTEP_TRY(segment_.open(path_of(files_.segments[used_ - 1])));
   last_header_ = segment_.header();
   return {};
 }
@@ -146,7 +139,7 @@ Result<void> Recovery::check_headers() {
   std::optional<SegmentHeader> previous;
   for (std::size_t i = 0; i < files_.segments.size(); ++i) {
     const std::uint64_t id = files_.segments[i];
-    if (auto opened = segment_.open(path_of(id)); !opened) return opened;
+    LOCKSTEP_TRY(segment_.open(path_of(id)));
     const SegmentHeader& header = segment_.header();
     const auto& defect = segment_.header_defect();
     if (auto error = foreign(segment_, state)) return std::unexpected(std::move(*error));
@@ -180,18 +173,17 @@ Result<void> Recovery::scan_all() {
   if (!pruned) context.before = JournalPosition{};
   for (std::size_t i = 0; i < used_; ++i) {
     context.begins_journal = pruned && i == 0;
-    if (auto opened = segment_.open(path_of(files_.segments[i])); !opened) return opened;
+    LOCKSTEP_TRY(segment_.open(path_of(files_.segments[i])));
     context.later_segment_has_blocks = i + 1 < used_;
-    auto scan = scan_segment(segment_, context);
-    if (!scan) return std::unexpected(scan.error());
-    if (scan->finding) findings_.push_back(*scan->finding);
-    schema_ids_.insert(schema_ids_.end(), scan->schema_ids.begin(), scan->schema_ids.end());
-    has_skips_ = has_skips_ || scan->has_skips;
-    starts_.push_back({files_.segments[i], scan->before.index + 1});
-    context.before = scan->position;
+    auto scan = LOCKSTEP_TRY(scan_segment(segment_, context));
+    if (scan.finding) findings_.push_back(*scan.finding);
+    schema_ids_.insert(schema_ids_.end(), scan.schema_ids.begin(), scan.schema_ids.end());
+    has_skips_ = has_skips_ || scan.has_skips;
+    starts_.push_back({files_.segments[i], scan.before.index + 1});
+    context.before = scan.position;
     // Behind damage nothing can be judged by what is before it.
-    if (scan->tail == TailClass::corrupt) context.before.reset();
-    last_ = std::move(*scan);
+    if (scan.tail == TailClass::corrupt) context.before.reset();
+    last_ = std::move(scan);
   }
   if (used_ > 0) position_ = last_.position;
   return {};
@@ -199,8 +191,9 @@ Result<void> Recovery::scan_all() {
 
 void Recovery::check_preallocated_segments() {
   const bool unsealed = used_ > 0 && !last_.sealed && (last_.tail == TailClass::clean || last_.tail == TailClass::torn);
-  std::ranges::move(lockstep::check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), position_, unsealed}),
-                    std::back_inserter(findings_));
+  std::ranges::move(
+      lockstep::check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), position_, unsealed}),
+      std::back_inserter(findings_));
 }
 
 /// Of a history that nothing contradicts from within.
@@ -248,16 +241,16 @@ Result<void> Recovery::one_verdict() {
 }
 
 Result<void> Recovery::judge() {
-  if (auto checked = check_identity(); !checked) return checked;
-  if (auto looked = look_at_hash_log(); !looked) return looked;
-  if (auto listed = list_segments(); !listed) return listed;
-  if (auto synced = settle_writes(); !synced) return synced;
-  if (auto found = find_last_used(); !found) return found;
-  if (auto checked = check_headers(); !checked) return checked;
+  LOCKSTEP_TRY(check_identity());
+  LOCKSTEP_TRY(look_at_hash_log());
+  LOCKSTEP_TRY(list_segments());
+  LOCKSTEP_TRY(settle_writes());
+  LOCKSTEP_TRY(find_last_used());
+  LOCKSTEP_TRY(check_headers());
   check_ids();
   // A used segment that is missing or foreign makes the rest meaningless.
   if (!findings_.empty()) return one_verdict();
-  if (auto scanned = scan_all(); !scanned) return scanned;
+  LOCKSTEP_TRY(scan_all());
   check_preallocated_segments();
   check_anchors();
   return one_verdict();
@@ -269,7 +262,7 @@ Result<void> Recovery::keep_bad_copies() const {
     if (finding.tail != TailClass::ambiguous) continue;
     const auto id = segment_id_of(std::string_view(finding.file).substr(options_.directory.size() + 1));
     if (!id) continue;
-    if (auto copied = keep_bad_copy(disk_, options_.directory, *id); !copied) return copied;
+    LOCKSTEP_TRY(keep_bad_copy(disk_, options_.directory, *id));
   }
   return {};
 }
@@ -286,10 +279,10 @@ Result<void> Recovery::drop_preallocated() {
     next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
   // One restored from before the first skip would let the messages be executed.
   if (has_skips_) next.flags |= hard_state_has_skips;
-  if (auto stored = hard_state_.store(next); !stored) return stored;
+  LOCKSTEP_TRY(hard_state_.store(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
-    if (auto removed = disk_.remove(path_of(files_.segments[i - 1])); !removed) return removed;
-    if (auto synced = disk_.sync_directory(options_.directory); !synced) return synced;
+    LOCKSTEP_TRY(disk_.remove(path_of(files_.segments[i - 1])));
+    LOCKSTEP_TRY(disk_.sync_directory(options_.directory));
   }
   return {};
 }
@@ -297,8 +290,7 @@ Result<void> Recovery::drop_preallocated() {
 Result<void> Recovery::seal_last() {
   if (used_ == 0 || last_.sealed) return {};
   const std::uint64_t id = files_.segments[used_ - 1];
-  auto file = disk_.open(path_of(id), OpenMode::write_direct);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk_.open(path_of(id), OpenMode::write_direct));
   BlockHeader header = control_header(BlockType::seal, last_header_, position_);
   const auto payload = last_.seal.payload();
   header.payload_digest = xxh3_128(payload);
@@ -312,24 +304,23 @@ Result<void> Recovery::seal_last() {
   if (last_.tail != TailClass::clean) {
     // Zeros first: a SEAL torn over the remains of a block would look like damage, over zeros it looks torn.
     const AlignedBuffer zeros(seal_block_bytes);
-    result = disk_.write(*file, last_.end_offset, zeros.span());
-    if (result) result = disk_.sync(*file);
+    result = disk_.write(file, last_.end_offset, zeros.span());
+    if (result) result = disk_.sync(file);
   }
   // Durable before what is behind it goes; the cut area is never written again.
-  if (result) result = disk_.write(*file, last_.end_offset, block.span());
-  if (result) result = disk_.sync(*file);
-  if (result) result = disk_.truncate(*file, last_.end_offset + seal_block_bytes);
-  if (result) result = disk_.sync(*file);
-  disk_.close(*file);
+  if (result) result = disk_.write(file, last_.end_offset, block.span());
+  if (result) result = disk_.sync(file);
+  if (result) result = disk_.truncate(file, last_.end_offset + seal_block_bytes);
+  if (result) result = disk_.sync(file);
+  disk_.close(file);
   return result;
 }
 
 /// Changes nothing but the hard state: the damage is what will be repaired.
 Result<void> Recovery::keep_corruption() {
-  auto gaps = find_gaps(disk_, options_.directory);
-  if (!gaps) return std::unexpected(gaps.error());
-  if (gaps->empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // a contradiction, and no hole
-  gaps_ = std::move(*gaps);
+  auto gaps = LOCKSTEP_TRY(find_gaps(disk_, options_.directory));
+  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // a contradiction, and no hole
+  gaps_ = std::move(gaps);
   position_ = gaps_.front().before;
   HardState next = hard_state_.value();
   ++next.incarnation;
@@ -361,14 +352,12 @@ Result<void> Recovery::begin_recovering() {
 Result<void> Recovery::settle() {
   segment_.close();
   if (corrupt_) return keep_corruption();
-  for (const std::string& name : files_.temporary)
-    if (auto removed = disk_.remove(options_.directory + "/" + name); !removed) return removed;
-  if (auto entered = begin_recovering(); !entered) return entered;
-  if (auto kept = keep_bad_copies(); !kept) return kept;
-  if (auto dropped = drop_preallocated(); !dropped) return dropped;
-  if (auto sealed = seal_last(); !sealed) return sealed;
-  for (const std::uint64_t id : pruned_)
-    if (auto removed = disk_.remove(path_of(id)); !removed) return removed;
+  for (const std::string& name : files_.temporary) LOCKSTEP_TRY(disk_.remove(options_.directory + "/" + name));
+  LOCKSTEP_TRY(begin_recovering());
+  LOCKSTEP_TRY(keep_bad_copies());
+  LOCKSTEP_TRY(drop_preallocated());
+  LOCKSTEP_TRY(seal_last());
+  for (const std::uint64_t id : pruned_) LOCKSTEP_TRY(disk_.remove(path_of(id)));
   return disk_.sync_directory(options_.directory);
 }
 
@@ -387,8 +376,7 @@ Recovered Recovery::take(DirectoryLock lock) {
 
 Result<void> initialise(Disk& disk, const RecoveryOptions& options, const JournalFiles& files, std::uint64_t seed) {
   if (files.half_made()) return require_journal(disk, options.directory);
-  for (const std::string& name : files.temporary)
-    if (auto removed = disk.remove(options.directory + "/" + name); !removed) return removed;
+  for (const std::string& name : files.temporary) LOCKSTEP_TRY(disk.remove(options.directory + "/" + name));
   HardState first;
   first.cluster_id = options.cluster_id.value_or(xxh3_128(object_bytes(seed), 1));
   first.replica_id = options.replica_id.value_or(0);
@@ -409,21 +397,16 @@ std::uint64_t draw_seed() {
 
 Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vector<Finding>* findings) {
   const std::uint64_t seed = options.seed != 0 ? options.seed : draw_seed();
-  auto there = options.create ? make_data_directory(disk, options.directory) : require_journal(disk, options.directory);
-  if (!there) return std::unexpected(there.error());
-  auto lock = DirectoryLock::take(disk, options.directory);
-  if (!lock) return std::unexpected(lock.error());
-  auto files = list_journal(disk, options.directory);
-  if (!files) return std::unexpected(files.error());
-  const bool created = !files->has_hard_state;
-  if (created)
-    if (auto made = initialise(disk, options, *files, seed); !made) return std::unexpected(made.error());
+  LOCKSTEP_TRY(options.create ? make_data_directory(disk, options.directory)
+                              : require_journal(disk, options.directory));
+  auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, options.directory));
+  auto files = LOCKSTEP_TRY(list_journal(disk, options.directory));
+  const bool created = !files.has_hard_state;
+  if (created) LOCKSTEP_TRY(initialise(disk, options, files, seed));
 
-  auto hard_state = HardStateFile::open(disk, options.directory);
-  if (!hard_state) return std::unexpected(hard_state.error());
-  if (auto locked = lock_with_patience(disk, hard_state->file(), held_by_another(options.directory)); !locked)
-    return std::unexpected(locked.error());
-  Recovery recovery(disk, options, std::move(*hard_state));
+  auto hard_state = LOCKSTEP_TRY(HardStateFile::open(disk, options.directory));
+  LOCKSTEP_TRY(lock_with_patience(disk, hard_state.file(), held_by_another(options.directory)));
+  Recovery recovery(disk, options, std::move(hard_state));
   auto result = recovery.judge();
   if (findings != nullptr) *findings = recovery.findings();
   if (result && options.consent) {
@@ -433,7 +416,7 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
   }
   if (result) result = recovery.settle();
   if (!result) return std::unexpected(result.error());
-  Recovered recovered = recovery.take(std::move(*lock));
+  Recovered recovered = recovery.take(std::move(lock));
   recovered.created = created;
   recovered.seed = seed;
   return recovered;

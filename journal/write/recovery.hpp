@@ -21,8 +21,8 @@
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/gaps.hpp"
-#include "journal/write/maintenance.hpp"
 #include "journal/read/verdict.hpp"
+#include "journal/write/maintenance.hpp"
 
 namespace lockstep {
 
@@ -54,8 +54,8 @@ struct Recovered {
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
   std::vector<SegmentStart> segments;  ///< those with blocks
-  std::vector<Gap> gaps;  ///< of a member that repairs: fill_gap() them, then recover again to open a writer
-  std::uint64_t seed = 0;   ///< for what the writer draws
+  std::vector<Gap> gaps;   ///< of a member that repairs: fill_gap() them, then recover again to open a writer
+  std::uint64_t seed = 0;  ///< for what the writer draws
 };
 
 /// `findings`, when given, receives each verdict that was not "clean", whether the start was refused or not.

@@ -9,10 +9,10 @@
 #include <cstring>
 #include <functional>
 
+#include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
@@ -425,7 +425,8 @@ TEST_CASE("a sealed history that ends before a root recorded as durable is refus
   const auto rejected = journal.start();
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the hash log's last root of a durable batch is of batch 6") != std::string::npos);
+  CHECK(rejected.error().message.find("the hash log's last root of a durable batch is of batch 6") !=
+        std::string::npos);
   REQUIRE(journal.disk.rename(directory + "/" + hash_log_name, directory + "/hashlog.bad"));
   CHECK(journal.start());
 }

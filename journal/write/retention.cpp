@@ -4,26 +4,24 @@
 #include <ranges>
 #include <vector>
 
-#include "journal/read/block_stream.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/block_stream.hpp"
 #include "journal/read/segment_scan.hpp"
 
 namespace lockstep {
 
 Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory, const Retention& retention,
                                           std::int64_t now_ns) {
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
-  auto files = list_journal(disk, directory);
-  if (!files) return std::unexpected(files.error());
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   std::uint64_t bytes = 0;
   std::uint64_t keep_from = 0;
   // From the newest back: a segment begins where the one after it ends.
-  for (const std::uint64_t id : std::ranges::reverse_view(files->segments)) {
-    if (id < state->oldest_segment_id) break;
+  for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
+    if (id < state.oldest_segment_id) break;
     BlockStream segment(disk);
-    if (auto opened = segment.open(directory + "/" + segment_name(id)); !opened) return std::unexpected(opened.error());
+    LOCKSTEP_TRY(segment.open(directory + "/" + segment_name(id)));
     if (is_blank(segment)) continue;
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid) return keep_from;

@@ -454,7 +454,8 @@ TEST_CASE("a batch that was committed in a later term than what is kept behind i
   }
   member.writer.reset();
   const auto payloads = payloads_of(member.disk);
-  corruption(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
+  corruption(member.disk,
+             [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
   const auto gaps = find_gaps(member.disk, directory);
   REQUIRE(gaps);
   REQUIRE(gaps->size() == 1);
@@ -474,7 +475,8 @@ TEST_CASE("what fills a hole is called committed where its giver knows that") {
     Member member(5);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    corruption(member.disk, [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
+    corruption(member.disk,
+               [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
     const auto gaps = find_gaps(member.disk, directory);
     REQUIRE(gaps);
     REQUIRE(gaps->size() == 1);

@@ -60,7 +60,7 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
     return fail(ErrorCode::corrupt, fmt::format("{} lacks batches from {} on; fill its holes first",
                                                 recovered.directory, recovered.gaps.front().before.index + 1));
   std::unique_ptr<JournalWriter> writer(new JournalWriter(disk, std::move(recovered), options, schema));
-  if (auto checked = writer->check_options(); !checked) return std::unexpected(checked.error());
+  LOCKSTEP_TRY(writer->check_options());
   writer->slots_.resize(options.max_inflight);
   const std::size_t header_bytes = block_header_bytes(std::max<std::size_t>(options.max_batch_bytes, schema.size()));
   for (Slot& slot : writer->slots_) slot.block = AlignedBuffer(header_bytes);

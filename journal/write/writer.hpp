@@ -19,9 +19,9 @@
 #include <memory>
 #include <optional>
 
-#include "journal/write/recovery.hpp"
 #include "journal/format/segment_file.hpp"
 #include "journal/write/maintenance.hpp"
+#include "journal/write/recovery.hpp"
 
 namespace lockstep {
 
@@ -209,8 +209,8 @@ class JournalWriter {
   bool closing_ = false;
 
   std::vector<Segment> preallocated_;
-  SegmentHeader last_made_;           ///< of the segment with the highest id
-  bool background_running_ = false;   ///< one task at a time: each may store the hard state
+  SegmentHeader last_made_;                   ///< of the segment with the highest id
+  bool background_running_ = false;           ///< one task at a time: each may store the hard state
   Segment preallocation_done_;                ///< by the background task; read when it has completed
   HardState preallocation_state_;             ///< stored with it
   std::optional<Error> preallocation_error_;  ///< of the background task

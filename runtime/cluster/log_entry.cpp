@@ -31,9 +31,8 @@ Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch) 
   if (record->header->kind == RecordKind::barrier && batch.header->record_count == 1)
     return consensus::barrier_entry(term);
   if (record->header->kind != RecordKind::membership) return consensus::batch_entry(term, descriptor_of(*batch.header));
-  auto membership = decode_membership(record->payload);
-  if (!membership) return std::unexpected(membership.error());
-  return consensus::membership_entry(term, std::move(*membership));
+  auto membership = LOCKSTEP_TRY(decode_membership(record->payload));
+  return consensus::membership_entry(term, std::move(membership));
 }
 
 std::vector<std::byte> encode(const consensus::Membership& membership) {

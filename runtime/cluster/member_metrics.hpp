@@ -7,9 +7,9 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/metrics.hpp"
 #include "consensus/engine.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
-#include "base/metrics.hpp"
 
 namespace lockstep::cluster {
 

@@ -13,7 +13,7 @@ constexpr std::int64_t ask_again_after_ns = 20'000'000;
 }  // namespace
 
 int ReadIndex::work(std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members,
-                   consensus::Index executed, const Ask& ask) {
+                    consensus::Index executed, const Ask& ask) {
   if (rounds_.wanted <= rounds_.passed) return 0;
   const bool leads = status.role == consensus::Role::leader && status.settled;
   if (!leads || status.term != term_) {

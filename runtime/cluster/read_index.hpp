@@ -31,8 +31,8 @@
 #include <vector>
 
 #include "consensus/engine.hpp"
-#include "runtime/core/leadership.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
+#include "runtime/core/leadership.hpp"
 
 namespace lockstep::cluster {
 

@@ -175,7 +175,8 @@ void Replicator::end_recovering() {
 }
 
 void Replicator::on_batch_piece(consensus::NodeId /*peer*/, const BatchPieceView& reply) {
-  if (is_working() && reply.piece.term != 0) parts_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
+  if (is_working() && reply.piece.term != 0)
+    parts_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
 }
 
 /// A new cluster's first batch is durable before this node says anything.
@@ -288,10 +289,10 @@ void Replicator::hint(const Now& now) {
 }
 
 int Replicator::let_queries_pass(const Now& now) {
-  return read_index_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(), parts_.pool.executed_by_all(),
-                    [this](consensus::NodeId voter, const TermBody& question) {
-                      parts_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
-                    });
+  return read_index_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(),
+                          parts_.pool.executed_by_all(), [this](consensus::NodeId voter, const TermBody& question) {
+                            parts_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
+                          });
 }
 
 /// A later term than the leader's is a later leader's, or one that wants to be; of an earlier one nothing is known yet.

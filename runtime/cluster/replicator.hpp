@@ -43,21 +43,21 @@
 #include "consensus/engine.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/write/writer.hpp"
-#include "runtime/core/agent.hpp"
-#include "runtime/core/batch_pool.hpp"
-#include "runtime/core/leadership.hpp"
-#include "runtime/sequencer/sequencer.hpp"
-#include "runtime/cluster/repair/repair_source.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
-#include "runtime/cluster/transport/clock_watch.hpp"
 #include "runtime/cluster/member_metrics.hpp"
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/membership/membership_view.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/repair/repair_source.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 #include "runtime/cluster/snapshot/snapshot_retention.hpp"
+#include "runtime/cluster/transport/clock_watch.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/core/agent.hpp"
+#include "runtime/core/batch_pool.hpp"
+#include "runtime/core/leadership.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::cluster {
 
@@ -242,11 +242,11 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   std::deque<JournalPosition> uncommitted_;
   std::map<consensus::NodeId, JournalReader> readers_;  ///< of peers that are behind the slabs
   std::set<consensus::NodeId> passing_;                 ///< whose reader is on its way to where it starts
-  RepairSource repair_source_;                                    ///< for peers whose journals are damaged
+  RepairSource repair_source_;                          ///< for peers whose journals are damaged
   bool is_corrupt_ = false;                             ///< this node's own journal, as it was read for a peer
   std::uint64_t look_at_corruption_ms_ = 0;  ///< when something is done about it, or the next is taken note of
-  consensus::NodeId serving_ = 0;        ///< whom a message is being encoded for
-  std::int64_t commit_seen_ns_ = 0;      ///< when the commit index moved and nobody was told; 0: all were
+  consensus::NodeId serving_ = 0;            ///< whom a message is being encoded for
+  std::int64_t commit_seen_ns_ = 0;          ///< when the commit index moved and nobody was told; 0: all were
   std::int64_t deadline_ns_ = 0;
   std::atomic<bool> hand_over_{false};        // release in step_down, acquire in is_handing_over
   std::atomic<bool> lacks_space_{false};      // a sign for people, so relaxed
@@ -256,7 +256,7 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   mutable std::mutex status_mutex_;  // taken once a turn in which something changed, and by readers
   consensus::Status status_;
   ReplicatorCounters counters_;
-  consensus::Term led_term_ = 0;       ///< the last one in which a leader was heard of
+  consensus::Term led_term_ = 0;                  ///< the last one in which a leader was heard of
   std::set<consensus::NodeId> transfer_targets_;  ///< who was asked to lead instead of this node, since all were
   MembershipView members_;
   std::uint64_t show_members_ms_ = 0;  ///< when members_ is to be brought up to date

@@ -7,8 +7,8 @@
 #include "base/assert.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/transport/peer_addresses.hpp"
 #include "runtime/cluster/replicator.hpp"
+#include "runtime/cluster/transport/peer_addresses.hpp"
 
 namespace lockstep::cluster {
 

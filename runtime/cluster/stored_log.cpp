@@ -60,30 +60,27 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
                                   const SnapshotReader* snapshot) {
   StoredLog log;
   log.state.vote = vote_of(hard_state);
-  if (hard_state.recovery_state != RecoveryState::normal) log.state.recovery_target_index = hard_state.recovery_target_index;
-  auto base = find_base(directory, hard_state, snapshot);
-  if (!base) return std::unexpected(base.error());
-  log.state.first_index = base->index + 1;
-  auto reader = JournalReader::open(disk, directory, log.state.first_index);
-  if (!reader) return std::unexpected(reader.error());
+  if (hard_state.recovery_state != RecoveryState::normal)
+    log.state.recovery_target_index = hard_state.recovery_target_index;
+  auto base = LOCKSTEP_TRY(find_base(directory, hard_state, snapshot));
+  log.state.first_index = base.index + 1;
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, log.state.first_index));
   for (;;) {
-    auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) break;
-    auto entry = entry_of(reader->term(), **batch);
-    if (!entry) return std::unexpected(entry.error());
-    log.state.entries.push_back(std::move(*entry));
+    auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) break;
+    auto entry = LOCKSTEP_TRY(entry_of(reader.term(), *batch));
+    log.state.entries.push_back(std::move(entry));
   }
   // The first members begin in term 1 without a vote, which nothing stores.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
-  const consensus::Index last = base->index + log.state.entries.size();
-  log.commit_index = std::min<std::uint64_t>(reader->commit_index(), last);
+  const consensus::Index last = base.index + log.state.entries.size();
+  log.commit_index = std::min<std::uint64_t>(reader.commit_index(), last);
   if (snapshot == nullptr) return log;
   const SnapshotManifest manifest = manifest_of(*snapshot);
   if (last < manifest.index)
     return fail(ErrorCode::corrupt, fmt::format("{}: the journal ends at batch {}, before the snapshot of batch {}",
                                                 directory, last, manifest.index));
-  log.state.snapshot = consensus::Snapshot{mark_at(manifest.index, *base, log.state), encode(manifest)};
+  log.state.snapshot = consensus::Snapshot{mark_at(manifest.index, base, log.state), encode(manifest)};
   log.commit_index = std::max<std::uint64_t>(log.commit_index, manifest.index);
   return log;
 }
@@ -100,9 +97,8 @@ Result<CorruptLog> read_corrupt_log(Disk& disk, const std::string& directory, co
     const auto batch = reader->next();
     if (!batch && batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
     if (!batch) {
-      const auto passed = reader->skip_corruption();
-      if (!passed) return std::unexpected(passed.error());
-      if (*passed) continue;
+      const auto passed = LOCKSTEP_TRY(reader->skip_corruption());
+      if (passed) continue;
     }
     if (!batch || !*batch) break;
     auto entry = entry_of(reader->term(), **batch);

@@ -106,7 +106,7 @@ class BatchPool {
   };
   std::vector<BatchHeader> headers_;
   std::vector<Flags> flags_;  // what is about a batch and no part of it
-  std::uint64_t read_index_;        ///< the slowest reader as last seen; the sequencer's own
+  std::uint64_t read_index_;  ///< the slowest reader as last seen; the sequencer's own
   Cursor sealed_;
   Cursor written_;
   Cursor committed_;

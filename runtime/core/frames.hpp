@@ -23,7 +23,7 @@ enum class Outcome : std::uint8_t {
   reply = 1,     ///< a message of message_type
   trapped = 2,   ///< the handler trapped; detail is the TrapKind
   no_reply = 3,  ///< it ran and has nothing to say
-  rejected = 4,   ///< it did not run, or its answer was not kept; detail is the wire::WireError
+  rejected = 4,  ///< it did not run, or its answer was not kept; detail is the wire::WireError
   session = 5,   ///< `request` is a session; detail is the SessionEvent
 };
 
@@ -31,10 +31,10 @@ enum class Outcome : std::uint8_t {
 enum class SessionEvent : std::uint8_t {
   opened = 1,
   resumed = 2,
-  unknown = 3,  ///< none to resume: it expired, or the secret is another
+  unknown = 3,   ///< none to resume: it expired, or the secret is another
   rejected = 4,  ///< too many sessions
-  closed = 5,   ///< as its client asked
-  moved = 6,    ///< it was resumed over another connection
+  closed = 5,    ///< as its client asked
+  moved = 6,     ///< it was resumed over another connection
   expired = 7,
 };
 

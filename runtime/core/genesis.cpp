@@ -49,18 +49,18 @@ Result<void> validate(const Genesis& genesis) {
   for (const Result<void>& check : checks) {
     if (!check) return check;
   }
-  if (const auto whole = multiple_of("handler_write_bytes", genesis.handler_write_bytes, 16); !whole) return whole;
+  LOCKSTEP_TRY(multiple_of("handler_write_bytes", genesis.handler_write_bytes, 16));
   return multiple_of("shard_session_bytes", genesis.shard_session_bytes, page_bytes);
 }
 
 std::vector<std::byte> encode(const Genesis& genesis) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.ForceDefaults(true);
-  fbb.Finish(control::CreateGenesis(fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds,
-                                    genesis.checkpoint_interval, genesis.handler_effects, genesis.handler_effect_bytes,
-                                    genesis.message_bytes, genesis.handler_write_bytes, genesis.shard_effects,
-                                    genesis.shard_effect_bytes, genesis.shard_memory_bytes, genesis.shard_deferred_bytes,
-                                    genesis.reply_window, genesis.session_expiry_ns, genesis.shard_session_bytes));
+  fbb.Finish(control::CreateGenesis(
+      fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds, genesis.checkpoint_interval,
+      genesis.handler_effects, genesis.handler_effect_bytes, genesis.message_bytes, genesis.handler_write_bytes,
+      genesis.shard_effects, genesis.shard_effect_bytes, genesis.shard_memory_bytes, genesis.shard_deferred_bytes,
+      genesis.reply_window, genesis.session_expiry_ns, genesis.shard_session_bytes));
   const auto bytes = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
   return {bytes.begin(), bytes.end()};
 }
@@ -88,7 +88,7 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
       .session_expiry_ns = read.session_expiry_ns(),
       .shard_session_bytes = read.shard_session_bytes(),
   };
-  if (const Result<void> valid = validate(genesis); !valid) return std::unexpected(valid.error());
+  LOCKSTEP_TRY(validate(genesis));
   return genesis;
 }
 

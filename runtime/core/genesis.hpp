@@ -30,7 +30,7 @@ struct Genesis {
   std::uint64_t shard_effects = 1U << 18U;          ///< of all handlers of a shard in one batch
   std::uint64_t shard_effect_bytes = 64U << 20U;    ///< of their headers and payloads
   std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< sum of the capacities of a shard's arenas
-  std::uint64_t shard_deferred_bytes = 64U << 20U;      ///< mail that a shard may carry from one batch into the next
+  std::uint64_t shard_deferred_bytes = 64U << 20U;  ///< mail that a shard may carry from one batch into the next
 
   std::uint32_t reply_window = 1024;                ///< how far back of its newest request a client may ask again
   std::int64_t session_expiry_ns = 60'000'000'000;  ///< of stamped time without a request

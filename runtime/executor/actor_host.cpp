@@ -8,8 +8,8 @@
 
 #include "base/assert.hpp"
 #include "lockstep/context.hpp"
-#include "lockstep/query.hpp"
 #include "lockstep/detail/timers.hpp"
+#include "lockstep/query.hpp"
 
 namespace lockstep {
 namespace {
@@ -207,9 +207,8 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
     return fail(ErrorCode::incompatible,
                 fmt::format("arena {} of shard {} of a snapshot is of an actor that this program does not have there",
                             index, number));
-  const auto actor = shard.restore_actor(address, *type, image_bytes, fill);
-  if (!actor) return std::unexpected(actor.error());
-  ActorTimers(*(*actor)->arena, *(*actor)->header).for_each([&](std::int64_t deadline_ns, TimerId id) {
+  const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, fill));
+  ActorTimers(*actor->arena, *actor->header).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id});
   });
   return {};

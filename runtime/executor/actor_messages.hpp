@@ -3,8 +3,8 @@
 
 /// Mail: how messages from actor to actor travel between executors and wait for their round.
 ///
-/// A frame on a mail ring is an effect (EffectHeader and payload, lockstep/detail/effects.hpp): a message to an actor, or a
-/// reply or trap on its way to the shard that its request came to; or it is a RoundMarker that closes its sender's
+/// A frame on a mail ring is an effect (EffectHeader and payload, lockstep/detail/effects.hpp): a message to an actor,
+/// or a reply or trap on its way to the shard that its request came to; or it is a RoundMarker that closes its sender's
 /// round. Every executor has one ring to every other; what it sends to
 /// its own shards goes into its mailbox at once.
 ///

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Breadcrumb: where an executor says which sequence number it is executing, in memory that outlives its process
-/// (runtime/executor/crash_markers.hpp). Leaving one costs three plain stores. The executor's thread writes; any thread reads.
+/// (runtime/executor/crash_markers.hpp). Leaving one costs three plain stores. The executor's thread writes; any thread
+/// reads.
 ///
 ///      0     8          16       128
 ///     +-----+----------+--------+

@@ -23,9 +23,8 @@ struct CrashMarkers::File {
 
 Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
   static_assert(sizeof(File) == 8320 && offsetof(File, crashes) == 16 && offsetof(File, slots) == 128);
-  auto memory = disk.map_shared(directory + "/" + file_name, sizeof(File));
-  if (!memory) return std::unexpected(memory.error());
-  CrashMarkers crash_markers(std::move(*memory));
+  auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
+  CrashMarkers crash_markers(std::move(memory));
   crash_markers.make_sense();
   return crash_markers;
 }
@@ -34,13 +33,11 @@ Result<CrashMarkers> CrashMarkers::look(Disk& disk, const std::string& directory
   CrashMarkers crash_markers(std::shared_ptr<std::byte[]>(
       new (std::align_val_t{alignof(File)}) std::byte[sizeof(File)]{},
       [](std::byte* memory) { operator delete[](memory, std::align_val_t{alignof(File)}); }));
-  const auto names = disk.list(directory);
-  if (!names) return std::unexpected(names.error());
-  if (std::ranges::find(*names, file_name) != names->end()) {
-    const auto file = disk.open(directory + "/" + file_name, OpenMode::read);
-    if (!file) return std::unexpected(file.error());
-    const auto read = disk.read(*file, 0, {crash_markers.memory_.get(), sizeof(File)});
-    disk.close(*file);
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  if (std::ranges::find(names, file_name) != names.end()) {
+    const auto file = LOCKSTEP_TRY(disk.open(directory + "/" + file_name, OpenMode::read));
+    const auto read = disk.read(file, 0, {crash_markers.memory_.get(), sizeof(File)});
+    disk.close(file);
     if (!read) return std::unexpected(read.error());
   }
   crash_markers.make_sense();

@@ -64,7 +64,8 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
   return bytes;
 }
 
-Result<void> Execution::require_capacity(const Application& application, const Genesis& genesis, const Options& options) {
+Result<void> Execution::require_capacity(const Application& application, const Genesis& genesis,
+                                         const Options& options) {
   const std::uint64_t bytes = memory_bytes(application, genesis, options);
   if (bytes > memory_of_host() / memory_share)
     return fail(

@@ -18,10 +18,10 @@
 #include "lockstep/application.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/core/checkpoint.hpp"
-#include "runtime/executor/executor.hpp"
-#include "runtime/executor/executor_agent.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/executor.hpp"
+#include "runtime/executor/executor_agent.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -35,7 +35,7 @@ class Execution {
     std::uint32_t slabs = 16;      ///< a power of two
     std::uint32_t max_batch_bytes = 1U << 20;
     std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending (journal/repair/skips.hpp)
-    CrashMarker* crash_markers = nullptr;      ///< one an executor
+    CrashMarker* crash_markers = nullptr;   ///< one an executor
     /// How an executor gives snapshots away; without a quota none can be taken.
     SnapshotCapture::Options sweep{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< the batch whose state restore() will bring; 0: it begins at the first
@@ -44,7 +44,7 @@ class Execution {
   /// Whether this host has the memory and the address space, found out without keeping any: for want of it the
   /// constructor ends the process. Errors say how much it would take and what to lower.
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
-                                                 const Options& options);
+                                                     const Options& options);
 
   /// `application` outlives it.
   Execution(const Application& application, const Genesis& genesis, const Options& options);

@@ -314,13 +314,13 @@ int Executor::serve_queries() {
       const auto& query = frame_at<QueryFrame>(frame);
       const Address target{query.actor_type, 0, query.key};
       outbox_ = host_.reply({.target = target,
-                              .message_type = query.message_type,
-                              .payload = frame.subspan(sizeof(QueryFrame), query.length),
-                              .cause_seq = executed_seq_,
-                              .stamp_ns = executed_ns_,
-                              .session = query.route,
-                              .request = query.request},
-                             home_of(target, options_.genesis.shards));
+                             .message_type = query.message_type,
+                             .payload = frame.subspan(sizeof(QueryFrame), query.length),
+                             .cause_seq = executed_seq_,
+                             .stamp_ns = executed_ns_,
+                             .session = query.route,
+                             .request = query.request},
+                            home_of(target, options_.genesis.shards));
       if (outbox_.empty()) {
         report_nothing(query.route, query.request);
       } else {  // a query has one answer

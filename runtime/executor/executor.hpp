@@ -26,12 +26,12 @@
 
 #include "journal/format/batch.hpp"
 #include "lockstep/application.hpp"
-#include "runtime/executor/actor_host.hpp"
-#include "runtime/executor/crash_marker.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
-#include "runtime/executor/actor_messages.hpp"
 #include "runtime/core/next_due.hpp"
+#include "runtime/executor/actor_host.hpp"
+#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -46,13 +46,13 @@ class Executor {
     Genesis genesis = {};
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
-    MessageRings* mail = nullptr;            ///< needed if there are several executors and the application sends
+    MessageRings* mail = nullptr;         ///< needed if there are several executors and the application sends
     std::vector<ByteRing*> replies = {};  ///< ReplyFrames, one ring a perimeter
     std::vector<ByteRing*> queries = {};  ///< QueryFrames, one ring a perimeter
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
-    SnapshotCapture* sweep = nullptr;            ///< gives snapshots away
-    CrashMarker* crash_marker = nullptr;       ///< the seq in execution is left here
+    SnapshotCapture* sweep = nullptr;       ///< gives snapshots away
+    CrashMarker* crash_marker = nullptr;    ///< the seq in execution is left here
     std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending
   };
 

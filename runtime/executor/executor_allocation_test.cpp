@@ -5,8 +5,8 @@
 
 #include "journal/testing/heap_count.hpp"
 #include "lockstep/actor.hpp"
-#include "runtime/executor/executor.hpp"
 #include "replay/memory_journal.hpp"
+#include "runtime/executor/executor.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep {
@@ -61,7 +61,8 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   }
   ByteRing replies(1U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
+  Executor executor(
+      {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
   LineCounter lines;
   executor.log_to(&lines);
   std::uint64_t while_running = 0;
@@ -113,7 +114,8 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
   }
   ByteRing replies(1U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
-  Executor executor({.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
+  Executor executor(
+      {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
   std::uint64_t responses = 0;
   std::uint64_t while_running = 0;
   for (std::size_t i = 0; i < history.size(); ++i) {

@@ -3,8 +3,8 @@
 #include <cstring>
 #include <new>
 
-#include "runtime/executor/executor.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/executor.hpp"
 
 namespace lockstep {
 namespace {
@@ -57,10 +57,10 @@ bool Executor::put(const EffectHeader& effect) {
   if (effect.kind == EffectKind::send) return put_message(effect);
   if (effect.kind == EffectKind::session) {
     const bool responses = replies_to_frame(static_cast<SessionEvent>(effect.detail));
-    return put_frame({.route = effect.request, .responses = responses ? 1U : 0U}, effect);
+    return put_frame({.route = effect.request, .replies = responses ? 1U : 0U}, effect);
   }
   if (is_durable(effect.session)) return put_session_reply(effect);
-  return put_frame({.route = effect.session, .responses = 1}, effect);
+  return put_frame({.route = effect.session, .replies = 1}, effect);
 }
 
 /// Only the shard that a request came to answers its client.
@@ -91,7 +91,7 @@ bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader
                  .message_type = effect.message_type,
                  .length = effect.length,
                  .outcome = outcome_of(effect.kind),
-                 .responses = static_cast<std::uint16_t>(to.responses),
+                 .replies = static_cast<std::uint16_t>(to.replies),
                  .detail = effect.kind == EffectKind::trap ? static_cast<std::uint32_t>(effect.trap)
                                                            : std::uint32_t{effect.detail}};
   std::memcpy(room.data() + sizeof(ReplyFrame), &effect + 1, effect.length);

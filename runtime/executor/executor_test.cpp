@@ -8,8 +8,8 @@
 #include <tuple>
 #include <vector>
 
-#include "runtime/core/frames.hpp"
 #include "replay/inline_replayer.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/testing/workload.hpp"
 
 namespace lockstep {
@@ -33,7 +33,8 @@ struct Reply {
 struct Run {
   explicit Run(std::uint32_t executors, const Genesis& genesis = workload_genesis(),
                std::size_t actor_message_bytes = tiny_ring_bytes)
-      : replica(workload(), genesis, {.executors = executors, .message_ring_bytes = actor_message_bytes, .replies = &ring}) {}
+      : replica(workload(), genesis,
+                {.executors = executors, .message_ring_bytes = actor_message_bytes, .replies = &ring}) {}
 
   void run(const BatchView& batch) {
     replica.run(batch, [this] { drain(); });
@@ -98,7 +99,7 @@ TEST_CASE("state, effects and replies do not depend on how many executors there 
 struct Single {
   explicit Single(const Genesis& genesis = workload_genesis()) : run(1, genesis) {
     run.run(load.history().batch(0));
-    ask(Op::response);
+    ask(Op::reply);
     before = run.replica.end();
   }
   void ask(Op op, std::uint64_t a = 0, std::uint64_t b = 0, std::string_view text = "text") {
@@ -171,7 +172,7 @@ TEST_CASE("an actor whose first handler traps was never created") {
   run.run(load.seal());
   CHECK(run.last_trap() == TrapKind::exception);
   CHECK(run.replica.end().root == empty);
-  load.add(Op::response, 5, 0, 0);
+  load.add(Op::reply, 5, 0, 0);
   run.run(load.seal());
   CHECK(run.last<Done>().a() == 2);  // start() and this
 }
@@ -219,11 +220,11 @@ TEST_CASE("the shard's budget of a batch stops what single limits do not") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = genesis.handler_effects;
   Single test(genesis);
-  for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::response, 1, 0, 0);
+  for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::reply, 1, 0, 0);
   test.run.run(test.load.seal());
   CHECK(test.run.last_trap() == TrapKind::shard_budget);
   CHECK(test.run.replies[test.run.replies.size() - 2].outcome == Outcome::reply);
-  test.ask(Op::response);
+  test.ask(Op::reply);
   CHECK(test.run.replies.back().outcome == Outcome::reply);  // the next batch has its own
 }
 
@@ -296,7 +297,7 @@ TEST_CASE("timers fire in the order of deadline, actor and id, once, and not whe
   Workload load(1);
   run.run(load.history().batch(0));
   const auto alarms = [&](std::uint64_t worker) {
-    load.add(Op::response, worker, 0, 0);
+    load.add(Op::reply, worker, 0, 0);
     run.run(load.seal());
     return run.last<Done>().a();
   };
@@ -329,7 +330,7 @@ TEST_CASE("a timer whose handler traps is gone") {
   CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
   CHECK(test.run.replica.end().effects != before.effects);
   CHECK(test.run.replica.end().root != before.root);  // the timer's slot is free again
-  test.ask(Op::response);
+  test.ask(Op::reply);
   CHECK(test.run.last<Done>().a() == 4);  // start and three requests
 }
 

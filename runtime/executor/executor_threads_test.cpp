@@ -8,9 +8,9 @@
 #include <thread>
 #include <vector>
 
-#include "runtime/executor/executor.hpp"
-#include "runtime/core/frames.hpp"
 #include "replay/inline_replayer.hpp"
+#include "runtime/core/frames.hpp"
+#include "runtime/executor/executor.hpp"
 #include "runtime/testing/session_workload.hpp"
 
 namespace lockstep {

@@ -8,9 +8,9 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
-#include "runtime/core/frames.hpp"
-#include "replay/memory_journal.hpp"
 #include "replay/inline_replayer.hpp"
+#include "replay/memory_journal.hpp"
+#include "runtime/core/frames.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep {

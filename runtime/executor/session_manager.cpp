@@ -85,7 +85,7 @@ std::span<const std::byte> SessionManager::close(const RecordView& record) {
 }
 
 std::span<const std::byte> SessionManager::tell(std::uint64_t session, std::uint64_t route, SessionEvent event,
-                                             std::uint64_t moved_from) {
+                                                std::uint64_t moved_from) {
   const std::uint32_t home = home_of(session);
   if (!host_.owns(home)) return {};
   EffectHeader effect;

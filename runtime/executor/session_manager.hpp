@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SessionManager: what an executor does for durable sessions: it takes their records, decides which requests run, and who
-/// hears which answer. The tables are the shards'; this is the one place that reads and writes them.
+/// SessionManager: what an executor does for durable sessions: it takes their records, decides which requests run, and
+/// who hears which answer. The tables are the shards'; this is the one place that reads and writes them.
 ///
 ///     record ──▶ admit ─┬─ run ──▶ handler ──▶ settle ──▶ effects ──▶ recipient
 ///                       └─ told(): a kept answer, or a refusal
@@ -17,8 +17,8 @@
 #include <span>
 
 #include "journal/format/batch.hpp"
-#include "runtime/executor/actor_host.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/session_table.hpp"
 
 namespace lockstep {

@@ -43,7 +43,8 @@ struct Told {
 
 struct Run {
   explicit Run(std::uint32_t executors, const Genesis& genesis = workload_genesis())
-      : replica(workload(), genesis, {.executors = executors, .message_ring_bytes = tiny_ring_bytes, .replies = &ring}) {}
+      : replica(workload(), genesis,
+                {.executors = executors, .message_ring_bytes = tiny_ring_bytes, .replies = &ring}) {}
 
   void run(const BatchView& batch) {
     replica.run(batch, [this] { drain(); });
@@ -55,7 +56,7 @@ struct Run {
   void drain() {
     for (auto bytes = ring.peek(); !bytes.empty(); bytes = ring.peek()) {
       const auto& frame = *reinterpret_cast<const ReplyFrame*>(bytes.data());
-      told.push_back({frame.route, frame.request, frame.outcome, frame.detail, frame.responses, frame.message_type,
+      told.push_back({frame.route, frame.request, frame.outcome, frame.detail, frame.replies, frame.message_type,
                       std::string(reinterpret_cast<const char*>(&frame + 1), frame.length)});
       ring.release();
     }
@@ -91,7 +92,7 @@ struct One {
   }
   /// How many handlers a worker has run, by an ephemeral client.
   std::uint64_t handled(std::uint64_t worker) {
-    load.add(Op::response, worker, 0, 0);
+    load.add(Op::reply, worker, 0, 0);
     seal();
     REQUIRE(run.told.size() == 1);
     alignas(16) std::byte aligned[256];
@@ -115,10 +116,10 @@ TEST_CASE("a session opens with the number of its record, and its connection hea
 
 TEST_CASE("a request that is sent again gets the first answer, and nothing runs") {
   One one;
-  const Told first = one.ask(1, Op::response);
+  const Told first = one.ask(1, Op::reply);
   CHECK(first.outcome == Outcome::reply);
   CHECK(first.route == route_a);
-  CHECK(one.ask(1, Op::response) == first);
+  CHECK(one.ask(1, Op::reply) == first);
   CHECK(one.ask(1, Op::fail) == first);  // whatever the copy says
   CHECK(one.handled(1) == 3);            // start, the request, this question
 }
@@ -143,7 +144,7 @@ TEST_CASE("an answer from another shard goes through the shard that the request 
     CAPTURE(request);
     const Told first = one.ask(request, Op::pass, 1, 3, request, 0);
     CHECK(first.outcome == Outcome::reply);
-    CHECK(first.responses == 1);
+    CHECK(first.replies == 1);
     CHECK(one.ask(request, Op::pass, 1, 3, request, 0) == first);
   }
 }
@@ -169,7 +170,7 @@ TEST_CASE("a request whose messages come to nothing anywhere is told so at the b
   One one;
   const Told first = one.ask(1, Op::whisper, 1, 2);
   CHECK(first.outcome == Outcome::no_reply);
-  CHECK(first.responses == 1);
+  CHECK(first.replies == 1);
   CHECK(one.ask(1, Op::whisper, 1, 2) == first);
 }
 
@@ -185,7 +186,7 @@ TEST_CASE("copies of a request that is under way wait with it, over batches, and
   one.seal();
   REQUIRE(one.run.told.size() == 1);
   CHECK(one.run.told[0].outcome == Outcome::reply);
-  CHECK(one.run.told[0].responses == 2);
+  CHECK(one.run.told[0].replies == 2);
 }
 
 TEST_CASE("while mail is carried nobody is told that nothing comes") {
@@ -203,16 +204,16 @@ TEST_CASE("while mail is carried nobody is told that nothing comes") {
 
 TEST_CASE("what was acknowledged never runs again") {
   One one;
-  one.ask(1, Op::response);
-  one.ask(2, Op::response);  // acknowledges 1
-  CHECK(one.ask(1, Op::response, 1, 0, 0, 0).is(WireError::stale));
+  one.ask(1, Op::reply);
+  one.ask(2, Op::reply);  // acknowledges 1
+  CHECK(one.ask(1, Op::reply, 1, 0, 0, 0).is(WireError::stale));
   CHECK(one.handled(1) == 4);
 }
 
 TEST_CASE("an unknown session's request does not run") {
   One one;
   one.session = 999;
-  one.add(1, Op::response);
+  one.add(1, Op::reply);
   one.seal();
   CHECK(one.run.told.empty());  // no one knows where to
   CHECK(one.handled(1) == 2);
@@ -220,18 +221,18 @@ TEST_CASE("an unknown session's request does not run") {
 
 TEST_CASE("a resumed session is answered over its new connection, and the old one hears that it moved") {
   One one;
-  const Told first = one.ask(1, Op::response);
+  const Told first = one.ask(1, Op::reply);
   CHECK(one.load.open_session(secret, route_b, one.session) == one.session);
   one.seal();
   REQUIRE(one.run.told.size() == 2);
   std::ranges::sort(one.run.told);
   CHECK(one.run.told[0].is(SessionEvent::moved));
   CHECK(one.run.told[0].route == route_a);
-  CHECK(one.run.told[0].responses == 0);
+  CHECK(one.run.told[0].replies == 0);
   CHECK(one.run.told[1].is(SessionEvent::resumed));
   CHECK(one.run.told[1].route == route_b);
   CHECK(one.run.told[1].request == one.session);
-  Told again = one.ask(1, Op::response);
+  Told again = one.ask(1, Op::reply);
   CHECK(again.route == route_b);
   again.route = route_a;
   CHECK(again == first);
@@ -246,7 +247,7 @@ TEST_CASE("a session cannot be resumed with another secret, nor one that is not 
   one.load.open_session(secret, route_b, 12345);
   one.seal();
   CHECK(one.run.told.at(0).is(SessionEvent::unknown));
-  CHECK(one.ask(1, Op::response).route == route_a);
+  CHECK(one.ask(1, Op::reply).route == route_a);
 }
 
 TEST_CASE("a session ends by goodbye over its own connection, or by expiry") {
@@ -262,8 +263,8 @@ TEST_CASE("a session ends by goodbye over its own connection, or by expiry") {
   one.load.close_session(one.session, 0);
   one.seal();
   CHECK(one.run.told.at(0).is(SessionEvent::expired));
-  CHECK(one.run.told.at(0).responses == 0);
-  one.add(1, Op::response);
+  CHECK(one.run.told.at(0).replies == 0);
+  one.add(1, Op::reply);
   one.seal();
   CHECK(one.run.told.empty());
 }
@@ -336,7 +337,7 @@ TEST_CASE("every request has one answer, however often, late, or from where it i
       REQUIRE(session_of.contains(told.route));
       const std::pair key{session_of[told.route], told.request};
       told.route = 0;
-      told.responses = 0;
+      told.replies = 0;
       const auto [first, is_new] = responses.try_emplace(key, told);
       CHECK(first->second == told);
     }

@@ -176,7 +176,7 @@ void SessionTable::drop_oldest(Session& session) {
 }
 
 std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number, std::uint64_t request,
-                                                            const Reply& reply) {
+                                                           const Reply& reply) {
   Session* const session = session_of(number);
   if (session == nullptr) return std::nullopt;
   const FinalStep step(arena_);

@@ -37,9 +37,9 @@ namespace lockstep {
 /// A request of a session in this shard.
 struct SessionRequest {
   enum class State : std::uint8_t {
-    running,   ///< accepted; no answer yet
+    running,  ///< accepted; no answer yet
     replied,  ///< its answer is kept
-    lost,      ///< answered, but there was no room to keep it
+    lost,     ///< answered, but there was no room to keep it
   };
   std::uint64_t request = 0;
   Link payload = {};  ///< of a kept answer; null when it has none
@@ -68,13 +68,13 @@ static_assert(sizeof(Session) == 64);
 
 /// What becomes of a request.
 enum class Verdict : std::uint8_t {
-  fresh,       ///< seen for the first time and recorded: it is to run, once
-  replied,    ///< it ran before; here is its answer
-  attached,    ///< it was accepted before and is not answered yet
-  lost,        ///< it ran before, its answer could not be kept
-  stale,       ///< the client has said that it wants no answer to it any more; it does not run
-  no_session,  ///< it does not run
-  no_capacity,     ///< there is no memory to remember it by; it does not run
+  fresh,        ///< seen for the first time and recorded: it is to run, once
+  replied,      ///< it ran before; here is its answer
+  attached,     ///< it was accepted before and is not answered yet
+  lost,         ///< it ran before, its answer could not be kept
+  stale,        ///< the client has said that it wants no answer to it any more; it does not run
+  no_session,   ///< it does not run
+  no_capacity,  ///< there is no memory to remember it by; it does not run
 };
 
 class SessionTable {
@@ -112,7 +112,7 @@ class SessionTable {
   struct Admission {
     Verdict verdict = Verdict::fresh;
     std::uint64_t route = 0;  ///< who is told; 0 when there is no session
-    Reply reply = {};       ///< if answered
+    Reply reply = {};         ///< if answered
   };
   /// A request on its way to one of this shard's actors; `ack_distance` as in its record.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,

@@ -16,7 +16,6 @@
 namespace lockstep {
 namespace {
 
-
 constexpr std::uint64_t route_a = 0xA;
 constexpr std::uint64_t route_b = 0xB;
 
@@ -43,22 +42,22 @@ struct One {
 TEST_CASE("a request runs once, and its retry gets the answer it got") {
   One one;
   CHECK(one.ask(1) == Verdict::fresh);
-  const auto recipient = one.table.response(5, 1, reply("first"));
+  const auto recipient = one.table.reply(5, 1, reply("first"));
   REQUIRE(recipient);
   CHECK(recipient->route == route_a);
   CHECK(recipient->replies == 1);
   const SessionTable::Admission again = one.table.admit(5, 1, 0, 30);
   CHECK(again.verdict == Verdict::replied);
-  CHECK(text_of(again.response) == "first");
-  CHECK(again.response.message_type == 7);
+  CHECK(text_of(again.reply) == "first");
+  CHECK(again.reply.message_type == 7);
 }
 
 TEST_CASE("only the first answer counts") {
   One one;
   CHECK(one.ask(1) == Verdict::fresh);
-  CHECK(one.table.response(5, 1, reply("first")));
-  CHECK_FALSE(one.table.response(5, 1, reply("second")));
-  CHECK(text_of(one.table.admit(5, 1, 0, 30).response) == "first");
+  CHECK(one.table.reply(5, 1, reply("first")));
+  CHECK_FALSE(one.table.reply(5, 1, reply("second")));
+  CHECK(text_of(one.table.admit(5, 1, 0, 30).reply) == "first");
 }
 
 TEST_CASE("a retry of what still runs waits for its answer with the others") {
@@ -66,19 +65,19 @@ TEST_CASE("a retry of what still runs waits for its answer with the others") {
   CHECK(one.ask(1) == Verdict::fresh);
   CHECK(one.ask(1) == Verdict::attached);
   CHECK(one.ask(1) == Verdict::attached);
-  CHECK(one.table.response(5, 1, reply("x"))->replies == 3);
+  CHECK(one.table.reply(5, 1, reply("x"))->replies == 3);
 }
 
 TEST_CASE("what was acknowledged is forgotten and never runs again") {
   One one;
   for (std::uint64_t request = 1; request <= 3; ++request) {
     CHECK(one.ask(request) == Verdict::fresh);
-    CHECK(one.table.response(5, request, reply("x")));
+    CHECK(one.table.reply(5, request, reply("x")));
   }
   CHECK(one.ask(4, 1) == Verdict::fresh);  // 1 and 2 are done with
   CHECK(one.ask(2) == Verdict::stale);
   CHECK(one.ask(3) == Verdict::replied);
-  CHECK_FALSE(one.table.response(5, 2, reply("late")));
+  CHECK_FALSE(one.table.reply(5, 2, reply("late")));
 }
 
 TEST_CASE("a request that comes late, below those that ran, is fresh all the same") {
@@ -99,8 +98,8 @@ TEST_CASE("a resumed session is answered where it resumed, for what was sent the
   CHECK_FALSE(one.table.resume(6, 99, route_b, 40));
   CHECK(one.table.resume(5, 99, route_b, 40) == route_a);
   CHECK(one.ask(2) == Verdict::attached);
-  CHECK(one.table.response(5, 1, reply("x"))->route == route_b);
-  const auto second = one.table.response(5, 2, reply("x"));
+  CHECK(one.table.reply(5, 1, reply("x"))->route == route_b);
+  const auto second = one.table.reply(5, 2, reply("x"));
   CHECK(second->route == route_b);
   CHECK(second->replies == 1);  // not the copy that the lost connection sent
 }
@@ -114,7 +113,7 @@ TEST_CASE("a closed session is unknown and leaves no memory behind") {
   CHECK(one.table.open(7, 1, route_a, 10));
   for (std::uint64_t request = 1; request <= 40; ++request) {
     CHECK(one.table.admit(7, request == 40 ? UINT64_MAX : request, 100, 20).verdict == Verdict::fresh);
-    CHECK(one.table.response(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
+    CHECK(one.table.reply(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
   }
   CHECK(one.table.close(7));
   CHECK_FALSE(one.table.close(7));
@@ -129,14 +128,14 @@ TEST_CASE("answers that find no room are given, remembered as given, and not kep
   Verdict seen = Verdict::replied;
   while (seen == Verdict::replied) {
     REQUIRE(one.ask(++request, 1000) == Verdict::fresh);
-    CHECK(one.table.response(5, request, reply(std::string(60'000, 'x'))));
+    CHECK(one.table.reply(5, request, reply(std::string(60'000, 'x'))));
     seen = one.ask(request, 1000);
   }
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
   CHECK(one.arena.arena().header().high_water_bytes <= one.arena.arena().capacity_bytes() / 2);
   CHECK(one.ask(request + 1, 1) == Verdict::fresh);  // acknowledged: there is room again
-  CHECK(one.table.response(5, request + 1, reply(std::string(60'000, 'y'))));
+  CHECK(one.table.reply(5, request + 1, reply(std::string(60'000, 'y'))));
   CHECK(one.ask(request + 1, 1) == Verdict::replied);
 }
 
@@ -162,7 +161,7 @@ TEST_CASE("requests that wait are named in the order of session and number, howe
   }
   CHECK(one.table.admit(4, 9, 0, 10).verdict == Verdict::fresh);
   one.table.wait(4, 9);
-  CHECK(one.table.response(5, 2, reply("x")));
+  CHECK(one.table.reply(5, 2, reply("x")));
   std::vector<SessionTable::Waiting> named;
   while (const auto waiting = one.table.take_waiting()) named.push_back(*waiting);
   CHECK(named == std::vector<SessionTable::Waiting>{{4, 9}, {5, 1}, {5, 3}});
@@ -192,7 +191,7 @@ struct Model {
     if (is_new) return Verdict::fresh;
     return known->second.replied ? Verdict::replied : Verdict::attached;
   }
-  bool response(std::uint64_t session, std::uint64_t request, const std::string& text) {
+  bool reply(std::uint64_t session, std::uint64_t request, const std::string& text) {
     const auto found = sessions.find(session);
     if (found == sessions.end()) return false;
     const auto known = found->second.requests.find(request);
@@ -238,9 +237,9 @@ TEST_CASE("whatever is asked in whatever order, a table answers as its model, at
         case 4:
         case 5: {
           const std::string text(below(8) == 0 ? below(6000) : below(80), static_cast<char>('a' + below(26)));
-          const bool counts = model.response(session, request, text);
-          CHECK(table.response(session, request, reply(text)).has_value() == counts);
-          CHECK(twin->response(session, request, reply(text)).has_value() == counts);
+          const bool counts = model.reply(session, request, text);
+          CHECK(table.reply(session, request, reply(text)).has_value() == counts);
+          CHECK(twin->reply(session, request, reply(text)).has_value() == counts);
           break;
         }
         case 6: {
@@ -258,7 +257,7 @@ TEST_CASE("whatever is asked in whatever order, a table answers as its model, at
           CHECK(admission.verdict == expected);
           CHECK(twin->admit(session, request, distance, step).verdict == expected);
           if (expected == Verdict::replied) {
-            CHECK(text_of(admission.response) == model.sessions[session].requests[request].text);
+            CHECK(text_of(admission.reply) == model.sessions[session].requests[request].text);
           }
         }
       }

@@ -56,16 +56,15 @@ Actor* Shard::create(const Address& address, std::uint64_t hash, const ActorType
 }
 
 Result<void> Shard::restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
-  if (auto replaced = memory_->replace_image(index, image_bytes, fill); !replaced) return replaced;
+  LOCKSTEP_TRY(memory_->replace_image(index, image_bytes, fill));
   if (index == session_arena) sessions_.emplace(memory_->arena(session_arena));
   return {};
 }
 
 Result<Actor*> Shard::restore_actor(const Address& address, const ActorType& type, std::uint64_t image_bytes,
                                     const ShardMemory::Fill& fill) {
-  const auto index = memory_->restore_arena(type.arena_bytes, image_bytes, fill);
-  if (!index) return std::unexpected(index.error());
-  Arena& arena = memory_->arena(*index);
+  const auto index = LOCKSTEP_TRY(memory_->restore_arena(type.arena_bytes, image_bytes, fill));
+  Arena& arena = memory_->arena(index);
   auto* const header = reinterpret_cast<ActorHeader*>(arena.at(Arena::first_block));
   if (image_bytes < sizeof(ArenaHeader) + sizeof(ActorHeader) + type.root_bytes || header->self != address ||
       find(address, address_hash(address)) != nullptr)

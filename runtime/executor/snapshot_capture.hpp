@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotCapture: how an executor gives away its shards' state as it was at a checkpoint, while it goes on. From begin()
-/// on it observes the write barrier: a page that is about to change for the first time, and has not been given away, is
-/// copied into a fixed quota. Between batches sweep() walks the shards' arenas in order, a few pages a call, and puts
-/// each page as it was, from the quota or from where it lies, into a ring to the SnapshotAgent.
+/// SnapshotCapture: how an executor gives away its shards' state as it was at a checkpoint, while it goes on. From
+/// begin() on it observes the write barrier: a page that is about to change for the first time, and has not been given
+/// away, is copied into a fixed quota. Between batches sweep() walks the shards' arenas in order, a few pages a call,
+/// and puts each page as it was, from the quota or from where it lies, into a ring to the SnapshotAgent.
 ///
 ///     shard:   | swept | sweeping here, page by page | not swept: pages change behind a copy | younger than the
 ///                                                                                             checkpoint: not ours
@@ -24,8 +24,8 @@
 #include "base/digest.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
-#include "runtime/executor/page_quota.hpp"
 #include "runtime/core/snapshot_control.hpp"
+#include "runtime/executor/page_quota.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {

@@ -197,10 +197,9 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
     std::thread::id worker;
     const auto preallocate_segment = [&](Disk& disk) -> Result<void> {
       worker = std::this_thread::get_id();
-      auto file = disk.open(path, OpenMode::create_direct);
-      if (!file) return std::unexpected(file.error());
-      auto filled = disk.zero_fill(*file, 64 << 10);
-      disk.close(*file);
+      auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::create_direct));
+      auto filled = disk.zero_fill(file, 64 << 10);
+      disk.close(file);
       return filled;
     };
     reactor->disk().submit_background(preallocate_segment, 7);

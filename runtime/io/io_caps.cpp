@@ -11,8 +11,8 @@
 
 #include "base/descriptor.hpp"
 #include "base/system_error.hpp"
-#include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/proc_files.hpp"
+#include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
 #include "runtime/io/uring/zero_copy.hpp"
@@ -157,7 +157,7 @@ Error ring_unavailable(int error) {
 
 Result<void> try_multishot_receive() {
   Trial trial;
-  if (auto opened = trial.open(); !opened) return opened;
+  LOCKSTEP_TRY(trial.open());
   trial.arm_receive();
   if (trial.receives_and_goes_on() && trial.receives_and_goes_on()) return {};
   return fail(ErrorCode::unsupported,

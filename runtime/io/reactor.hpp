@@ -19,15 +19,15 @@ namespace lockstep::io {
 
 /// What a reactor has counted since it was made; for metrics and tests.
 struct ReactorCounters {
-  std::uint64_t enters = 0;               ///< system calls that submitted, gathered or slept
-  std::uint64_t sleeps = 0;               ///< waits that did go to the kernel
-  std::uint64_t wakes = 0;                ///< wake() calls that found the owner asleep and cost a system call
-  std::uint64_t completions = 0;          ///< completions or readiness events seen
-  std::uint64_t queue_overflows = 0;      ///< turns in which the completion queue was found overflown
-  std::uint64_t buffer_shortages = 0;     ///< times a connection had to wait for a receive buffer
-  std::uint64_t receives_rearmed = 0;     ///< multishot receives started again after the kernel ended them
-  std::uint64_t partial_sends = 0;        ///< sends whose rest had to be sent again
-  std::uint64_t accept_pauses = 0;        ///< times a listener rested because descriptors or memory ran out
+  std::uint64_t enters = 0;                ///< system calls that submitted, gathered or slept
+  std::uint64_t sleeps = 0;                ///< waits that did go to the kernel
+  std::uint64_t wakes = 0;                 ///< wake() calls that found the owner asleep and cost a system call
+  std::uint64_t completions = 0;           ///< completions or readiness events seen
+  std::uint64_t queue_overflows = 0;       ///< turns in which the completion queue was found overflown
+  std::uint64_t buffer_shortages = 0;      ///< times a connection had to wait for a receive buffer
+  std::uint64_t receives_rearmed = 0;      ///< multishot receives started again after the kernel ended them
+  std::uint64_t partial_sends = 0;         ///< sends whose rest had to be sent again
+  std::uint64_t accept_pauses = 0;         ///< times a listener rested because descriptors or memory ran out
   std::uint64_t rejected_connections = 0;  ///< closed at once because max_connections was reached
 };
 

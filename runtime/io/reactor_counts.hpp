@@ -3,8 +3,8 @@
 
 /// ReactorCounts: what the owner of a reactor counts while it works, so that any thread may read it.
 
-#include "runtime/io/reactor.hpp"
 #include "base/metrics.hpp"
+#include "runtime/io/reactor.hpp"
 
 namespace lockstep::io {
 

@@ -53,9 +53,8 @@ std::uint16_t port_of(const sockaddr_storage& address) {
 }  // namespace
 
 Result<ListeningSocket> open_listener(const Endpoint& at) {
-  auto addresses = resolve(at);
-  if (!addresses) return std::unexpected(addresses.error());
-  const addrinfo& address = **addresses;
+  auto addresses = LOCKSTEP_TRY(resolve(at));
+  const addrinfo& address = *addresses;
 
   const std::string object = "on " + at.text();
   Descriptor listener(::socket(address.ai_family, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_TCP));

@@ -58,8 +58,7 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
   if (options.sqpoll_cpu >= 0) {
     if (!options.sqpoll_forced) {
       const std::size_t busy_threads = std::size_t{options.producers} + 1;
-      if (auto spare = check_polling_cpu(options.sqpoll_cpu, allowed_cpus(), busy_threads); !spare)
-        return std::unexpected(spare.error());
+      LOCKSTEP_TRY(check_polling_cpu(options.sqpoll_cpu, allowed_cpus(), busy_threads));
     }
     uring.poller = {.cpu = options.sqpoll_cpu, .idle_ms = options.sqpoll_idle_ms};
   }
@@ -79,10 +78,9 @@ Result<std::pair<Descriptor, std::uint64_t>> open_file(const std::string& path) 
 }  // namespace
 
 Result<std::unique_ptr<RecordLog>> RecordLog::open(const RecordLogOptions& options) {
-  if (auto valid = check(options); !valid) return std::unexpected(valid.error());
-  auto opened = open_file(options.path);
-  if (!opened) return std::unexpected(opened.error());
-  auto& [file, end] = *opened;
+  LOCKSTEP_TRY(check(options));
+  auto opened = LOCKSTEP_TRY(open_file(options.path));
+  auto& [file, end] = opened;
   auto writer = make_writer(options, file.get(), end);
   if (!writer) return fail(writer.error().code, fmt::format("record log {}: {}", options.path, writer.error().message));
   return std::make_unique<RecordLog>(options, std::move(file), end, std::move(*writer));

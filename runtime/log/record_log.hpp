@@ -30,8 +30,8 @@
 
 #include "base/descriptor.hpp"
 #include "base/error.hpp"
-#include "runtime/log/log_writer.hpp"
 #include "base/metrics.hpp"
+#include "runtime/log/log_writer.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/ring/cache_line.hpp"
 

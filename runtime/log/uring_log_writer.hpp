@@ -10,8 +10,8 @@
 #include <span>
 #include <vector>
 
-#include "base/error.hpp"
 #include "base/aligned_buffer.hpp"
+#include "base/error.hpp"
 #include "runtime/io/uring/io_uring.hpp"
 #include "runtime/log/log_writer.hpp"
 

@@ -68,11 +68,9 @@ struct ShardMemory::Layout {
 Result<std::unique_ptr<ShardMemory>> ShardMemory::make(std::uint64_t image_bytes, WriteBarrier& barrier,
                                                        std::uint32_t colour) {
   const Layout layout(image_bytes, colour);
-  auto images = Region::reserve(layout.image_end, "a shard's arenas");
-  if (!images) return std::unexpected(images.error());
-  auto tables = Region::reserve(layout.end, "a shard's page tables");
-  if (!tables) return std::unexpected(tables.error());
-  return std::unique_ptr<ShardMemory>(new ShardMemory(std::move(*images), std::move(*tables), layout, barrier));
+  auto images = LOCKSTEP_TRY(Region::reserve(layout.image_end, "a shard's arenas"));
+  auto tables = LOCKSTEP_TRY(Region::reserve(layout.end, "a shard's page tables"));
+  return std::unique_ptr<ShardMemory>(new ShardMemory(std::move(images), std::move(tables), layout, barrier));
 }
 
 std::uint64_t ShardMemory::reserved_bytes(std::uint64_t image_bytes) {
@@ -117,7 +115,7 @@ ShardMemory::Slot& ShardMemory::make_slot(std::uint64_t capacity_bytes) {
 }
 
 Result<std::uint32_t> ShardMemory::create_arena(std::uint64_t capacity_bytes) {
-  if (auto room = check_capacity(capacity_bytes); !room) return std::unexpected(room.error());
+  LOCKSTEP_TRY(check_capacity(capacity_bytes));
   static_cast<void>(make_slot(capacity_bytes));
   return arena_count_ - 1;
 }
@@ -139,9 +137,8 @@ Result<void> ShardMemory::fill_image(std::byte* at, std::uint64_t capacity_bytes
 
 Result<std::uint32_t> ShardMemory::restore_arena(std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                                  const Fill& fill) {
-  if (auto room = check_capacity(capacity_bytes); !room) return std::unexpected(room.error());
-  if (auto filled = fill_image(images_.data() + image_bytes_used_, capacity_bytes, image_bytes, fill); !filled)
-    return std::unexpected(filled.error());
+  LOCKSTEP_TRY(check_capacity(capacity_bytes));
+  LOCKSTEP_TRY(fill_image(images_.data() + image_bytes_used_, capacity_bytes, image_bytes, fill));
   static_cast<void>(make_slot(capacity_bytes));
   return arena_count_ - 1;
 }
@@ -151,7 +148,7 @@ Result<void> ShardMemory::replace_image(std::uint32_t index, std::uint64_t image
   std::byte* const base = slot.arena.at(Link{});
   const std::uint64_t capacity_bytes = slot.arena.capacity_bytes();
   std::ranges::fill(std::span(base, slot.arena.image().size()), std::byte{0});
-  if (auto filled = fill_image(base, capacity_bytes, image_bytes, fill); !filled) return filled;
+  LOCKSTEP_TRY(fill_image(base, capacity_bytes, image_bytes, fill));
   const PageMarks marks{slot.page_marks.data(), &arena_marks_[index / 64], std::uint64_t{1} << (index % 64)};
   new (&slot.arena) Arena(base, capacity_bytes, barrier_, marks);
   return {};

@@ -10,20 +10,20 @@
 #include <cstdint>
 #include <string_view>
 
+#include "base/metrics.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/wire.hpp"
 #include "runtime/perimeter/intake.hpp"
-#include "base/metrics.hpp"
 
 namespace lockstep {
 
 struct Consumed {
   enum class Then : std::uint8_t {
-    more,          ///< the rest is the start of something longer, or nothing is left
-    wait_capacity,     ///< the rest must be given again when the sequencer or an executor has room
-    wait_replies,  ///< the rest must be given again when requests of this connection have been answered
-    drain,         ///< the client is done: answer what is in flight, then close
-    close,         ///< close as soon as what was written is sent
+    more,           ///< the rest is the start of something longer, or nothing is left
+    wait_capacity,  ///< the rest must be given again when the sequencer or an executor has room
+    wait_replies,   ///< the rest must be given again when requests of this connection have been answered
+    drain,          ///< the client is done: answer what is in flight, then close
+    close,          ///< close as soon as what was written is sent
   };
   std::size_t bytes = 0;
   Then then = Then::more;
@@ -43,15 +43,15 @@ struct PerimeterMetrics {
   Counter connections;  ///< open now
   Counter connections_total;
   Counter connections_rejected_total;  ///< beyond max_connections
-  Counter cut_off_total;              ///< clients that did not read
-  Counter overdue_total;              ///< clients that did not send the rest of a hello or a frame
+  Counter cut_off_total;               ///< clients that did not read
+  Counter overdue_total;               ///< clients that did not send the rest of a hello or a frame
   Counter received_bytes_total;
   Counter sent_bytes_total;
   Counter requests_total;
   Counter queries_total;
   Counter session_records_total;  ///< sessions' beginnings, resumptions and ends that were stamped
   Counter replies_total;
-  Counter outstanding_total;                      ///< requests in flight when a stop could wait no longer
+  Counter outstanding_total;                     ///< requests in flight when a stop could wait no longer
   Counter orphans_total;                         ///< answers whose connection had gone
   Counter holds_total;                           ///< times a connection was not read, for want of room or of answers
   Counter errors_total[wire::wire_error_count];  ///< by WireError

@@ -43,7 +43,7 @@ struct Connection {
   std::uint32_t in_flight = 0;                   ///< requests, queries and session records without an answer
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
-  bool handshake_done = false;          ///< native: said hello
+  bool handshake_done = false;   ///< native: said hello
   bool opening = false;          ///< native: its session is being opened or resumed
   bool sending = false;          ///< a send is in flight; `outgoing` may not change
   bool dirty = false;            ///< listed for the flush at the turn's end

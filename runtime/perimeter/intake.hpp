@@ -20,8 +20,8 @@
 #include "lockstep/address.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/leadership.hpp"
-#include "runtime/sequencer/sequencer.hpp"
 #include "runtime/ring/byte_ring.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep {
 
@@ -39,7 +39,7 @@ struct InboundMessage {
 enum class Admission {
   accepted,
   no_capacity,  ///< back-pressure: the same message again in a later turn
-  halted,   ///< the node stores nothing more; see Routes::halted
+  halted,       ///< the node stores nothing more; see Routes::halted
   not_leader,
   unknown_type,
   too_large,
@@ -75,8 +75,8 @@ class Intake {
   int release_queries();
   /// Forgets those that wait: their clients ask elsewhere.
   void forget_queries();
-  /// A session's record: `kind` is session_open or session_close, `payload` what it carries. Accepted, no_capacity, halted
-  /// or not_leader.
+  /// A session's record: `kind` is session_open or session_close, `payload` what it carries. Accepted, no_capacity,
+  /// halted or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
 

@@ -57,7 +57,8 @@ bool NativeCodec::is_valid(const Connection& connection, const FrameHeader& head
       return connection.durable == 0 && !connection.opening && header.flags == 0 && header.ack_distance == 0 &&
              header.request == 0;
     case FrameKind::request:
-      return connection.handshake_done && header.flags == 0 && header.request != 0 && header.ack_distance < header.request;
+      return connection.handshake_done && header.flags == 0 && header.request != 0 &&
+             header.ack_distance < header.request;
     case FrameKind::query:
       return connection.handshake_done && (header.flags & ~wire::flag_stale) == 0 && header.request != 0 &&
              header.ack_distance == 0;
@@ -202,7 +203,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
   return Then::more;
 }
 
-bool NativeCodec::response(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
+bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload) {
   switch (reply.outcome) {
     case Outcome::session:
       return take_event(connection, reply);

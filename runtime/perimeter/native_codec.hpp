@@ -11,9 +11,9 @@
 #include <span>
 
 #include "lockstep/wire.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/core/frames.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/outbox.hpp"
 
@@ -36,7 +36,7 @@ class NativeCodec {
   /// Takes whole frames from the front of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
   /// Writes the answer to one of the connection's frames; whether the connection ends with it.
-  [[nodiscard]] bool response(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
+  [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
   /// Tells the client that the node closes the connection.
   void goodbye(Connection& connection);
   /// Tells the client that another node leads, and that the connection ends.

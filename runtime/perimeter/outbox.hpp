@@ -15,8 +15,8 @@
 #include <string>
 #include <vector>
 
-#include "runtime/perimeter/connection.hpp"
 #include "runtime/io/network.hpp"
+#include "runtime/perimeter/connection.hpp"
 
 namespace lockstep {
 

@@ -94,8 +94,8 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
   bool ends = false;
   std::uint32_t replied = reply.replies;
   if (connection->codec == CodecKind::native)
-    ends = native_.response(*connection, reply, frame.subspan(sizeof reply, reply.length));
-  else if (!resp_->response(*connection, reply, frame.data() + sizeof reply))
+    ends = native_.send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
+  else if (!resp_->send_reply(*connection, reply, frame.data() + sizeof reply))
     replied = 0;
   // A session that moved here may be answered what its last connection sent.
   replied = std::min(replied, connection->in_flight);
@@ -204,7 +204,8 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
 
 /// `anew`: it is not what was owed before. Who is held back owes nothing: the rest may lie unread.
 void Perimeter::note_what_is_owed(Connection& connection, bool anew) {
-  const bool unfinished = !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);
+  const bool unfinished =
+      !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);
   if (connection.hold != Hold::none || !unfinished)
     frames_.stop(connection);
   else if (anew || connection.frame_by_ns == 0)

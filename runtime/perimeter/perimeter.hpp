@@ -26,6 +26,7 @@
 
 #include "base/error.hpp"
 #include "runtime/core/agent.hpp"
+#include "runtime/io/network.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
 #include "runtime/perimeter/frame_deadlines.hpp"
@@ -33,7 +34,6 @@
 #include "runtime/perimeter/native_codec.hpp"
 #include "runtime/perimeter/outbox.hpp"
 #include "runtime/perimeter/resp_codec.hpp"
-#include "runtime/io/network.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {

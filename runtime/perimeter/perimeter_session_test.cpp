@@ -92,11 +92,11 @@ TEST_CASE("a connection whose session moved, or expired, hears why and ends") {
     fixture.network.client_sends(client, deposit_frame(1));  // stays unanswered
     fixture.turn();
     fixture.push_reply({.route = fixture.routes.at(1),
-                       .request = 1,
-                       .outcome = Outcome::session,
-                       .replies = 0,
-                       .detail = static_cast<std::uint32_t>(event)},
-                      {});
+                        .request = 1,
+                        .outcome = Outcome::session,
+                        .replies = 0,
+                        .detail = static_cast<std::uint32_t>(event)},
+                       {});
     fixture.iterations(4);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 1);
@@ -125,10 +125,10 @@ TEST_CASE("who takes the place of a connection that was ended while it waited fo
   fixture.iterations(10);
   REQUIRE(fixture.network.is_paused(busy));
   fixture.push_reply({.route = route,
-                     .request = 555,
-                     .outcome = Outcome::session,
-                     .detail = static_cast<std::uint32_t>(SessionEvent::unknown)},
-                    {});
+                      .request = 555,
+                      .outcome = Outcome::session,
+                      .detail = static_cast<std::uint32_t>(SessionEvent::unknown)},
+                     {});
   fixture.iterations(4);
   REQUIRE(fixture.network.is_paused(busy));
   CHECK(fixture.read(client).at(0).error().code == WireError::no_session);
@@ -150,10 +150,10 @@ TEST_CASE("too many sessions are an overload that ends the connection") {
   fixture.iterations(2);
   RecordCursor records(fixture.pool.view(1).payload);
   fixture.push_reply({.route = records.next()->header->request,
-                     .request = 1,
-                     .outcome = Outcome::session,
-                     .detail = static_cast<std::uint32_t>(SessionEvent::rejected)},
-                    {});
+                      .request = 1,
+                      .outcome = Outcome::session,
+                      .detail = static_cast<std::uint32_t>(SessionEvent::rejected)},
+                     {});
   fixture.iterations(4);
   CHECK(fixture.read(client).at(0).error().code == WireError::overload);
   CHECK_FALSE(fixture.network.is_open(client));
@@ -184,7 +184,7 @@ TEST_CASE("one frame may answer several copies of a request, and an answer that 
   fixture.turn();
   for (const std::uint16_t replies : {std::uint16_t{2}, std::uint16_t{0}}) {
     fixture.push_reply({.route = fixture.routes.at(1), .request = 1, .outcome = Outcome::no_reply, .replies = replies},
-                      {});
+                       {});
   }
   fixture.iterations(2);
   CHECK(fixture.read(client).size() == 2);
@@ -217,7 +217,7 @@ TEST_CASE("a member that answers no queries sends who asks one to the member tha
   const auto client = fixture.network.connect();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.network.client_sends(client,
-                             hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload));
+                               hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload));
   fixture.iterations(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 2);

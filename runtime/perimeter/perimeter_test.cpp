@@ -243,7 +243,7 @@ TEST_CASE("a trapped handler is an error to the client that asked, with the trap
   fixture.network.client_sends(client, deposit_frame(8));
   fixture.turn();
   RecordCursor records(fixture.pool.view(2).payload);
-  fixture.response(*records.next()->header, {}, Outcome::trapped, 4);
+  fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
   fixture.iterations(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
@@ -260,7 +260,7 @@ TEST_CASE("a request without a reply ends in an empty one") {
   RecordCursor records(fixture.pool.view(2).payload);
   RecordHeader record = *records.next()->header;
   record.message_type = 0;
-  fixture.response(record, {}, Outcome::no_reply);
+  fixture.send_reply(record, {}, Outcome::no_reply);
   fixture.iterations(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);

@@ -14,10 +14,10 @@
 #include "base/clock.hpp"
 #include "lockstep/client.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/io/reactor.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/testing/bank_application.hpp"
-#include "runtime/io/reactor.hpp"
 
 using namespace lockstep;
 using namespace lockstep::testing;

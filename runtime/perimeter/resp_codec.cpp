@@ -126,7 +126,7 @@ void RespCodec::reply_now(Connection& connection, std::string_view text) {
   session.keep(place);
 }
 
-bool RespCodec::response(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
+bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
   if (connection.resp == nullptr) return false;  // nothing was asked over it
   RespSession& session = *connection.resp;
   RespSession::Pending* const place = session.find(reply.request);

@@ -15,9 +15,9 @@
 #include <string_view>
 
 #include "lockstep/resp.hpp"
+#include "runtime/core/frames.hpp"
 #include "runtime/perimeter/codec.hpp"
 #include "runtime/perimeter/connection.hpp"
-#include "runtime/core/frames.hpp"
 #include "runtime/perimeter/intake.hpp"
 #include "runtime/perimeter/outbox.hpp"
 #include "runtime/perimeter/resp_parser.hpp"
@@ -34,7 +34,7 @@ class RespCodec {
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
   /// Writes, or keeps in its place, the answer to one of the connection's commands. False when it has been answered
   /// before: the first reply is the one that counts.
-  [[nodiscard]] bool response(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
+  [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
 
  private:
   using Then = Consumed::Then;
@@ -55,7 +55,7 @@ class RespCodec {
   resp::Application application_;
   RespParser parser_;
   MessageBuilder builder_;
-  std::string name_;    ///< of the command in hand, in capitals
+  std::string name_;   ///< of the command in hand, in capitals
   std::string reply_;  ///< to the command in hand, when it is answered on the spot
   std::int64_t started_ns_ = -1;
 };

@@ -141,8 +141,8 @@ TEST_CASE("a trap and a missing reply are answers too") {
   fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n");
   fixture.iterations(2);
   const auto records = fixture.waiting();
-  fixture.reply(records[0], {}, Outcome::trapped, 4);
-  fixture.reply(records[1], {}, Outcome::no_reply);
+  fixture.send_reply(records[0], {}, Outcome::trapped, 4);
+  fixture.send_reply(records[1], {}, Outcome::no_reply);
   fixture.iterations(2);
   CHECK(fixture.network.client_reads(client) ==
         "-ERR the handler failed and its writes were undone (trap effect_bytes)\r\n+OK\r\n");

@@ -31,13 +31,12 @@
 #include "journal/format/batch.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
-#include "runtime/sequencer/session_directory.hpp"
+#include "runtime/core/next_due.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/ring/byte_ring.hpp"
-#include "runtime/core/next_due.hpp"
+#include "runtime/sequencer/session_directory.hpp"
 
 namespace lockstep {
-
 
 /// Kind of a frame in a perimeter's ring that was claimed and then refused; it is passed over.
 inline constexpr RecordKind void_record{0};

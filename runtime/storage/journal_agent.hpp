@@ -13,8 +13,8 @@
 #include "journal/write/writer.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
-#include "runtime/core/snapshot_control.hpp"
 #include "runtime/core/durability.hpp"
+#include "runtime/core/snapshot_control.hpp"
 
 namespace lockstep {
 

@@ -98,8 +98,7 @@ Result<int> SnapshotAgent::take() {
     ByteRing& ring = execution_.swept(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
     if (frame.empty()) break;
-    const auto released = take_frame(ring, frame);
-    if (!released) return std::unexpected(released.error());
+    LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.swept(i).flush();
@@ -117,9 +116,8 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       if (stage_ == Stage::asked) {
         index_ = frame.key;
         stage_ = Stage::taking;
-        auto writer = SnapshotWriter::create(disk_, options_.directory, index_);
-        if (!writer) return std::unexpected(writer.error());
-        writer_.emplace(std::move(*writer));
+        auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk_, options_.directory, index_));
+        writer_.emplace(std::move(writer));
       }
       break;
     case CaptureFrame::Kind::shard:
@@ -133,7 +131,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       writer_->begin_arena(frame.actor_type, frame.key, frame.image_bytes);
       break;
     case CaptureFrame::Kind::pages:
-      if (auto added = writer_->add_pages(bytes.subspan(sizeof frame)); !added) return std::unexpected(added.error());
+      LOCKSTEP_TRY(writer_->add_pages(bytes.subspan(sizeof frame)));
       break;
     case CaptureFrame::Kind::end:
       shard_begun_ = false;
@@ -175,16 +173,15 @@ Result<int> SnapshotAgent::wait() {
   header.effects = checkpoint_->effects;
   header.genesis_bytes = static_cast<std::uint32_t>(options_.genesis.size());
   std::memcpy(header.genesis, options_.genesis.data(), options_.genesis.size());
-  if (auto sealed = writer_->seal(header); !sealed) return std::unexpected(sealed.error());
+  LOCKSTEP_TRY(writer_->seal(header));
   stage_ = Stage::verifying;
   return 1;
 }
 
 Result<int> SnapshotAgent::verify(std::int64_t real_ns) {
-  const auto done = writer_->verify();
-  if (!done) return std::unexpected(done.error());
-  if (!*done) return 1;
-  if (auto published = writer_->publish(); !published) return std::unexpected(published.error());
+  const auto done = LOCKSTEP_TRY(writer_->verify());
+  if (!done) return 1;
+  LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
   const auto keep_from = first_batch_to_keep(disk_, options_.directory, options_.retention, real_ns);
   if (!keep_from) log(LogLevel::warning, "snapshot", "the journal is not pruned: {}", keep_from.error().message);

@@ -23,12 +23,12 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/write/retention.hpp"
-#include "journal/snapshot/snapshot_writer.hpp"
-#include "runtime/core/agent.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/executor/execution.hpp"
 #include "base/metrics.hpp"
+#include "journal/snapshot/snapshot_writer.hpp"
+#include "journal/write/retention.hpp"
+#include "runtime/core/agent.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
 

@@ -7,9 +7,9 @@
 
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "runtime/executor/execution.hpp"
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/testing/workload.hpp"
-#include "runtime/executor/execution.hpp"
 
 namespace lockstep {
 namespace {

@@ -127,7 +127,7 @@ struct NodeFixture {
       RecordCursor cursor(batch.payload);
       while (const auto record = cursor.next()) {
         if (record->header->kind == RecordKind::message) {
-          response(*record->header, record->payload);
+          send_reply(*record->header, record->payload);
           ++requests;
         } else {
           reply_to_session(*record->header);
@@ -147,20 +147,20 @@ struct NodeFixture {
       QueryFrame query;
       std::memcpy(&query, asked.data(), sizeof query);
       push_reply({query.route, query.request, query.message_type, query.length},
-                  asked.subspan(sizeof query, query.length));
+                 asked.subspan(sizeof query, query.length));
       queries.release();
     }
     return count;
   }
-  void response(const RecordHeader& record, std::span<const std::byte> payload, Outcome outcome = Outcome::reply,
-              std::uint32_t detail = 0) {
+  void send_reply(const RecordHeader& record, std::span<const std::byte> payload, Outcome outcome = Outcome::reply,
+                std::uint32_t detail = 0) {
     push_reply({.route = is_durable(record.session) ? routes.at(record.session) : record.session,
-                 .request = record.request,
-                 .message_type = record.message_type,
-                 .length = static_cast<std::uint32_t>(payload.size()),
-                 .outcome = outcome,
-                 .detail = detail},
-                payload);
+                .request = record.request,
+                .message_type = record.message_type,
+                .length = static_cast<std::uint32_t>(payload.size()),
+                .outcome = outcome,
+                .detail = detail},
+               payload);
   }
   /// Opens, resumes or closes a session as executors do, but asks for no secret.
   void reply_to_session(const RecordHeader& record) {
@@ -175,10 +175,10 @@ struct NodeFixture {
       event = SessionEvent::unknown;
     }
     push_reply({.route = record.request,
-                 .request = session,
-                 .outcome = Outcome::session,
-                 .detail = static_cast<std::uint32_t>(event)},
-                {});
+                .request = session,
+                .outcome = Outcome::session,
+                .detail = static_cast<std::uint32_t>(event)},
+               {});
   }
   void push_reply(const ReplyFrame& reply, std::span<const std::byte> payload) {
     const std::span<std::byte> to = replies.claim(sizeof reply + payload.size());

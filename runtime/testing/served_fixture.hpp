@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ServedFixture: a NodeFixture that echoes, over real loopback sockets, on a thread of its own until it is destroyed. Of
-/// one that leads, queries never wait for other members.
+/// ServedFixture: a NodeFixture that echoes, over real loopback sockets, on a thread of its own until it is destroyed.
+/// Of one that leads, queries never wait for other members.
 
 #include <atomic>
 #include <chrono>
@@ -11,15 +11,15 @@
 #include <thread>
 
 #include "base/clock.hpp"
-#include "runtime/testing/perimeter_fixture.hpp"
 #include "runtime/io/reactor.hpp"
+#include "runtime/testing/perimeter_fixture.hpp"
 
 namespace lockstep::testing {
 
 class ServedFixture {
  public:
   explicit ServedFixture(const NodeFixture::Options& options = {}, io::Backend backend = io::Backend::epoll,
-                       std::uint16_t port = 0)
+                         std::uint16_t port = 0)
       : reactor_(io::make_reactor(backend).value()),
         fixture_(reactor_->network(), options),
         leadership_(options.leadership),

@@ -11,14 +11,14 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
-#include "runtime/core/frames.hpp"
 #include "replay/memory_journal.hpp"
+#include "runtime/core/frames.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::testing {
 
 enum class Op : std::uint32_t {
-  response,      ///< reply
+  reply,    ///< reply
   pass,        ///< a chain of `a` messages, starting at worker `b`
   spread,      ///< as pass, but every hop goes to two workers
   fail,        ///< throw after changing state, sending, replying and setting a timer
@@ -125,7 +125,7 @@ inline void Worker::on(const Pass& m, Context& cx) {
 inline void Worker::on(const Do& m, Context& cx) {
   see(cx, m.a());
   switch (static_cast<Op>(m.op())) {
-    case Op::response:
+    case Op::reply:
       return cx.reply<Done>(m.op(), handled, digest);
     case Op::pass:
       return cx.send<Pass>(ref<Worker>(m.b()), static_cast<std::uint32_t>(m.a()), m.b() + 1, 0U);

@@ -61,9 +61,7 @@ Result<MembershipRequest> read_membership_request(const std::string& verb, const
                       (name == "below_three" && request.kind == Kind::remove);
     if (!fits) return fail(ErrorCode::usage, fmt::format("{} takes no parameter '{}'", verb, name));
   }
-  const auto node = node_in(parameters, is_transfer ? "to" : "node", is_transfer);
-  if (!node) return std::unexpected(node.error());
-  request.node = *node;
+  request.node = LOCKSTEP_TRY(node_in(parameters, is_transfer ? "to" : "node", is_transfer));
   if (const auto address = parameters.find("address"); address != parameters.end()) request.address = address->second;
   if (const auto forced = parameters.find("below_three"); forced != parameters.end()) {
     if (forced->second != "yes") return fail(ErrorCode::usage, "below_three must be 'yes'");

@@ -21,20 +21,18 @@ using namespace lockstep;
 
 Result<ReplayResult> replay(const char* directory, std::uint32_t executors, bool own_threads) {
   PosixDisk disk;
-  const auto genesis = read_genesis(disk, directory);
-  if (!genesis) return std::unexpected(genesis.error());
-  if (!*genesis) return fail(ErrorCode::incomplete, "the journal is empty");
+  const auto genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
+  if (!genesis) return fail(ErrorCode::incomplete, "the journal is empty");
   const Application& actors = application<bank::Branch>();
-  if ((*genesis)->application != actors.digest())
+  if (genesis->application != actors.digest())
     return fail(ErrorCode::incompatible,
                 "this compiler lays the actors out otherwise than the one that wrote the journal");
-  auto reader = JournalReader::open(disk, directory);
-  if (!reader) return std::unexpected(reader.error());
-  Execution execution(actors, **genesis, {.executors = executors, .max_batch_bytes = 1U << 20});
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
+  Execution execution(actors, *genesis, {.executors = executors, .max_batch_bytes = 1U << 20});
   SystemClock clock;
   ReplaySettings options;
   options.own_threads = own_threads;
-  return replay_journal(*reader, execution, clock, options);
+  return replay_journal(reader, execution, clock, options);
 }
 
 }  // namespace

@@ -49,25 +49,22 @@ Result<std::unique_ptr<Image>> make_image(Rest rest) {
   MemoryDisk disk(3);
   const std::vector<std::byte> schema(600, std::byte{9});
   for (std::uint64_t life = 1; life <= 2; ++life) {
-    auto run = JournalRun::start(disk, data_directory, image->owed.history, life, small_journal, schema);
-    if (!run) return std::unexpected(run.error());
+    auto run = LOCKSTEP_TRY(JournalRun::start(disk, data_directory, image->owed.history, life, small_journal, schema));
     for (int i = 0; i < 22; ++i)
-      if (!(*run)->append_random() || !(*run)->settle()) return fail(ErrorCode::io, "the preparation failed");
-    if (marked) (*run)->advance(10'000'000);
-    for (int i = 0; i < 10; ++i) (*run)->poll();
+      if (!run->append_random() || !run->settle()) return fail(ErrorCode::io, "the preparation failed");
+    if (marked) run->advance(10'000'000);
+    for (int i = 0; i < 10; ++i) run->poll();
   }
   if (rest == Rest::restarted) {
-    auto run = JournalRun::start(disk, data_directory, image->owed.history, 3, small_journal, schema);
-    if (!run) return std::unexpected(run.error());
-    for (int i = 0; i < 10; ++i) (*run)->poll();
+    auto run = LOCKSTEP_TRY(JournalRun::start(disk, data_directory, image->owed.history, 3, small_journal, schema));
+    for (int i = 0; i < 10; ++i) run->poll();
   }
   image->disk = disk.copy();
   const std::uint64_t appended = image->owed.history.size();
   image->owed.acknowledged = marked ? appended : appended - small_journal.max_inflight;
   image->owed.may_reject = true;
-  const auto names = image->disk.list(data_directory);
-  if (!names) return std::unexpected(names.error());
-  for (const std::string& name : *names) image->files.push_back(data_directory + "/" + name);
+  const auto names = LOCKSTEP_TRY(image->disk.list(data_directory));
+  for (const std::string& name : names) image->files.push_back(data_directory + "/" + name);
   return image;
 }
 

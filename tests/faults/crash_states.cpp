@@ -74,9 +74,8 @@ OwnedBatch batch_of(BatchMaker& maker, std::uint32_t bytes) {
 Result<std::unique_ptr<State>> prepare(const Scenario& scenario) {
   auto state = std::make_unique<State>();
   const std::vector<std::byte> schema(scenario.schema_bytes, std::byte{7});
-  auto run = JournalRun::start(state->disk, data_directory, state->owed.history, 1, small_journal, schema);
-  if (!run) return std::unexpected(run.error());
-  state->run = std::move(*run);
+  state->run =
+      LOCKSTEP_TRY(JournalRun::start(state->disk, data_directory, state->owed.history, 1, small_journal, schema));
   for (int i = 0; i < 10; ++i) state->run->poll();  // spare segments
   for (const std::uint32_t bytes : scenario.before)
     if (!state->run->append(batch_of(state->run->maker(), bytes)) || !state->run->settle())

@@ -6,11 +6,11 @@
 #include <algorithm>
 #include <cstring>
 
-#include "journal/repair/inspect.hpp"
 #include "journal/read/reader.hpp"
-#include "journal/write/recovery.hpp"
+#include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/testing/journal_run.hpp"
+#include "journal/write/recovery.hpp"
 
 namespace lockstep::faults {
 namespace {
@@ -53,7 +53,7 @@ Result<std::string> check_remedy(MemoryDisk& disk, const Owed& owed) {
     if (!started) return broken("a repaired journal is refused: " + started.error().message);
     if (started->position.index < owed.acknowledged)
       return broken(fmt::format("a repaired journal ends with batch {}, and nothing said", started->position.index));
-    if (auto read = read_all(disk, owed); !read) return std::unexpected(read.error());
+    LOCKSTEP_TRY(read_all(disk, owed));
     return std::string(", repaired");
   }
   if (const auto started = recover(disk, {.directory = data_directory, .seed = 93}); started)
@@ -71,7 +71,7 @@ Result<std::string> check_remedy(MemoryDisk& disk, const Owed& owed) {
 }
 
 Result<std::string> check_rejection(MemoryDisk& disk, const Owed& owed, const Error& rejection,
-                                  const std::vector<Finding>& findings, const MemoryDisk& before) {
+                                    const std::vector<Finding>& findings, const MemoryDisk& before) {
   if (!owed.may_reject) return broken("a restart after a mere crash was refused: " + rejection.message);
   if (rejection.message.find(data_directory) == std::string::npos)
     return broken("a refusal does not say which file: " + rejection.message);
@@ -81,10 +81,12 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Owed& owed, const Er
   const bool of_content = rejection.code == ErrorCode::corrupt || rejection.code == ErrorCode::ambiguous;
   if (of_content && !findings.empty()) {
     const auto info = inspect_journal(disk, data_directory, InspectDepth::blocks);
-    if (info && info->valid()) return broken("an inspection finds a journal sound that is refused: " + rejection.message);
+    if (info && info->valid())
+      return broken("an inspection finds a journal sound that is refused: " + rejection.message);
   }
   const auto again = recover(disk, {.directory = data_directory, .accept_tail = owed.accept_tail, .seed = 96});
-  if (again || again.error().message != rejection.message) return broken("a second start is not refused like the first");
+  if (again || again.error().message != rejection.message)
+    return broken("a second start is not refused like the first");
   const auto remedy = check_remedy(disk, owed);
   if (!remedy) return remedy;
   return verdict + *remedy;
@@ -103,9 +105,8 @@ Result<void> check_going_on(MemoryDisk& disk, Owed owed, std::uint64_t recovered
   const auto again = recover(disk, {.directory = data_directory, .seed = 94});
   if (!again) return broken("a journal that went on is refused: " + again.error().message);
   if (again->position.index != recovered + appended_afterwards) return broken("what was appended afterwards is gone");
-  const auto read = read_all(disk, owed);
-  if (!read) return std::unexpected(read.error());
-  if (*read != recovered + appended_afterwards) return broken("a reader ends elsewhere than the recovery");
+  const auto read = LOCKSTEP_TRY(read_all(disk, owed));
+  if (read != recovered + appended_afterwards) return broken("a reader ends elsewhere than the recovery");
   return {};
 }
 
@@ -150,18 +151,16 @@ Result<std::string> check_restart(MemoryDisk& disk, const Owed& owed) {
         fmt::format("{} batches were acknowledged, {} recovered, and nothing said", owed.acknowledged, position.index));
   if (position.index > owed.history.size() + owed.unknown_batches)
     return broken(fmt::format("{} batches were appended, {} recovered", owed.history.size(), position.index));
-  const auto read = read_all(disk, owed);
-  if (!read) return std::unexpected(read.error());
-  if (*read != position.index)
-    return broken(fmt::format("{} batches recovered, a reader gives {}", position.index, *read));
+  const auto read = LOCKSTEP_TRY(read_all(disk, owed));
+  if (read != position.index)
+    return broken(fmt::format("{} batches recovered, a reader gives {}", position.index, read));
   std::vector<Finding> second_findings;
   {
     const auto second = recover(disk, {.directory = data_directory, .seed = 98}, &second_findings);
     if (!second) return broken("the second start was refused: " + second.error().message);
     if (second->position != position) return broken("the second start recovered another history than the first");
   }
-  if (owed.thorough)
-    if (auto went = check_going_on(disk, owed, position.index); !went) return std::unexpected(went.error());
+  if (owed.thorough) LOCKSTEP_TRY(check_going_on(disk, owed, position.index));
   return verdict_of(findings, owed.accept_tail);
 }
 

@@ -12,8 +12,8 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "journal/write/recovery.hpp"
 #include "journal/testing/journal_run.hpp"
+#include "journal/write/recovery.hpp"
 #include "tests/faults/campaign.hpp"
 #include "tests/faults/invariants.hpp"
 
@@ -148,8 +148,7 @@ Result<std::string> Fate::run() {
       disk_ = disk_.copy();
     }
     if (!honest_ && chance(5)) rot();
-    if (!lied_)
-      if (const auto worn = restart_unreadable(); !worn) return worn;
+    if (!lied_) LOCKSTEP_TRY(restart_unreadable());
     Owed owed = owed_;
     owed.acknowledged = lied_ ? std::min(vouched_, owed_.acknowledged) : owed_.acknowledged;
     owed.may_reject = lied_;

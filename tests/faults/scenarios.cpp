@@ -10,9 +10,9 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/read/gaps.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/write/recovery.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/repair/skips.hpp"
+#include "journal/write/recovery.hpp"
 
 namespace lockstep::faults {
 namespace {
@@ -164,15 +164,13 @@ bool prepare_gap(Situation& at) {
 
 /// The batches of a hole, of the other copy.
 Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
-  auto reader = JournalReader::open(disk, other_copy, gap.before.index + 1);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, other_copy, gap.before.index + 1));
   std::vector<OwnedBatch> batches;
-  while (gap.lacks_batches() && reader->position().index < gap.last_index) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch) return broken("the other copy lacks a batch");
-    OwnedBatch owned{*(*batch)->header, AlignedBuffer((*batch)->payload.size())};
-    std::ranges::copy((*batch)->payload, owned.buffer.span().begin());
+  while (gap.lacks_batches() && reader.position().index < gap.last_index) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return broken("the other copy lacks a batch");
+    OwnedBatch owned{*batch->header, AlignedBuffer(batch->payload.size())};
+    std::ranges::copy(batch->payload, owned.buffer.span().begin());
     batches.push_back(std::move(owned));
   }
   return batches;
@@ -181,15 +179,12 @@ Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
 /// How many holes were filled.
 Result<int> fill_gaps(Disk& disk) {
   for (int filled = 0;; ++filled) {
-    const auto gaps = find_gaps(disk, data_directory);
-    if (!gaps) return std::unexpected(gaps.error());
-    if (gaps->empty()) return filled;
-    const auto batches = missing_batches(disk, gaps->front());
-    if (!batches) return std::unexpected(batches.error());
+    const auto gaps = LOCKSTEP_TRY(find_gaps(disk, data_directory));
+    if (gaps.empty()) return filled;
+    const auto batches = LOCKSTEP_TRY(missing_batches(disk, gaps.front()));
     std::vector<StoredBatch> views;
-    for (const OwnedBatch& batch : *batches) views.push_back({batch.view()});
-    const auto done = fill_gap(disk, data_directory, gaps->front(), views);
-    if (!done) return std::unexpected(done.error());
+    for (const OwnedBatch& batch : batches) views.push_back({batch.view()});
+    LOCKSTEP_TRY(fill_gap(disk, data_directory, gaps.front(), views));
   }
 }
 
@@ -235,10 +230,9 @@ Result<std::string> check_vote(const Situation& at, MemoryDisk& left) {
   // A start takes the copy that lags along; so what counts is what stands after it, and after another.
   auto verdict = check_restart(left, at.owed);
   if (!verdict) return verdict;
-  const auto state = look_at_hard_state(left, data_directory);
-  if (!state) return std::unexpected(state.error());
-  const bool voted = state->term == 7 && state->voted_for == 3;
-  const bool untouched = state->term == 0 && state->voted_for == 0;
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(left, data_directory));
+  const bool voted = state.term == 7 && state.voted_for == 3;
+  const bool untouched = state.term == 0 && state.voted_for == 0;
   if (at.done && !voted) return broken("a vote is forgotten");
   if (!voted && !untouched) return broken("half a vote is there");
   return verdict;

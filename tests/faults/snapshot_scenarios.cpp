@@ -60,12 +60,10 @@ void take_third_snapshot(Situation& at) {
 
 /// The batch of the snapshot that a start goes on from; 0 for none.
 Result<std::uint64_t> snapshot_to_start_from(MemoryDisk& left) {
-  if (auto removed = remove_half_made_snapshots(left, data_directory); !removed)
-    return std::unexpected(removed.error());
-  const auto choice = choose_snapshot(left, data_directory);
-  if (!choice) return std::unexpected(choice.error());
-  if (!choice->passed_over.empty()) return broken("a crash damaged a snapshot: " + choice->passed_over.front());
-  return choice->snapshot ? choice->snapshot->header().index : 0;
+  LOCKSTEP_TRY(remove_half_made_snapshots(left, data_directory));
+  const auto choice = LOCKSTEP_TRY(choose_snapshot(left, data_directory));
+  if (!choice.passed_over.empty()) return broken("a crash damaged a snapshot: " + choice.passed_over.front());
+  return choice.snapshot ? choice.snapshot->header().index : 0;
 }
 
 Result<std::string> check_snapshots(const Situation& at, MemoryDisk& left) {
@@ -73,16 +71,15 @@ Result<std::string> check_snapshots(const Situation& at, MemoryDisk& left) {
   owed.first_index = snapshot_batches[1] + 1;  // the third's hard state may be there, though nobody was told
   auto verdict = check_restart(left, owed);
   if (!verdict) return verdict;
-  const auto first = snapshot_to_start_from(left);
-  if (!first) return std::unexpected(first.error());
-  if (*first != snapshot_batches[1] && *first != snapshot_batches[2])
-    return broken(fmt::format("a start goes on from batch {}, and there was a snapshot of {}", *first, at.snapshot));
-  if (*first < at.snapshot) return broken(fmt::format("the snapshot of batch {} is gone", at.snapshot));
+  const auto first = LOCKSTEP_TRY(snapshot_to_start_from(left));
+  if (first != snapshot_batches[1] && first != snapshot_batches[2])
+    return broken(fmt::format("a start goes on from batch {}, and there was a snapshot of {}", first, at.snapshot));
+  if (first < at.snapshot) return broken(fmt::format("the snapshot of batch {} is gone", at.snapshot));
   const auto second = snapshot_to_start_from(left);
-  if (!second || *second != *first) return broken("a second start goes on from another snapshot");
+  if (!second || *second != first) return broken("a second start goes on from another snapshot");
   // The one before it is kept, and so is the journal behind that: should the newest rot, that one is taken.
-  if (*first != snapshot_batches[2]) return verdict;
-  left.flip_bit(data_directory + "/" + snapshot_name(*first), (disk_block_bytes + 100) * 8);
+  if (first != snapshot_batches[2]) return verdict;
+  left.flip_bit(data_directory + "/" + snapshot_name(first), (disk_block_bytes + 100) * 8);
   const auto previous = choose_snapshot(left, data_directory);
   if (!previous) return broken("without the newest snapshot there is no start: " + previous.error().message);
   if (!previous->snapshot || previous->snapshot->header().index != snapshot_batches[1])
@@ -158,9 +155,8 @@ Result<std::string> check_made(const Situation& at, MemoryDisk& left, std::uint6
   auto verdict = check_restart(left, owed);
   if (!verdict) return verdict;
   if (!whole) snapshot = 0;  // and none is left that does not belong to that
-  const auto from = snapshot_to_start_from(left);
-  if (!from) return std::unexpected(from.error());
-  if (*from != snapshot) return broken(fmt::format("a start goes on from batch {} instead of {}", *from, snapshot));
+  const auto from = LOCKSTEP_TRY(snapshot_to_start_from(left));
+  if (from != snapshot) return broken(fmt::format("a start goes on from batch {} instead of {}", from, snapshot));
   return verdict;
 }
 

@@ -14,8 +14,8 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/write/recovery.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "journal/write/recovery.hpp"
 #include "runtime/core/genesis.hpp"
 
 namespace {

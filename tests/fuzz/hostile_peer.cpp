@@ -10,10 +10,10 @@
 
 #include "base/assert.hpp"
 #include "journal/format/batch.hpp"
-#include "runtime/testing/fake_network.hpp"
 #include "runtime/cluster/log_entry.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::testing {
 namespace {

@@ -25,7 +25,8 @@ inline std::uint64_t reopen_who_wants(SimulatedMembers& members, TestClients& te
 /// the members.
 inline void check_in_peace(SimulatedMembers& members, TestClients& test_clients) {
   ClusterOracle& oracle = members.oracle();
-  if (!members.wait([&] { return reopen_who_wants(members, test_clients), test_clients.finish(), test_clients.all_replied(); }))
+  if (!members.wait(
+          [&] { return reopen_who_wants(members, test_clients), test_clients.finish(), test_clients.all_replied(); }))
     return oracle.complain(promise::convergence, "requests are not answered");
   if (!members.wait([&] { return reopen_who_wants(members, test_clients), members.are_level(); }))
     return oracle.complain(promise::convergence, "not every member has executed all there is");

@@ -60,7 +60,8 @@ struct Mutant {
 };
 
 Mutant of_engine(std::string_view name, Invariants breaks, Scenario scenario = campaign) {
-  return {.name = name, .breaks = std::move(breaks), .engine = {.wrap = engine_mutant(name).wrap}, .scenario = scenario};
+  return {
+      .name = name, .breaks = std::move(breaks), .engine = {.wrap = engine_mutant(name).wrap}, .scenario = scenario};
 }
 Mutant of_node(std::string_view name, bool ProductSeams::* seam, Invariants breaks, Scenario scenario = campaign) {
   return {.name = name, .breaks = std::move(breaks), .seam = seam, .scenario = scenario};
@@ -73,8 +74,8 @@ Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, In
 }
 
 /// Two members that differ in what is committed may be seen as such, or trip over it first.
-const Invariants two_journals{promise::same_journal,  promise::one_leader,   promise::one_vote,
-                             promise::equal_states, promise::members_live, promise::members_start};
+const Invariants two_journals{promise::same_journal, promise::one_leader,   promise::one_vote,
+                              promise::equal_states, promise::members_live, promise::members_start};
 
 std::vector<Mutant> mutants() {
   using consensus::RaftRules;

@@ -67,8 +67,8 @@ class ClusterOracle {
     const auto [known, first] = history_.emplace(index, entry);
     if (known->second != entry)
       return complain(promise::same_journal, fmt::format("node {} has another entry than others committed at {}: of "
-                                                        "term {}, not {}",
-                                                        node, index, entry.term, known->second.term));
+                                                         "term {}, not {}",
+                                                         node, index, entry.term, known->second.term));
     if (!first || entry.kind != consensus::EntryKind::batch) return;
     const consensus::Descriptor& batch = entry.descriptor;
     if (batch.first_stamp_ns < last_stamp_ns_ || batch.last_stamp_ns < batch.first_stamp_ns)

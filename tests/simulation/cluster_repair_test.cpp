@@ -35,7 +35,8 @@ struct Scene {
 
   void work(std::uint64_t replies) {
     const std::uint64_t before = test_clients.replied();
-    REQUIRE_MESSAGE(wait([&] { return test_clients.act(), test_clients.replied() > before + replies; }), members.describe());
+    REQUIRE_MESSAGE(wait([&] { return test_clients.act(), test_clients.replied() > before + replies; }),
+                    members.describe());
   }
   template <class Condition>
   bool wait(Condition holds) {
@@ -410,7 +411,8 @@ TEST_CASE("the snapshot that takes a damaged journal's place may be the one that
     return state_of(1).oldest_segment_id > 1 && state_of(0).snapshot_index == state_of(1).snapshot_index &&
            state_of(1).snapshot_index == state_of(2).snapshot_index;
   };
-  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_the_same(); }, 200'000'000'000), members.describe());
+  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_the_same(); }, 200'000'000'000),
+                  members.describe());
   test_clients.member_dies(1);
   members.kill(1);
   MemoryDisk disk = members.disk_of(1).copy();

@@ -31,7 +31,8 @@ inline std::optional<std::uint32_t> set_to_work(SimulatedMembers& members, TestC
 /// batches are thereby to be taken back, hears of its first one. What was on its way becomes durable, and so many calls
 /// behind it; then power goes: if the second took anything for acknowledged that is not on the first one's disk, it has
 /// never been anywhere but with itself.
-inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, TestClients& test_clients, std::uint64_t seed) {
+inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, TestClients& test_clients,
+                                                  std::uint64_t seed) {
   const auto first = set_to_work(members, test_clients);
   if (!first) return members.oracle().complain(promise::convergence, "nobody leads");
   members.at(*first).disk().hold_files(".jnl");
@@ -95,6 +96,6 @@ inline void leaders_are_cut_off(SimulatedMembers& members, TestClients& test_cli
   }
 }
 
-}  // namespace courses
+}  // namespace scenarios
 
 }  // namespace lockstep::testing

@@ -6,8 +6,8 @@
 
 #include "bank.hpp"
 #include "journal/format/hard_state.hpp"
-#include "runtime/executor/crash_markers.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/executor/crash_markers.hpp"
 #include "server/unfence.hpp"
 #include "tests/simulation/biased_branch.hpp"
 #include "tests/simulation/cluster_checks.hpp"
@@ -40,7 +40,8 @@ struct BiasedCluster {
 
   template <class Condition>
   bool wait(Condition holds) {
-    return members.wait([&] { return reopen_who_wants(members, test_clients), test_clients.act(), holds(); }, 60'000'000'000);
+    return members.wait([&] { return reopen_who_wants(members, test_clients), test_clients.act(), holds(); },
+                        60'000'000'000);
   }
   /// So many requests more are answered.
   bool serves(std::uint64_t requests) {

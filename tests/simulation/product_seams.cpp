@@ -5,11 +5,11 @@
 
 #include <string>
 
-#include "runtime/sequencer/sequencer.hpp"
-#include "runtime/executor/session_table.hpp"
 #include "runtime/cluster/divergence/checkpoint_agreement.hpp"
 #include "runtime/cluster/read_index.hpp"
 #include "runtime/cluster/stored_log.hpp"
+#include "runtime/executor/session_table.hpp"
+#include "runtime/sequencer/sequencer.hpp"
 
 namespace lockstep::testing {
 
@@ -38,7 +38,7 @@ SessionTable::Admission real_admit(SessionTable*, std::uint64_t, std::uint64_t, 
                                    std::int64_t) asm("__real__ZN8lockstep12SessionTable5admitEmmjl");
 JournalPosition real_position_after(const BatchHeader&) asm("__real__ZN8lockstep14position_afterERKNS_11BatchHeaderE");
 void real_rewind_to(Sequencer*,
-                  const JournalPosition&) asm("__real__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
+                    const JournalPosition&) asm("__real__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
 
 MadeEngine wrapped_make_raft_engine(const consensus::RaftOptions& given) asm(
     "__wrap__ZN8lockstep9consensus16make_raft_engineERKNS0_11RaftOptionsE");
@@ -101,8 +101,8 @@ JournalPosition wrapped_position_after(const BatchHeader& batch) {
   return position;
 }
 
-void wrapped_rewind_to(Sequencer* self,
-                     const JournalPosition& end) asm("__wrap__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
+void wrapped_rewind_to(Sequencer* self, const JournalPosition& end) asm(
+    "__wrap__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
 void wrapped_rewind_to(Sequencer* self, const JournalPosition& end) {
   if (!product_seams().takes_nothing_back) real_rewind_to(self, end);
 }

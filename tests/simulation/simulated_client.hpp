@@ -203,7 +203,7 @@ class SimulatedClient {
   std::uint64_t secret_ = 0;
   std::uint64_t first_ = 1;  ///< of the session in hand
   std::uint64_t next_ = 1;
-  std::set<std::uint64_t> outstanding_;              ///< numbers
+  std::set<std::uint64_t> outstanding_;             ///< numbers
   std::map<std::uint64_t, std::int64_t> replies_;   ///< by number
   std::map<std::int64_t, std::uint64_t> balances_;  ///< of answers
   std::uint64_t unknown_ = 0;

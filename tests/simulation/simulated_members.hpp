@@ -23,8 +23,8 @@
 #include "base/assert.hpp"
 #include "consensus/testing/engine_mutants.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/repair/inspect.hpp"
 #include "journal/read/reader.hpp"
+#include "journal/repair/inspect.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 #include "tests/simulation/cluster_oracle.hpp"
 #include "tests/simulation/member_clock.hpp"
@@ -194,7 +194,8 @@ class SimulatedMembers {
         at(i).disk().complete_only(random_() % 8 == 0 ? 1 + random_() % 3 : 0);
     for (std::uint32_t i = 0; i < size(); ++i)
       for (std::uint64_t iterations = random_() % 3;
-           iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns(); --iterations)
+           iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns();
+           --iterations)
         turn(i);
     clock_.advance(static_cast<std::int64_t>(20'000 + random_() % 200'000));
   }

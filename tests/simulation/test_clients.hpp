@@ -22,7 +22,7 @@ namespace lockstep::testing {
 class TestClients {
  public:
   TestClients(SimulatedMembers& members, std::uint64_t depositors, std::uint64_t seed, std::uint64_t register_users = 0,
-            std::uint64_t register_readers = 0)
+              std::uint64_t register_readers = 0)
       : members_(members) {
     for (std::uint64_t i = 0; i < depositors; ++i)
       depositors_.push_back(clients_.emplace_back(std::make_unique<SimulatedClient>(100 + i, seed * 10 + i)).get());

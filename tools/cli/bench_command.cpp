@@ -4,9 +4,9 @@
 #include <cstdio>
 #include <memory>
 
+#include "server/admin/admin_server.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/progress.hpp"
-#include "server/admin/admin_server.hpp"
 #include "tools/load/load_report.hpp"
 
 namespace lockstep {

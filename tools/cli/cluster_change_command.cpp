@@ -5,9 +5,9 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "server/admin/admin_server.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "server/admin/admin_server.hpp"
 
 namespace lockstep {
 namespace {
@@ -39,13 +39,12 @@ Result<Reply> read_reply(const std::string& admin, const Result<std::string>& bo
 
 /// One member's word, once it has one.
 Result<Reply> ask(const std::string& admin, const std::string& path, Clock::time_point until) {
-  const auto at = parse_admin_address(admin);
-  if (!at) return std::unexpected(at.error());
-  auto reply = read_reply(admin, admin_post(*at, path, reply_timeout_ms));
+  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && Clock::now() < until) {
     const json change = reply->page["change"];
     std::this_thread::sleep_for(ask_again_after);
-    reply = read_reply(admin, admin_get(*at, "/cluster", reply_timeout_ms));
+    reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
     if (reply && reply->page["change"] != change)
       return fail(ErrorCode::incomplete,
                   fmt::format("{}: another change has been asked for since; see 'cluster status'", admin));

@@ -5,10 +5,10 @@
 #include <array>
 #include <nlohmann/json.hpp>
 
+#include "base/decimal.hpp"
 #include "tools/cli/cluster_status.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "base/decimal.hpp"
 
 namespace lockstep {
 namespace {

@@ -178,11 +178,9 @@ void judge(ClusterPicture& picture) {
 }
 
 Result<ClusterRow> ask_member(const std::string& admin, int timeout_ms) {
-  const auto at = parse_admin_address(admin);
-  if (!at) return std::unexpected(at.error());
-  const auto body = admin_get(*at, "/status", timeout_ms);
-  if (!body) return std::unexpected(body.error());
-  return read_cluster_row(admin, *body);
+  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  const auto body = LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms));
+  return read_cluster_row(admin, body);
 }
 
 /// Who seems to have less on its disk than the leader was told may only have answered earlier, and is asked again.

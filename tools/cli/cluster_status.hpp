@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
-#include "tools/cli/exit_code.hpp"
 #include "replay/hash_compare.hpp"
+#include "tools/cli/exit_code.hpp"
 
 namespace lockstep {
 
@@ -53,7 +53,7 @@ struct ClusterPicture {
   std::uint64_t leader = 0;      ///< 0: nobody that answers leads
   std::size_t voters = 0;
   std::size_t replying = 0;  ///< of the voters
-  HashVerdict roots;          ///< of those that answer
+  HashVerdict roots;         ///< of those that answer
   ExitCode verdict = ExitCode::incomplete;
   std::string reason;  ///< of a verdict that is not `equal`
 };

@@ -114,8 +114,7 @@ TEST_CASE("one voter of three is no majority, and a learner does not count as a 
 }
 
 TEST_CASE("one voter asked at two addresses is one voter") {
-  CHECK(make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).replying ==
-        1);
+  CHECK(make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).replying == 1);
 }
 
 TEST_CASE("members without a leader are not well") {

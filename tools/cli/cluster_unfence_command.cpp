@@ -4,9 +4,9 @@
 #include <nlohmann/json.hpp>
 
 #include "journal/disk/posix_disk.hpp"
+#include "server/unfence.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "server/unfence.hpp"
 
 namespace lockstep {
 

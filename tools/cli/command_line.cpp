@@ -338,7 +338,8 @@ void add_cluster_changes(CLI::App& cluster, Action& action) {
 
 void add_force_reconfigure(CLI::App& cluster, Action& action) {
   auto* sub = cluster.add_subcommand(
-      "force-reconfigure", "when a majority is lost for good: make one stopped member the only one, with what its own log has");
+      "force-reconfigure",
+      "when a majority is lost for good: make one stopped member the only one, with what its own log has");
   auto options = std::make_shared<ForceReconfigureOptions>();
   sub->add_option("--data", options->data, "data directory of the stopped member")->required();
   sub->add_option("--address", options->address, "HOST:PORT where other members will reach it, if it has moved");

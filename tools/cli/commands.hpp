@@ -12,8 +12,8 @@
 #include "base/error.hpp"
 #include "lockstep/application.hpp"
 #include "lockstep/run.hpp"
-#include "tools/cli/exit_code.hpp"
 #include "server/config.hpp"
+#include "tools/cli/exit_code.hpp"
 #include "tools/load/load.hpp"
 
 namespace lockstep {

@@ -8,10 +8,10 @@
 #include <utility>
 #include <vector>
 
-#include "tools/cli/commands.hpp"
-#include "tools/cli/output.hpp"
-#include "tools/cli/doctor/host_report.hpp"
 #include "runtime/io/io_caps.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/doctor/host_report.hpp"
+#include "tools/cli/output.hpp"
 
 namespace lockstep {
 

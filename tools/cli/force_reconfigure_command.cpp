@@ -7,9 +7,9 @@
 #include "base/clock.hpp"
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "runtime/cluster/membership/force_reconfigure.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "runtime/cluster/membership/force_reconfigure.hpp"
 
 namespace lockstep {
 
@@ -17,11 +17,11 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   PosixDisk disk;
   std::vector<Finding> findings;
   const auto reconfigured = cluster::force_reconfigure(disk,
-                                       {.directory = options.data,
-                                        .address = options.address,
-                                        .accept_tail = options.accept_tail,
-                                        .now_ns = SystemClock().real_ns()},
-                                       &findings);
+                                                       {.directory = options.data,
+                                                        .address = options.address,
+                                                        .accept_tail = options.accept_tail,
+                                                        .now_ns = SystemClock().real_ns()},
+                                                       &findings);
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (!reconfigured) return report(reconfigured.error());
   if (options.json) {

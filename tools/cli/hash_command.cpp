@@ -7,20 +7,20 @@
 #include <nlohmann/json.hpp>
 #include <system_error>
 
+#include "base/decimal.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "tools/cli/commands.hpp"
 #include "replay/hash_compare.hpp"
-#include "tools/cli/output.hpp"
-#include "server/admin/admin_server.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
-#include "runtime/core/genesis.hpp"
 #include "replay/hash_page.hpp"
 #include "replay/replay.hpp"
-#include "base/decimal.hpp"
+#include "runtime/core/genesis.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "server/admin/admin_server.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
@@ -44,9 +44,8 @@ HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const H
 }
 
 Result<HashLogContent> recorded_in(Disk& disk, const std::string& directory, const HardState& state) {
-  const auto there = has_hash_log(disk, directory);
-  if (!there) return std::unexpected(there.error());
-  if (!*there)
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!there)
     return fail(ErrorCode::incomplete,
                 fmt::format("{} has no {}, where a node records what its history came to; starting a node on it, or on "
                             "a copy, derives it again",
@@ -54,8 +53,7 @@ Result<HashLogContent> recorded_in(Disk& disk, const std::string& directory, con
   auto content = read_hash_log(disk, directory);
   if (!content) return content;
   const std::string path = fmt::format("{}/{}", directory, hash_log_name);
-  if (auto own = check_owner(content->header, path, state.cluster_id, state.replica_id); !own)
-    return std::unexpected(own.error());
+  LOCKSTEP_TRY(check_owner(content->header, path, state.cluster_id, state.replica_id));
   return content;
 }
 
@@ -91,9 +89,8 @@ HashSide side_of_directory(const std::string& directory) {
 }
 
 Result<HashPage> page_of_node(const io::Endpoint& admin, int timeout_ms) {
-  const auto body = admin_get(admin, "/hash", timeout_ms);
-  if (!body) return std::unexpected(body.error());
-  return parse_hash_page(*body);
+  const auto body = LOCKSTEP_TRY(admin_get(admin, "/hash", timeout_ms));
+  return parse_hash_page(body);
 }
 
 HashSide side_of_node(const std::string& name, const io::Endpoint& admin, int timeout_ms) {

@@ -3,12 +3,12 @@
 
 #include <nlohmann/json.hpp>
 
-#include "journal/repair/inspect.hpp"
+#include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/repair/inspect.hpp"
+#include "replay/record_printer.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "replay/record_printer.hpp"
-#include "base/decimal.hpp"
 
 namespace lockstep {
 namespace {

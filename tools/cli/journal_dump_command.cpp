@@ -4,13 +4,13 @@
 #include <algorithm>
 #include <cstdio>
 
-#include "journal/repair/inspect.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
-#include "tools/cli/commands.hpp"
+#include "journal/repair/inspect.hpp"
 #include "replay/journal_range.hpp"
-#include "tools/cli/output.hpp"
 #include "replay/record_printer.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
 
 namespace lockstep {
@@ -79,9 +79,8 @@ class PastCorruption {
       corrupt_ = true;
       if (lost_from_ == 0) lost_from_ = reader_.position().seq + 1;
       fmt::print(stderr, "lockstep: {}\n", batch.error().message);
-      const auto passed = reader_.skip_corruption();
-      if (!passed) return std::unexpected(passed.error());
-      if (*passed) continue;
+      const auto passed = LOCKSTEP_TRY(reader_.skip_corruption());
+      if (passed) continue;
       say_what_is_lost(nullptr);
       return std::nullopt;
     }
@@ -106,18 +105,16 @@ class PastCorruption {
 
 /// The last seq that can be read, behind damage too; what a dump says of the damage is not said twice.
 Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
-  auto reader = JournalReader::open(disk, data, 0);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, 0));
   std::uint64_t last = 0;
   for (;;) {
-    const auto batch = reader->next();
+    const auto batch = reader.next();
     if (batch && !*batch) return last;
     if (batch) last = (*batch)->header->first_seq + (*batch)->header->record_count - 1;
     if (batch) continue;
     if (batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
-    const auto passed = reader->skip_corruption();
-    if (!passed) return std::unexpected(passed.error());
-    if (!*passed) return last;
+    const auto passed = LOCKSTEP_TRY(reader.skip_corruption());
+    if (!passed) return last;
   }
 }
 
@@ -125,22 +122,18 @@ Result<ExitCode> dump(const JournalOptionsCli& options) {
   constexpr std::uint64_t far_away = UINT64_MAX / 2;  // where `end` is, when nothing counts from it
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
-  const auto last_seq = counts_from_end ? last_readable_seq(disk, options.data) : far_away;
-  if (!last_seq) return std::unexpected(last_seq.error());
-  const auto range = parse_seq_range(options.range, *last_seq);
-  if (!range) return std::unexpected(range.error());
-  auto reader = JournalReader::open(disk, options.data, 0);
-  if (!reader) return std::unexpected(reader.error());
-  RecordLines lines(options, *range);
-  PastCorruption batches(*reader);
+  const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : far_away);
+  const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, 0));
+  RecordLines lines(options, range);
+  PastCorruption batches(reader);
   for (;;) {
-    const auto batch = batches.next();
-    if (!batch) return std::unexpected(batch.error());
-    if (!*batch || !lines.print(*reader, **batch)) break;
+    const auto batch = LOCKSTEP_TRY(batches.next());
+    if (!batch || !lines.print(reader, *batch)) break;
   }
-  if (reader->tail()) fmt::print(stderr, "note: {}\n", describe(*reader->tail()));
+  if (reader.tail()) fmt::print(stderr, "note: {}\n", describe(*reader.tail()));
   if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
-  if (const auto asked = lines.check_asked(options); !asked) return std::unexpected(asked.error());
+  LOCKSTEP_TRY(lines.check_asked(options));
   return ExitCode::equal;
 }
 
@@ -149,24 +142,19 @@ Result<ExitCode> follow(const JournalOptionsCli& options) {
   constexpr int batches_between_looks = 256;
   const StopSignals signals;
   PosixDisk disk;
-  const auto info = inspect_journal(disk, options.data, InspectDepth::blocks);
-  if (!info) return std::unexpected(info.error());
-  const std::uint64_t last = std::min(options.last, info->last.seq);
-  const std::uint64_t behind = info->last.index + 1;
+  const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
+  const std::uint64_t last = std::min(options.last, info.last.seq);
+  const std::uint64_t behind = info.last.index + 1;
   // A batch holds a message or more, but for ticks: what is shown may then be fewer.
-  const std::uint64_t from = std::max(info->first_index, behind - std::min(last, behind - 1));
-  auto reader = JournalReader::open(disk, options.data, from);
-  if (!reader) return std::unexpected(reader.error());
-  RecordLines lines(options, {.first = info->last.seq - last + 1, .last = UINT64_MAX});
+  const std::uint64_t from = std::max(info.first_index, behind - std::min(last, behind - 1));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
+  RecordLines lines(options, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
   for (int printed = 1;; ++printed) {
-    const auto batch = reader->next();
-    if (!batch) return std::unexpected(batch.error());
-    const bool at_end = !*batch;
-    if (!at_end && !lines.print(*reader, **batch)) break;
-    if (!at_end)
-      if (const auto type = lines.check_type(); !type) return std::unexpected(type.error());
-    if (at_end)
-      if (const auto taken = flush_stdout(); !taken) return std::unexpected(taken.error());
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    const bool at_end = !batch;
+    if (!at_end && !lines.print(reader, *batch)) break;
+    if (!at_end) LOCKSTEP_TRY(lines.check_type());
+    if (at_end) LOCKSTEP_TRY(flush_stdout());
     if ((at_end || printed % batches_between_looks == 0) && signals.wait(at_end ? look_every_ms : 0)) break;
   }
   return lines.corrupt() ? ExitCode::corrupt : ExitCode::equal;

@@ -4,15 +4,15 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "base/decimal.hpp"
+#include "journal/disk/posix_disk.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
-#include "journal/disk/posix_disk.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/repair/slice.hpp"
-#include "tools/cli/commands.hpp"
 #include "replay/journal_range.hpp"
+#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "base/decimal.hpp"
 
 namespace lockstep {
 namespace {
@@ -33,12 +33,10 @@ struct Repaired {
 
 Result<Repaired> repair(const JournalRepairOptions& options) {
   PosixDisk disk;
-  auto report = repair_journal(disk, options.data, options.accept_tail);
-  if (!report) return std::unexpected(report.error());
-  auto info = inspect_journal(disk, options.data, InspectDepth::state);
-  if (!info) return std::unexpected(info.error());
-  const bool valid = info->valid();
-  return Repaired{std::move(*report), std::move(info->findings), valid};
+  auto report = LOCKSTEP_TRY(repair_journal(disk, options.data, options.accept_tail));
+  auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::state));
+  const bool valid = info.valid();
+  return Repaired{std::move(report), std::move(info.findings), valid};
 }
 
 void print_json(const JournalRepairOptions& options, const Repaired& repaired) {
@@ -77,18 +75,16 @@ Result<Slice> cut(const JournalCutOptions& options) {
   PosixDisk disk;
   std::uint64_t last_seq = 0;
   if (options.range.find('-') != std::string::npos || options.range.find("end") != std::string::npos) {
-    const auto info = inspect_journal(disk, options.from, InspectDepth::blocks);
-    if (!info) return std::unexpected(info.error());
-    last_seq = info->last.seq;
+    const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.from, InspectDepth::blocks));
+    last_seq = info.last.seq;
   }
-  const auto range = parse_seq_range(options.range, last_seq);
-  if (!range) return std::unexpected(range.error());
+  const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   auto slice = cut_slice(disk, {.from = options.from,
                                 .to = options.to,
-                                .first_seq = range->first,
-                                .last_seq = range->last,
+                                .first_seq = range.first,
+                                .last_seq = range.last,
                                 .with_snapshot = options.with_snapshot});
-  if (slice && !options.range.empty() && slice->last.seq < range->last)
+  if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, within the range {}: the slice ends there\n", slice->last.seq,
                options.range);
   return slice;

@@ -9,8 +9,8 @@
 #include <cstdio>
 #include <nlohmann/json.hpp>
 
-#include "base/system_error.hpp"
 #include "base/json_text.hpp"
+#include "base/system_error.hpp"
 
 namespace lockstep {
 

@@ -64,5 +64,4 @@ void Progress::finish() {
   std::fflush(stderr);
 }
 
-
 }  // namespace lockstep

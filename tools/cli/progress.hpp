@@ -33,5 +33,4 @@ class Progress {
   std::int64_t next_draw_ns_;
 };
 
-
 }  // namespace lockstep

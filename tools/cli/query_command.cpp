@@ -8,10 +8,10 @@
 
 #include "base/decimal.hpp"
 #include "lockstep/client.hpp"
-#include "tools/cli/commands.hpp"
 #include "replay/message_decoder.hpp"
-#include "tools/cli/output.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
@@ -22,9 +22,8 @@ Result<ClientOptions> client_options(const QueryOptions& options) {
   made.connect_timeout = std::min(made.connect_timeout, made.request_timeout);
   std::stringstream list(options.connect);
   for (std::string address; std::getline(list, address, ',');) {
-    const auto at = parse_endpoint(address);
-    if (!at) return std::unexpected(at.error());
-    made.others.push_back({at->host, at->port});
+    const auto at = LOCKSTEP_TRY(parse_endpoint(address));
+    made.others.push_back({at.host, at.port});
   }
   if (made.others.empty()) return fail(ErrorCode::usage, "--connect names no address; write HOST:PORT[,HOST:PORT...]");
   made.host = made.others.front().host;
@@ -78,35 +77,30 @@ Error error_of(const ClientError& error, const QueryOptions& options) {
 }
 
 Result<void> ask(const Application& application, const QueryOptions& options) {
-  const auto at = client_options(options);
-  if (!at) return std::unexpected(at.error());
-  const auto target = target_of(application, options);
-  if (!target) return std::unexpected(target.error());
-  const auto schema = MessageDecoder::from_schema(application.schema());
-  if (!schema) return std::unexpected(schema.error());
-  if (schema->name(target->message_type).empty())
+  const auto at = LOCKSTEP_TRY(client_options(options));
+  const auto target = LOCKSTEP_TRY(target_of(application, options));
+  const auto schema = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
+  if (schema.name(target.message_type).empty())
     return fail(ErrorCode::usage, fmt::format("this program has no schema of {}, and so cannot make it from JSON; give "
                                               "the actor a `using Schema` (docs/guides/first-application.md)",
                                               options.message));
-  const auto payload = schema->encode(target->message_type, options.fields);
-  if (!payload) return std::unexpected(payload.error());
+  const auto payload = LOCKSTEP_TRY(schema.encode(target.message_type, options.fields));
 
-  auto client = Client::connect(*at);
+  auto client = Client::connect(at);
   if (!client) return std::unexpected(error_of(client.error(), options));
-  const auto number = client->send_encoded(wire::FrameKind::query, target->actor, target->message_type, *payload,
+  const auto number = client->send_encoded(wire::FrameKind::query, target.actor, target.message_type, payload,
                                            options.stale ? wire::flag_stale : std::uint8_t{0});
   if (!number) return std::unexpected(error_of(number.error(), options));
   const auto reply = client->collect(*number);
   if (!reply) return std::unexpected(error_of(reply.error(), options));
 
-  const std::string name = reply->is_empty() ? "" : schema->name(reply->message_type());
+  const std::string name = reply->is_empty() ? "" : schema.name(reply->message_type());
   const auto fields =
-      reply->is_empty() ? std::string("null") : schema->json(reply->message_type(), reply->payload());
-  if (!fields) return std::unexpected(fields.error());
+      LOCKSTEP_TRY(reply->is_empty() ? std::string("null") : schema.json(reply->message_type(), reply->payload()));
   if (options.json)
-    print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(*fields)}});
+    print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(fields)}});
   else
-    fmt::print("{}\n", reply->is_empty() ? "no answer" : fmt::format("{} {}", name, *fields));
+    fmt::print("{}\n", reply->is_empty() ? "no answer" : fmt::format("{} {}", name, fields));
   return {};
 }
 

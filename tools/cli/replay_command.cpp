@@ -5,18 +5,18 @@
 #include <nlohmann/json.hpp>
 
 #include "base/clock.hpp"
-#include "journal/format/hash_log.hpp"
+#include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
-#include "tools/cli/commands.hpp"
-#include "tools/cli/output.hpp"
-#include "tools/cli/progress.hpp"
-#include "runtime/storage/checkpoint_agent.hpp"
+#include "replay/recorded_roots.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "runtime/log/actor_log.hpp"
-#include "replay/recorded_roots.hpp"
-#include "base/decimal.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
@@ -43,19 +43,18 @@ struct Measure {
 
 /// With `stop_before_seq`, damage of what is not executed is only named.
 Result<Measure> measure(PosixDisk& disk, const std::string& data, std::uint64_t from, std::uint64_t stop_before_seq) {
-  auto reader = JournalReader::open(disk, data, from);
-  if (!reader) return std::unexpected(reader.error());
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, from));
   Measure measured;
   for (;;) {
-    const auto batch = reader->next();
-    const bool enough = stop_before_seq != 0 && reader->position().seq + 1 >= stop_before_seq;
+    const auto batch = reader.next();
+    const bool enough = stop_before_seq != 0 && reader.position().seq + 1 >= stop_before_seq;
     if (!batch && enough && batch.error().code == ErrorCode::corrupt) measured.corruption_after = batch.error();
     if (!batch && !measured.corruption_after) return std::unexpected(batch.error());
     if (!batch || !*batch) break;
     measured.has_skips = measured.has_skips || is_skip(**batch);
     measured.largest_bytes = std::max(measured.largest_bytes, (*batch)->header->payload_bytes);
   }
-  measured.last_seq = reader->position().seq;
+  measured.last_seq = reader.position().seq;
   return measured;
 }
 
@@ -68,14 +67,11 @@ struct Recorded {
 
 /// Without a hash log, or with one that cannot be read at all, there is only nothing to compare with.
 Result<Recorded> recorded_by_live_run(PosixDisk& disk, const std::string& data) {
-  const auto state = look_at_hard_state(disk, data);
-  if (!state) return std::unexpected(state.error());
-  const auto there = has_hash_log(disk, data);
-  if (!there) return std::unexpected(there.error());
-  if (!*there) return Recorded{};
-  const auto root = last_durable_root(disk, data, state->cluster_id, state->replica_id);
-  if (!root) return std::unexpected(root.error());
-  const std::uint64_t durable_index = *root ? (*root)->index : 0;
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, data));
+  const auto there = LOCKSTEP_TRY(has_hash_log(disk, data));
+  if (!there) return Recorded{};
+  const auto root = LOCKSTEP_TRY(last_durable_root(disk, data, state.cluster_id, state.replica_id));
+  const std::uint64_t durable_index = root ? root->index : 0;
   auto content = read_hash_log(disk, data);
   const bool tells_nothing = !content && (content.error().code == ErrorCode::corrupt ||  //
                                           content.error().code == ErrorCode::incomplete);
@@ -83,8 +79,7 @@ Result<Recorded> recorded_by_live_run(PosixDisk& disk, const std::string& data) 
     return Recorded{.content = {}, .unreadable = content.error().message, .durable_index = durable_index};
   if (!content) return std::unexpected(content.error());
   const std::string path = fmt::format("{}/{}", data, hash_log_name);
-  if (auto own = check_owner(content->header, path, state->cluster_id, state->replica_id); !own)
-    return std::unexpected(own.error());
+  LOCKSTEP_TRY(check_owner(content->header, path, state.cluster_id, state.replica_id));
   std::string unreadable = describe_torn(*content, data);
   return Recorded{std::move(*content), std::move(unreadable), durable_index};
 }
@@ -121,48 +116,39 @@ Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& opt
 
 Result<Replayed> replay(const Application& application, const ReplayCommandOptions& options) {
   PosixDisk disk;
-  auto start = find_replay_start(disk, options.data, StartFrom::earliest);
-  if (!start) return std::unexpected(start.error());
-  const std::optional<Genesis>& genesis = start->genesis;
+  auto start = LOCKSTEP_TRY(find_replay_start(disk, options.data, StartFrom::earliest));
+  const std::optional<Genesis>& genesis = start.genesis;
   if (!genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", options.data));
   if (genesis->application != application.digest())
     return fail(ErrorCode::incompatible,
                 fmt::format("{}: written by other actors than this program has (application {:016x}, here {:016x}); "
                             "replay it with the program that wrote it",
                             options.data, genesis->application, application.digest()));
-  const auto measured = measure(disk, options.data, start->position.index + 1, options.stop_before_seq);
-  if (!measured) return std::unexpected(measured.error());
-  if (measured->corruption_after)
-    fmt::print(stderr, "note: what is executed is sound, but behind it: {}\n", measured->corruption_after->message);
-  const auto live = recorded_by_live_run(disk, options.data);
-  if (!live) return std::unexpected(live.error());
-  RecordedRoots recorded(live->content);
-  if (options.stop_before_seq != 0 && options.stop_before_seq <= start->position.seq)
+  const auto measured = LOCKSTEP_TRY(measure(disk, options.data, start.position.index + 1, options.stop_before_seq));
+  if (measured.corruption_after)
+    fmt::print(stderr, "note: what is executed is sound, but behind it: {}\n", measured.corruption_after->message);
+  const auto live = LOCKSTEP_TRY(recorded_by_live_run(disk, options.data));
+  RecordedRoots recorded(live.content);
+  if (options.stop_before_seq != 0 && options.stop_before_seq <= start.position.seq)
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: the history begins behind seq {}, with the snapshot of batch {}", options.data,
-                            start->position.seq, start->position.index));
-  auto reader = JournalReader::open(disk, options.data, start->position.index + 1);
-  if (!reader) return std::unexpected(reader.error());
+                            start.position.seq, start.position.index));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, start.position.index + 1));
 
-  auto skips = read_skips(disk, options.data, measured->has_skips);
-  if (!skips) return std::unexpected(skips.error());
-  auto execution = start->execution(
-      application, *genesis,
-      {.executors = options.executors,
-       .slabs = 16,
-       .max_batch_bytes = std::max<std::uint32_t>(4096, (measured->largest_bytes + 4095) / 4096 * 4096),
-       .skips = std::move(*skips)});
-  if (!execution) return std::unexpected(execution.error());
-  auto actor_log = open_actor_log(options, **execution);
-  if (!actor_log) return std::unexpected(actor_log.error());
-  if (start->snapshot)
-    if (auto equal = recorded.begin_at(checkpoint_of(start->snapshot->header())); !equal)
-      return std::unexpected(equal.error());
+  auto skips = LOCKSTEP_TRY(read_skips(disk, options.data, measured.has_skips));
+  auto execution = LOCKSTEP_TRY(
+      start.execution(application, *genesis,
+                      {.executors = options.executors,
+                       .slabs = 16,
+                       .max_batch_bytes = std::max<std::uint32_t>(4096, (measured.largest_bytes + 4095) / 4096 * 4096),
+                       .skips = std::move(skips)}));
+  auto actor_log = LOCKSTEP_TRY(open_actor_log(options, *execution));
+  if (start.snapshot) LOCKSTEP_TRY(recorded.begin_at(checkpoint_of(start.snapshot->header())));
   Progress progress("replaying", "messages",
-                    options.stop_before_seq != 0 ? options.stop_before_seq - 1 : measured->last_seq);
+                    options.stop_before_seq != 0 ? options.stop_before_seq - 1 : measured.last_seq);
   ReplaySettings run_options;
   run_options.own_threads = options.own_threads;
-  run_options.from = start->position;
+  run_options.from = start.position;
   run_options.stop_before_seq = options.stop_before_seq;
   run_options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
   run_options.on_progress = [&](std::uint64_t seq) {
@@ -171,27 +157,24 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   };
   SystemClock clock;
   const std::int64_t started_ns = clock.steady_ns();
-  auto run = replay_journal(*reader, **execution, clock, run_options);
+  auto run = replay_journal(reader, *execution, clock, run_options);
   progress.finish();
-  if (*actor_log != nullptr)
-    if (auto closed = (*actor_log)->close(); !closed) return std::unexpected(closed.error());
+  if (actor_log != nullptr) LOCKSTEP_TRY(actor_log->close());
   if (!run) return std::unexpected(run.error());
   Replayed replayed{
       .run = *run,
-      .from = start->position,
-      .tail = reader->tail(),
-      .journal_ends_before = options.stop_before_seq != 0 && options.stop_before_seq - 1 > measured->last_seq,
+      .from = start.position,
+      .tail = reader.tail(),
+      .journal_ends_before = options.stop_before_seq != 0 && options.stop_before_seq - 1 > measured.last_seq,
       .seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9};
-  if (run->last.index != 0)
-    if (auto equal = recorded.compare_end(run->final_state); !equal) return std::unexpected(equal.error());
+  if (run->last.index != 0) LOCKSTEP_TRY(recorded.compare_end(run->final_state));
   replayed.compared = recorded.compared();
   replayed.missing = recorded.not_recorded();
   replayed.equal_up_to = recorded.last_equal_batch();
   // Stopped at a wish, an execution ends where there is more.
   const bool to_the_end = options.mode == ReplayCommandOptions::Mode::verify && options.stop_before_seq == 0;
-  if (to_the_end)
-    if (auto whole = check_end(*live, options.data, run->last.index); !whole) return std::unexpected(whole.error());
-  replayed.not_compared = why_incomplete(*live, recorded, run->last.index, to_the_end);
+  if (to_the_end) LOCKSTEP_TRY(check_end(live, options.data, run->last.index));
+  replayed.not_compared = why_incomplete(live, recorded, run->last.index, to_the_end);
   return replayed;
 }
 

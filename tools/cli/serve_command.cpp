@@ -15,11 +15,11 @@
 #include "base/clock.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "server/node.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
-#include "server/node.hpp"
 
 namespace lockstep {
 namespace {
@@ -130,9 +130,7 @@ Result<void> Serving::start() {
     stopped_at_start_ = stopped_at_start_ || signals_.wait(0);
     return !stopped_at_start_;
   };
-  auto opened = Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show);
-  if (!opened) return std::unexpected(opened.error());
-  node_ = std::move(*opened);
+  node_ = LOCKSTEP_TRY(Node::open(application_, options_.program.resp, config_, clock_, make_reactor, show));
   log(LogLevel::info, "node", "{}", node_->summary());
   node_->start();
   if (!serves_clients()) return {};
@@ -147,9 +145,9 @@ Result<void> Serving::serve() {
     if (!node_->wants_reopening()) continue;
     log(LogLevel::info, "node", "the directory is opened anew");
     keep_addresses();
-    if (auto stopped = stop(); !stopped) return stopped;
+    LOCKSTEP_TRY(stop());
     node_.reset();
-    if (auto started = start(); !started) return started;
+    LOCKSTEP_TRY(start());
   }
   return {};
 }

@@ -5,24 +5,22 @@
 
 #include "base/clock.hpp"
 #include "base/log.hpp"
-#include "journal/format/directory.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
+#include "runtime/executor/crash_markers.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
-#include "runtime/executor/crash_markers.hpp"
 
 namespace lockstep {
 namespace {
 
 /// What a node on this directory would halt before.
 Result<std::optional<std::uint64_t>> deadly_seq(Disk& disk, const std::string& directory) {
-  if (auto there = require_journal(disk, directory); !there) return std::unexpected(there.error());
-  const auto skips = read_skips(disk, directory);
-  if (!skips) return std::unexpected(skips.error());
-  const auto crash_markers = CrashMarkers::look(disk, directory);
-  if (!crash_markers) return std::unexpected(crash_markers.error());
-  const auto poison = crash_markers->poison(*skips);
+  LOCKSTEP_TRY(require_journal(disk, directory));
+  const auto skips = LOCKSTEP_TRY(read_skips(disk, directory));
+  const auto crash_markers = LOCKSTEP_TRY(CrashMarkers::look(disk, directory));
+  const auto poison = crash_markers.poison(skips);
   return poison ? std::optional(poison->seq) : std::nullopt;
 }
 

@@ -7,15 +7,15 @@
 #include <optional>
 #include <thread>
 
-#include "journal/format/directory.hpp"
+#include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "server/admin/admin_server.hpp"
 #include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
-#include "server/admin/admin_server.hpp"
-#include "base/decimal.hpp"
 
 namespace lockstep {
 namespace {
@@ -118,10 +118,9 @@ Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::st
 
 /// Asks, then looks until the wish is done with or the time is up.
 Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
-  const auto at = parse_endpoint(options.admin);
-  if (!at) return std::unexpected(at.error());
+  const auto at = LOCKSTEP_TRY(parse_endpoint(options.admin));
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
-  auto page = parse_page(admin_post(*at, "/snapshot", options.timeout_ms), options.admin);
+  auto page = parse_page(admin_post(at, "/snapshot", options.timeout_ms), options.admin);
   if (!page) return page;
   if (!page->contains("asked")) return fail(ErrorCode::unsupported, page->value("failure", ""));
   const auto wish = page->at("asked").get<std::uint64_t>();
@@ -133,7 +132,7 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
                       "ask the member that leads, too: it makes one",
                       options.admin, options.timeout_ms));
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
-    page = parse_page(admin_get(*at, "/snapshot", options.timeout_ms), options.admin);
+    page = parse_page(admin_get(at, "/snapshot", options.timeout_ms), options.admin);
     if (!page) return page;
   }
   if (const std::string failure = page->value("failure", ""); !failure.empty())

@@ -88,14 +88,13 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
 
 Result<LoadResult> run_load(const LoadOptions& asked, const WorkloadFactory& workload,
                             const std::function<void(std::uint64_t replied)>& progress) {
-  if (auto valid = validate(asked); !valid) return std::unexpected(valid.error());
+  LOCKSTEP_TRY(validate(asked));
   LoadOptions options = asked;
   options.threads = std::min(options.threads, options.connections);
   Workers workers;
   for (std::uint32_t thread = 0; thread != options.threads; ++thread) {
-    auto worker = LoadWorker::open(options, thread, workload(thread));
-    if (!worker) return std::unexpected(worker.error());
-    workers.push_back(std::move(*worker));
+    auto worker = LOCKSTEP_TRY(LoadWorker::open(options, thread, workload(thread)));
+    workers.push_back(std::move(worker));
   }
   const std::int64_t start_ns = SystemClock().steady_ns() + head_start_ns;
   {

@@ -11,8 +11,8 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "client/frame_reader.hpp"
-#include "client/socket.hpp"
+#include "clients/cpp/frame_reader.hpp"
+#include "clients/cpp/socket.hpp"
 #include "tools/load/load.hpp"
 
 namespace lockstep {

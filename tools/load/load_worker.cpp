@@ -40,9 +40,8 @@ Result<std::unique_ptr<LoadWorker>> LoadWorker::open(const LoadOptions& options,
   worker->epoll_ = ::epoll_create1(EPOLL_CLOEXEC);
   if (worker->epoll_ < 0) return fail(ErrorCode::io, "epoll_create1: " + std::generic_category().message(errno));
   for (std::uint32_t index = thread; index < options.connections; index += options.threads) {
-    auto connection = LoadConnection::open(options);
-    if (!connection) return std::unexpected(connection.error());
-    worker->members_.push_back({std::move(*connection), index});
+    auto connection = LOCKSTEP_TRY(LoadConnection::open(options));
+    worker->members_.push_back({std::move(connection), index});
     epoll_event event{EPOLLIN, {.u64 = worker->members_.size() - 1}};
     if (::epoll_ctl(worker->epoll_, EPOLL_CTL_ADD, worker->members_.back().connection.descriptor(), &event) != 0)
       return fail(ErrorCode::io, "epoll_ctl: " + std::generic_category().message(errno));

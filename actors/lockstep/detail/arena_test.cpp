@@ -19,10 +19,10 @@ using lockstep::ArenaHeader;
 using lockstep::FinalStep;
 using lockstep::Link;
 using lockstep::page_bytes;
+using lockstep::StandaloneArena;
 using lockstep::TrapError;
 using lockstep::TrapKind;
 using lockstep::WriteBarrier;
-using lockstep::StandaloneArena;
 
 namespace {
 
@@ -366,7 +366,8 @@ TEST_CASE("a barrier undoes several arenas that took turns in one step") {
   StandaloneArena second;
   std::vector<std::uint64_t> marks(4);
   std::uint64_t mark = 0;
-  Arena guest(second.arena().at({}), StandaloneArena::default_capacity_bytes, fixture.barrier(), {marks.data(), &mark, 1});
+  Arena guest(second.arena().at({}), StandaloneArena::default_capacity_bytes, fixture.barrier(),
+              {marks.data(), &mark, 1});
   Arena& host = fixture.arena();
   const Link in_host = host.allocate(32);
   const Link in_guest = guest.allocate(32);

@@ -35,12 +35,12 @@
 namespace lockstep {
 
 enum class EffectKind : std::uint8_t {
-  nothing = 0,  ///< tells a client that its request has no reply
-  reply = 1,    ///< to the client whose request is the cause
-  send = 2,     ///< to an actor
-  trap = 3,     ///< the handler had no effect but this one
+  nothing = 0,    ///< tells a client that its request has no reply
+  reply = 1,      ///< to the client whose request is the cause
+  send = 2,       ///< to an actor
+  trap = 3,       ///< the handler had no effect but this one
   rejection = 4,  ///< tells a client that its request did not run, or cannot be answered again; detail says why
-  session = 5,  ///< tells a client's connection what became of its session; detail is the event
+  session = 5,    ///< tells a client's connection what became of its session; detail is the event
 };
 
 struct EffectHeader {

@@ -22,12 +22,12 @@ class StandaloneArena {
   static constexpr std::size_t default_budget_bytes = std::size_t{1} << 22;
 
   explicit StandaloneArena(std::uint64_t capacity_bytes = default_capacity_bytes,
-                        std::size_t write_budget_bytes = default_budget_bytes)
+                           std::size_t write_budget_bytes = default_budget_bytes)
       : StandaloneArena({}, capacity_bytes, write_budget_bytes) {}
 
   /// An arena at another address that goes on from the bytes of this image.
   StandaloneArena(std::span<const std::byte> image, std::uint64_t capacity_bytes,
-               std::size_t write_budget_bytes = default_budget_bytes)
+                  std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),
         log_(write_budget_bytes / sizeof(Unit)),
         page_marks_((capacity_bytes / page_bytes + 63) / 64),

@@ -66,9 +66,9 @@ struct ClientError {
     unreachable,  ///< no connection came about at first; the message says why
     timeout,      ///< no answer in time; the request is still in flight
     closed,       ///< the connection was lost, and none came about in time; what is in flight still is
-    rejected,      ///< the node did not let it in (code says why); it did not run
+    rejected,     ///< the node did not let it in (code says why); it did not run
     trapped,      ///< it ran into a trap and was undone
-    reply_lost,  ///< it ran before, and its answer was too much for the node to keep
+    reply_lost,   ///< it ran before, and its answer was too much for the node to keep
     unknown,      ///< its session expired, or the node halted: whether it ran cannot be told
     misuse,       ///< the call itself cannot be right: too large, or a number that is not in flight
   };

@@ -40,11 +40,10 @@ std::optional<Fence> parse_fence(std::string_view line) {
 Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (!names || std::ranges::find(*names, evidence_name) == names->end()) return std::string();
-  auto file = disk.open(directory + "/" + evidence_name, OpenMode::read);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(directory + "/" + evidence_name, OpenMode::read));
   std::string text(first_lines_bytes, '\0');
-  const auto got = disk.read(*file, 0, std::as_writable_bytes(std::span(text)));
-  disk.close(*file);
+  const auto got = disk.read(file, 0, std::as_writable_bytes(std::span(text)));
+  disk.close(file);
   if (!got) return std::unexpected(got.error());
   text.resize(*got);
   return text;
@@ -65,25 +64,23 @@ std::string first_line_undecided(std::uint64_t batch) {
 
 /// Behind a line's end: what a crash left of an earlier attempt is a line by itself.
 Result<void> leave_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
-  auto file = disk.open(directory + "/" + name, OpenMode::append);
-  if (!file) return std::unexpected(file.error());
+  auto file = LOCKSTEP_TRY(disk.open(directory + "/" + name, OpenMode::append));
   Result<void> result;
-  const auto size = disk.size(*file);
+  const auto size = disk.size(file);
   const std::string added = fmt::format("{}{}", size.value_or(0) == 0 ? "" : "\n", text);
   if (size)
-    result = disk.write(*file, *size, std::as_bytes(std::span(added)));
+    result = disk.write(file, *size, std::as_bytes(std::span(added)));
   else
     result = std::unexpected(size.error());
-  if (result) result = disk.sync(*file);
-  disk.close(*file);
+  if (result) result = disk.sync(file);
+  disk.close(file);
   return result ? disk.sync_directory(directory) : result;
 }
 
 Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
-  const auto beginning = read_beginning(disk, directory);
-  if (!beginning) return std::unexpected(beginning.error());
+  const auto beginning = LOCKSTEP_TRY(read_beginning(disk, directory));
   Evidence evidence;
-  std::string_view rest = *beginning;
+  std::string_view rest = beginning;
   for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     const std::string_view line = rest.substr(0, end);
     rest.remove_prefix(end + 1);
@@ -115,15 +112,15 @@ Result<std::optional<Fence>> look_for_fence(Disk& disk, const std::string& direc
                             "was. To have it back, clear its directory, start it with [cluster] join = true, and add "
                             "it anew: lockstep cluster add",
                             directory, removal_name));
-  auto evidence = read_evidence(disk, directory);
-  if (!evidence) return std::unexpected(evidence.error());
-  if (evidence->fence || !evidence->is_undecided) return std::move(evidence->fence);
-  return fail(ErrorCode::diverged,
-              fmt::format("{0}/{1}: no majority of members came to one state, and nobody goes on until somebody has "
-                          "decided who is right. Compare the members' directories ('lockstep hash compare'), find and "
-                          "mend what made them differ, and run 'lockstep cluster unfence --data {0}' on each member: all "
-                          "execute their journals again, which are equal",
-                          directory, evidence_name));
+  auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
+  if (evidence.fence || !evidence.is_undecided) return std::move(evidence.fence);
+  return fail(
+      ErrorCode::diverged,
+      fmt::format("{0}/{1}: no majority of members came to one state, and nobody goes on until somebody has "
+                  "decided who is right. Compare the members' directories ('lockstep hash compare'), find and "
+                  "mend what made them differ, and run 'lockstep cluster unfence --data {0}' on each member: all "
+                  "execute their journals again, which are equal",
+                  directory, evidence_name));
 }
 
 }  // namespace lockstep::cluster

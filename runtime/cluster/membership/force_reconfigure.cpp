@@ -5,11 +5,11 @@
 
 #include <utility>
 
-#include "journal/write/append_record.hpp"
 #include "journal/read/reader.hpp"
-#include "journal/write/recovery.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "journal/write/append_record.hpp"
+#include "journal/write/recovery.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
@@ -23,58 +23,53 @@ namespace {
 /// What can be seen before anything is changed.
 Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const std::string& directory = request.directory;
-  const auto fence = look_for_fence(disk, directory);
-  if (!fence) return std::unexpected(fence.error());
-  if (*fence)
+  const auto fence = LOCKSTEP_TRY(look_for_fence(disk, directory));
+  if (fence)
     return fail(ErrorCode::diverged,
                 fmt::format("{0}: this member's state was not the majority's at batch {1}. Take another member's "
                             "directory if there is one; else run 'lockstep cluster unfence --data {0}' first",
-                            directory, (*fence)->batch));
-  const auto state = look_at_hard_state(disk, directory);
-  if (!state) return std::unexpected(state.error());
-  if (state->replica_id == 0)
+                            directory, fence->batch));
+  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  if (state.replica_id == 0)
     return fail(ErrorCode::usage,
                 fmt::format("{}: of a node that stands alone: there is nobody it would have to do without", directory));
-  if (state->recovery_target_index == unknown_recovery_target)
+  if (state.recovery_target_index == unknown_recovery_target)
     return fail(ErrorCode::usage, fmt::format("{}: of a member that had not caught up; take another's", directory));
-  if (state->recovery_state != RecoveryState::normal && !request.accept_tail)
+  if (state.recovery_state != RecoveryState::normal && !request.accept_tail)
     return fail(
         ErrorCode::ambiguous,
         fmt::format("{}: the end of its journal was damaged, and up to batch {} it may have acknowledged what it "
                     "lacks. Take another member's directory if there is one; else --accept-tail gives that up",
-                    directory, state->recovery_target_index));
+                    directory, state.recovery_target_index));
   return {};
 }
 
 Result<StoredLog> read_log(Disk& disk, const std::string& directory, const HardState& state) {
-  const auto choice = choose_snapshot(disk, directory);
-  if (!choice) return std::unexpected(choice.error());
-  return read_stored_log(disk, directory, state, choice->snapshot ? &*choice->snapshot : nullptr);
+  const auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory));
+  return read_stored_log(disk, directory, state, choice.snapshot ? &*choice.snapshot : nullptr);
 }
 
 /// What the last batch was written by: the next one has to say the same, or no other member would take it.
 Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& directory, std::uint64_t last_batch) {
-  auto reader = JournalReader::open(disk, directory, last_batch);
-  if (!reader) return std::unexpected(reader.error());
-  const auto batch = reader->next();
-  if (!batch) return std::unexpected(batch.error());
-  if (!*batch)
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, last_batch));
+  const auto batch = LOCKSTEP_TRY(reader.next());
+  if (!batch)
     return fail(ErrorCode::incomplete,
                 fmt::format("{}: it holds a snapshot and no batch behind it; take another member's directory, or begin "
                             "anew with a node that stands alone ('lockstep snapshot restore')",
                             directory));
-  const auto schema = reader->schema((*batch)->header->schema_id);
+  const auto schema = reader.schema(batch->header->schema_id);
   return std::vector<std::byte>(schema.begin(), schema.end());
 }
 
 }  // namespace
 
-Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request, std::vector<Finding>* findings) {
+Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request,
+                                           std::vector<Finding>* findings) {
   const std::string& directory = request.directory;
-  if (!request.address.empty())
-    if (const auto address = parse_endpoint(request.address); !address) return std::unexpected(address.error());
+  if (!request.address.empty()) LOCKSTEP_TRY(parse_endpoint(request.address));
   // What was decided before is done first, as a start does it: else it would undo this.
-  if (auto installed = carry_out_install(disk, directory); !installed) return std::unexpected(installed.error());
+  LOCKSTEP_TRY(carry_out_install(disk, directory));
   auto recovered = recover(disk,
                            {.directory = directory,
                             .create = false,
@@ -83,9 +78,8 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
                            findings);
   if (!recovered) return std::unexpected(recovered.error());
   HardState state = recovered->hard_state.value();
-  const auto log = read_log(disk, directory, state);
-  if (!log) return std::unexpected(log.error());
-  const MembershipHistory history(log->state);
+  const auto log = LOCKSTEP_TRY(read_log(disk, directory, state));
+  const MembershipHistory history(log.state);
   const auto self = static_cast<consensus::NodeId>(state.replica_id);
   const consensus::Member* const known =
       history.newest() == nullptr ? nullptr : consensus::find_member(history.newest()->membership, self);
@@ -93,22 +87,20 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
     return fail(ErrorCode::usage, fmt::format("{}: node {} is no member by its own log; take the directory of one that "
                                               "was",
                                               directory, self));
-  const auto schema = last_schema(disk, directory, recovered->position.index);
-  if (!schema) return std::unexpected(schema.error());
+  const auto schema = LOCKSTEP_TRY(last_schema(disk, directory, recovered->position.index));
 
   ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};
   for (const consensus::Member& member : history.newest()->membership)
     if (member.id != self) reconfigured.left_out.push_back(member.id);
   // A term of its own, so that nothing another member still has can be taken for a part of this log.
-  state.term = log->state.vote.term + 1;
+  state.term = log.state.vote.term + 1;
   state.voted_for = stored_vote(self);
   state.recovery_state = RecoveryState::normal;
   state.recovery_target_index = 0;
-  if (auto stored = recovered->hard_state.store(state); !stored) return std::unexpected(stored.error());
-  const auto batch = append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
-                                   encode({reconfigured.member}), request.now_ns, *schema, {}, state.term);
-  if (!batch) return std::unexpected(batch.error());
-  reconfigured.batch = batch->index;
+  LOCKSTEP_TRY(recovered->hard_state.store(state));
+  const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(*recovered), {.kind = RecordKind::membership},
+                                                encode({reconfigured.member}), request.now_ns, schema, {}, state.term));
+  reconfigured.batch = batch.index;
   return reconfigured;
 }
 

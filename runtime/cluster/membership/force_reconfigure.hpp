@@ -32,6 +32,7 @@ struct ForcedMembership {
 
 /// Refuses a directory that is no member's, one whose member may not go on, and one that is in use. `findings`: what a
 /// start would have cut or made good, and this did.
-[[nodiscard]] Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request, std::vector<Finding>* findings);
+[[nodiscard]] Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request,
+                                                         std::vector<Finding>* findings);
 
 }  // namespace lockstep::cluster

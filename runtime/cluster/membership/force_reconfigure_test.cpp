@@ -3,9 +3,9 @@
 
 #include <doctest/doctest.h>
 
-#include "journal/write/append_record.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/testing/memory_disk.hpp"
+#include "journal/write/append_record.hpp"
 #include "runtime/cluster/divergence/evidence.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"

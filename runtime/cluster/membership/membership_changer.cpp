@@ -26,7 +26,7 @@ std::unexpected<Error> reject(std::string message) {
 
 Result<Membership> plan_add(Membership members, const MembershipRequest& request) {
   if (request.node == 0 || request.node > 63) return reject("a member's number is from 1 to 63");
-  if (const auto address = parse_endpoint(request.address); !address) return std::unexpected(address.error());
+  LOCKSTEP_TRY(parse_endpoint(request.address));
   if (const Member* const known = consensus::find_member(members, request.node); known != nullptr) {
     if (known->address == request.address) return members;
     return reject(fmt::format("node {} is a member already, at {}; remove it first, or take another number",
@@ -213,8 +213,8 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
     return;
   }
   settle(Outcome::rejected, fmt::format("nobody took over, asked {} times; is the voter that was to lead up, and close "
-                                       "behind?",
-                                       leadership_transfers_));
+                                        "behind?",
+                                        leadership_transfers_));
 }
 
 void MembershipChanger::bring_up_learners(const consensus::Engine& engine, MembershipLog& log) {

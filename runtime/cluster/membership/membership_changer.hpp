@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MembershipChanger: where operators' wishes to change the members meet the replicator. One wish at a time: it is posted
-/// by any thread, worked on by the replicator once a turn, and its answer stays until the next wish.
+/// MembershipChanger: where operators' wishes to change the members meet the replicator. One wish at a time: it is
+/// posted by any thread, worked on by the replicator once a turn, and its answer stays until the next wish.
 ///
 ///     waiting ──▶ done        the entry of the change is committed and executed here, or the other node leads
 ///        ├──────▶ refused     nothing has changed, and the message says why and what to do
@@ -104,11 +104,11 @@ class MembershipChanger {
   Stage stage_ = Stage::idle;
   MembershipRequest request_;
   std::uint64_t now_ms_ = 0;
-  std::uint64_t since_ms_ = 0;  ///< when the stage began
-  consensus::Term term_ = 0;    ///< in which it was tried
-  consensus::Index index_ = 0;  ///< of the entry, or of a later one
-  bool is_so_already_ = false;  ///< as the log has it
-  int leadership_transfers_ = 0;          ///< tried for this wish
+  std::uint64_t since_ms_ = 0;    ///< when the stage began
+  consensus::Term term_ = 0;      ///< in which it was tried
+  consensus::Index index_ = 0;    ///< of the entry, or of a later one
+  bool is_so_already_ = false;    ///< as the log has it
+  int leadership_transfers_ = 0;  ///< tried for this wish
   std::uint64_t bring_up_ms_ = 0;
 };
 

@@ -34,9 +34,7 @@ Result<BatchPieceView> read_batch_piece(std::span<const std::byte> body) {
   std::memcpy(&piece, body.data(), sizeof piece);
   if (piece.first == 0 || piece.zero != 0 || (piece.flags & ~(batch_piece_whole | batch_piece_pruned)) != 0)
     return fail(ErrorCode::corrupt, "a peer's frame: a batch_piece makes no sense");
-  auto batches = read_entries(body.subspan(sizeof piece), piece.batches, piece.first);
-  if (!batches) return std::unexpected(batches.error());
-  view.batches = std::move(*batches);
+  view.batches = LOCKSTEP_TRY(read_entries(body.subspan(sizeof piece), piece.batches, piece.first));
   return view;
 }
 

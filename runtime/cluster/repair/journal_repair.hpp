@@ -31,17 +31,17 @@
 #include <vector>
 
 #include "journal/write/recovery.hpp"
-#include "runtime/core/agent.hpp"
 #include "runtime/cluster/repair/repair_source.hpp"
-#include "runtime/cluster/transport/peer_mesh.hpp"
 #include "runtime/cluster/snapshot/snapshot_fetch.hpp"
 #include "runtime/cluster/stored_log.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/core/agent.hpp"
 
 namespace lockstep::cluster {
 
 /// For people.
 struct RepairProgress {
-  std::size_t gaps = 0;    ///< that are left, the one under way included
+  std::size_t gaps = 0;     ///< that are left, the one under way included
   std::uint64_t first = 0;  ///< batches that are missing there
   std::uint64_t last = 0;
   std::uint64_t fetched = 0;  ///< how many of them are here

@@ -21,8 +21,8 @@ std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>&
 
 }  // namespace
 
-Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece standing, std::uint64_t end,
-                              std::string& body) {
+Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece standing,
+                                std::uint64_t end, std::string& body) {
   standing.first = wanted.first;
   BatchPieceWriter piece(standing, max_body_);
   const bool is_proven = (wanted.flags & batch_fetch_proven) != 0;
@@ -39,9 +39,8 @@ Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted
 Result<void> RepairSource::fill(consensus::NodeId peer, const BatchFetch& wanted, BatchPieceWriter& piece) {
   auto reader = readers_.find(peer);
   if (reader == readers_.end() || reader->second.position().index + 1 != wanted.first) {
-    auto opened = JournalReader::open(disk_, directory_, wanted.first);
-    if (!opened) return std::unexpected(opened.error());
-    reader = readers_.insert_or_assign(peer, std::move(*opened)).first;
+    auto opened = LOCKSTEP_TRY(JournalReader::open(disk_, directory_, wanted.first));
+    reader = readers_.insert_or_assign(peer, std::move(opened)).first;
   }
   std::optional<Error> met;
   for (std::uint64_t index = wanted.first; index <= wanted.last && !piece.is_full(); ++index) {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RepairSource: what a member gives of its own journal to one whose journal is damaged: batches, each verified as it is
-/// read, so many at a time as a frame has room for. One that reads on is not begun with anew. Of a journal
-/// that is damaged itself it gives what is sound.
+/// RepairSource: what a member gives of its own journal to one whose journal is damaged: batches, each verified as it
+/// is read, so many at a time as a frame has room for. One that reads on is not begun with anew. Of a journal that is
+/// damaged itself it gives what is sound.
 ///
 /// Blocking reads; the thread that owns the Disk.
 

@@ -22,8 +22,8 @@
 #include <optional>
 #include <string>
 
-#include "consensus/message.hpp"
 #include "base/aligned_buffer.hpp"
+#include "consensus/message.hpp"
 #include "journal/disk/disk.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"

@@ -55,10 +55,9 @@ Result<consensus::InstallRequest> read_install_request(std::span<const std::byte
       manifest.index != body.index || manifest.file_bytes == 0 || manifest.file_bytes % disk_block_bytes != 0 ||
       !std::ranges::all_of(body.zero, [](std::uint8_t byte) { return byte == 0; }))
     return bad("a peer's frame: an install_request makes no sense");
-  auto members = decode_membership(bytes.subspan(sizeof body));
-  if (!members) return std::unexpected(members.error());
+  auto members = LOCKSTEP_TRY(decode_membership(bytes.subspan(sizeof body)));
   return consensus::InstallRequest{
-      body.term, {{body.index, body.index_term, body.members_index, std::move(*members)}, encode(manifest)}};
+      body.term, {{body.index, body.index_term, body.members_index, std::move(members)}, encode(manifest)}};
 }
 
 Result<SnapshotPiece> read_snapshot_fetch(std::span<const std::byte> body) {

@@ -30,9 +30,8 @@ LogBase base_of(const consensus::SnapshotMark& mark) {
 }
 
 Result<consensus::SnapshotMark> mark_of(const LogBase& base) {
-  auto members = decode_membership(base.members);
-  if (!members) return std::unexpected(members.error());
-  return consensus::SnapshotMark{base.index, base.term, base.members_index, std::move(*members)};
+  auto members = LOCKSTEP_TRY(decode_membership(base.members));
+  return consensus::SnapshotMark{base.index, base.term, base.members_index, std::move(members)};
 }
 
 }  // namespace lockstep::cluster

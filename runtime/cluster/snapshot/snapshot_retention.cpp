@@ -11,17 +11,17 @@
 namespace lockstep::cluster {
 
 SnapshotRetention::SnapshotRetention(SnapshotControl* control, JournalWriter& writer,
-                               const std::optional<consensus::Snapshot>& newest)
+                                     const std::optional<consensus::Snapshot>& newest)
     : control_(control), writer_(writer), newest_(newest) {}
 
 Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
-                                 consensus::Update& update) {
+                                    consensus::Update& update) {
   if (control_ == nullptr) return 0;
   const std::uint64_t published = control_->published.read();
   if (published == control_->stored.read()) return 0;
   if (storing_) {
     if (writer_.hard_state().snapshot_index != published) return 0;
-    if (auto finished = finish(engine, now_ms, update); !finished) return std::unexpected(finished.error());
+    LOCKSTEP_TRY(finish(engine, now_ms, update));
     return 1;
   }
   if (agreed < published) return 0;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotRetention: what a cluster's member does with a snapshot that its SnapshotAgent has made: the hard state names
-/// it, together with behind which batch the log may begin from then on; then the engine hears of it, and what neither
-/// the snapshot before it nor a peer that is a little behind needs may go. All of that waits until a majority has come
-/// to the state at that batch, or at a later one: a state that may be wrong is never what others are given, nor all
-/// that is left of its past.
+/// SnapshotRetention: what a cluster's member does with a snapshot that its SnapshotAgent has made: the hard state
+/// names it, together with behind which batch the log may begin from then on; then the engine hears of it, and what
+/// neither the snapshot before it nor a peer that is a little behind needs may go. All of that waits until a majority
+/// has come to the state at that batch, or at a later one: a state that may be wrong is never what others are given,
+/// nor all that is left of its past.
 ///
 ///     published ─▶ agreed on? ─▶ mark ─▶ hard state ─▶ engine.snapshot_taken ─▶ prune ─▶ stored
 ///

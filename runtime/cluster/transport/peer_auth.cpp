@@ -20,14 +20,13 @@ constexpr char purpose[] = "lockstep peer proof 1";
 }  // namespace
 
 Result<ClusterKey> read_cluster_key(const std::string& path) {
-  auto text = io::read_private_file("the cluster's key", path);
-  if (!text) return std::unexpected(text.error());
-  if (text->ends_with('\n')) text->pop_back();
-  if (text->size() < min_cluster_key_bytes)
+  auto text = LOCKSTEP_TRY(io::read_private_file("the cluster's key", path));
+  if (text.ends_with('\n')) text.pop_back();
+  if (text.size() < min_cluster_key_bytes)
     return fail(ErrorCode::usage, fmt::format("the cluster's key {} has {} bytes, fewer than {}; make one with "
                                               "'openssl rand -hex 32'",
-                                              path, text->size(), min_cluster_key_bytes));
-  const auto bytes = std::as_bytes(std::span(*text));
+                                              path, text.size(), min_cluster_key_bytes));
+  const auto bytes = std::as_bytes(std::span(text));
   return ClusterKey{bytes.begin(), bytes.end()};
 }
 

@@ -128,12 +128,10 @@ Result<PeerMessage> read_append(consensus::NodeId peer, std::span<const std::byt
   if (body.zero != 0 || body.zero1 != 0) return bad("reserved bytes are not zero");
   AppendRequest request{body.term, body.previous_index, body.previous_term, body.commit_index, {}};
   PeerMessage result;
-  const auto entries = read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1);
-  if (!entries) return std::unexpected(entries.error());
-  for (const StoredBatch& stored : *entries) {
-    auto entry = entry_of(stored.term, stored.batch);
-    if (!entry) return std::unexpected(entry.error());
-    request.entries.push_back(std::move(*entry));
+  const auto entries = LOCKSTEP_TRY(read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1));
+  for (const StoredBatch& stored : entries) {
+    auto entry = LOCKSTEP_TRY(entry_of(stored.term, stored.batch));
+    request.entries.push_back(std::move(entry));
     result.batches.push_back(stored.batch);
   }
   result.message = {peer, std::move(request)};
@@ -212,9 +210,8 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
         return PeerMessage{{peer, ElectNow{now->term, now->last_index, now->last_term}}, {}};
       return bad("an elect_now has another length");
     case PeerFrameKind::install_request: {
-      auto request = read_install_request(body);
-      if (!request) return std::unexpected(request.error());
-      return PeerMessage{{peer, std::move(*request)}, {}};
+      auto request = LOCKSTEP_TRY(read_install_request(body));
+      return PeerMessage{{peer, std::move(request)}, {}};
     }
     case PeerFrameKind::hello:
     case PeerFrameKind::proof:
@@ -262,8 +259,8 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello &&
-         header.kind <= PeerFrameKind::term_reply && header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::term_reply &&
+         header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 
 bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body) {

@@ -54,8 +54,8 @@
 #include "consensus/message.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/stored_batch.hpp"
-#include "runtime/core/checkpoint.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
+#include "runtime/core/checkpoint.hpp"
 
 namespace lockstep::cluster {
 

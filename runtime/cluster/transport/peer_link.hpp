@@ -25,8 +25,8 @@
 #include <string>
 #include <vector>
 
-#include "consensus/entry.hpp"
 #include "base/aligned_buffer.hpp"
+#include "consensus/entry.hpp"
 #include "runtime/cluster/transport/peer_auth.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 

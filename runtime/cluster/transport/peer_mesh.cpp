@@ -227,9 +227,8 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     default:
       break;
   }
-  auto message = read_message(node, frame.kind, frame.body);
-  if (!message) return std::unexpected(message.error());
-  return handler.on_message(std::move(*message));
+  auto message = LOCKSTEP_TRY(read_message(node, frame.kind, frame.body));
+  return handler.on_message(std::move(message));
 }
 
 /// A stranger has proved who it is. It would not have dialled if the connection known so far were of use to it.
@@ -370,7 +369,8 @@ std::int64_t PeerMesh::deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
   const auto look = [&](const Connection& connection) {
     const bool is_open = connection.link->is_open();
-    earliest = std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.handshake_deadline_ns);
+    earliest =
+        std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.handshake_deadline_ns);
     // While something is being sent there is nothing to add.
     if (is_open && !connection.sending) earliest = std::min(earliest, connection.said_ns + options_.alive_ns);
   };

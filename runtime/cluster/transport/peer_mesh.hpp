@@ -21,10 +21,10 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "runtime/core/agent.hpp"
 #include "runtime/cluster/repair/batch_frames.hpp"
-#include "runtime/cluster/transport/peer_link.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
+#include "runtime/cluster/transport/peer_link.hpp"
+#include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep::cluster {
@@ -85,12 +85,12 @@ class PeerMesh {
     ClusterKey key;
     std::vector<PeerAddress> peers;  ///< the other members
     std::size_t max_batch_bytes = 1 << 20;
-    std::size_t max_output_bytes = 32 << 20;   ///< waiting for one peer; beyond it, what is sent to it is dropped
+    std::size_t max_output_bytes = 32 << 20;  ///< waiting for one peer; beyond it, what is sent to it is dropped
     std::int64_t handshake_timeout_ns = 2'000'000'000;  ///< for a connection to become an authenticated one
-    std::int64_t dial_again_ns = 100'000'000;  ///< after a failed one
-    std::int64_t stranded_ns = 700'000'000;    ///< without a connection and a leader, before a lower node is dialled
-    std::int64_t alive_ns = 200'000'000;       ///< of silence, after which a sign of life is sent
-    std::int64_t silence_ns = 1'000'000'000;   ///< of the peer, after which its connection is given up
+    std::int64_t dial_again_ns = 100'000'000;           ///< after a failed one
+    std::int64_t stranded_ns = 700'000'000;   ///< without a connection and a leader, before a lower node is dialled
+    std::int64_t alive_ns = 200'000'000;      ///< of silence, after which a sign of life is sent
+    std::int64_t silence_ns = 1'000'000'000;  ///< of the peer, after which its connection is given up
     std::function<void(std::span<std::uint8_t>)> draw_nonce;  ///< random bytes nobody can foretell
   };
 
@@ -191,7 +191,7 @@ class PeerMesh {
   std::vector<RemovedPeer> removed_;
   Told told_of_strangers_;
   std::vector<std::unique_ptr<Connection>> unauthenticated_;  ///< have dialled, and are not known yet
-  std::vector<std::unique_ptr<Connection>> leaving_;    ///< closed here; the network still has their bytes
+  std::vector<std::unique_ptr<Connection>> leaving_;          ///< closed here; the network still has their bytes
 };
 
 }  // namespace lockstep::cluster

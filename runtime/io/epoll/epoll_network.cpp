@@ -34,32 +34,30 @@ EpollNetwork::~EpollNetwork() {
 }
 
 Result<void> EpollNetwork::start() {
-  if (auto mapped = buffers_.map(options_.receive_buffers, options_.receive_buffer_bytes); !mapped) return mapped;
+  LOCKSTEP_TRY(buffers_.map(options_.receive_buffers, options_.receive_buffer_bytes));
   for (std::uint32_t index = buffers_.count(); index > 0; --index) free_buffers_.push_back(index - 1);
   return {};
 }
 
 Result<Endpoint> EpollNetwork::listen(const Endpoint& at) {
-  auto listening = open_listener(at);
-  if (!listening) return std::unexpected(listening.error());
-  const int fd = listening->socket.get();
+  auto listening = LOCKSTEP_TRY(open_listener(at));
+  const int fd = listening.socket.get();
   ::fcntl(fd, F_SETFL, O_NONBLOCK);
   const std::uint64_t tag = Tag{TagKind::accept, 0, static_cast<std::uint32_t>(listeners_.size())}.packed();
   epoll_event interest{EPOLLIN, {.u64 = tag}};
   if (::epoll_ctl(epoll_, EPOLL_CTL_ADD, fd, &interest) != 0) return system_failure("listen", "on " + at.text(), errno);
-  listeners_.push_back(std::move(listening->socket));
-  return listening->bound;
+  listeners_.push_back(std::move(listening.socket));
+  return listening.bound;
 }
 
 Result<ConnectionId> EpollNetwork::connect(const Endpoint& to) {
   if (connections_.full())
     return fail(ErrorCode::full, "connect to " + to.text() + ": all " + std::to_string(options_.max_connections) +
                                      " connections are in use");
-  auto dialler = open_dialler(to, SOCK_NONBLOCK);
-  if (!dialler) return std::unexpected(dialler.error());
-  const int done = ::connect(dialler->socket.get(), reinterpret_cast<const sockaddr*>(&dialler->to), dialler->to_bytes);
+  auto dialler = LOCKSTEP_TRY(open_dialler(to, SOCK_NONBLOCK));
+  const int done = ::connect(dialler.socket.get(), reinterpret_cast<const sockaddr*>(&dialler.to), dialler.to_bytes);
   if (done != 0 && errno != EINPROGRESS) return system_failure("connect", "to " + to.text(), errno);
-  const std::uint32_t slot = connections_.add(dialler->socket.release());
+  const std::uint32_t slot = connections_.add(dialler.socket.release());
   const ConnectionId id = connections_.id_of(slot);
   connections_.at(slot).dialling = true;
   watch(slot);

@@ -14,7 +14,7 @@ Result<std::unique_ptr<Reactor>> EpollReactor::make(const ReactorOptions& option
   Descriptor epoll(::epoll_create1(EPOLL_CLOEXEC));
   if (!epoll.is_open()) return system_failure("epoll_create1", "for a reactor", errno);
   auto reactor = std::make_unique<EpollReactor>(std::move(epoll), options);
-  if (auto started = reactor->start(); !started) return std::unexpected(started.error());
+  LOCKSTEP_TRY(reactor->start());
   return reactor;
 }
 
@@ -22,7 +22,7 @@ EpollReactor::EpollReactor(Descriptor epoll, const ReactorOptions& options)
     : epoll_(std::move(epoll)), network_(epoll_.get(), options, counts_), disk_([this] { waker_.wake(); }) {}
 
 Result<void> EpollReactor::start() {
-  if (auto opened = waker_.open(); !opened) return opened;
+  LOCKSTEP_TRY(waker_.open());
   epoll_event interest{EPOLLIN, {.u64 = Tag{TagKind::wake}.packed()}};
   if (::epoll_ctl(epoll_.get(), EPOLL_CTL_ADD, waker_.descriptor(), &interest) != 0)
     return system_failure("epoll_ctl", "for a reactor's eventfd", errno);

@@ -40,10 +40,9 @@ std::unexpected<Error> reject(std::string_view what, const std::string& path, st
 
 Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
   constexpr std::string_view what = "the certificate's private key";
-  const auto text = read_private_file(what, files.key);
-  if (!text) return std::unexpected(text.error());
+  const auto text = LOCKSTEP_TRY(read_private_file(what, files.key));
   const std::unique_ptr<BIO, Release<BIO, BIO_free_all>> pem(
-      BIO_new_mem_buf(text->data(), static_cast<int>(text->size())));
+      BIO_new_mem_buf(text.data(), static_cast<int>(text.size())));
   // Without this, OpenSSL would ask the terminal for a password.
   const auto has_no_password = [](char*, int, int, void*) { return -1; };
   const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
@@ -106,10 +105,8 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
     return reject("the certificate of the authority", files.authority, openssl_error());
   if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
     return reject("the certificate", files.certificate, openssl_error());
-  if (const auto loaded = load_key(*context, files); !loaded) return std::unexpected(loaded.error());
-  const auto expiry_s = judge(*context, files);
-  if (!expiry_s) return std::unexpected(expiry_s.error());
-  made.expiry_s_ = *expiry_s;
+  LOCKSTEP_TRY(load_key(*context, files));
+  made.expiry_s_ = LOCKSTEP_TRY(judge(*context, files));
   return made;
 }
 

@@ -49,10 +49,10 @@ struct TlsNetwork::Session {
     void operator()(SSL* connection) const { SSL_free(connection); }
   };
   std::unique_ptr<SSL, Free> ssl;
-  bool heard = false;    ///< anything at all
+  bool heard = false;           ///< anything at all
   bool handshake_done = false;  ///< it was dialled, and has been sent the beginning of a handshake
-  bool left = false;     ///< its owner has closed it
-  std::string fault;     ///< why it is being ended here; empty: it is not
+  bool left = false;            ///< its owner has closed it
+  std::string fault;            ///< why it is being ended here; empty: it is not
 
   std::span<const std::byte> unsent;  ///< of the owner's send, what is not encrypted yet
   bool owes_sent = false;             ///< the owner waits for `sent`

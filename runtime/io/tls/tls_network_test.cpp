@@ -14,8 +14,8 @@
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 #include "runtime/io/network_split.hpp"
-#include "runtime/io/testing/test_support.hpp"
 #include "runtime/io/testing/test_authority.hpp"
+#include "runtime/io/testing/test_support.hpp"
 
 using namespace lockstep;
 using namespace lockstep::io;

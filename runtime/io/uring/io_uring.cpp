@@ -76,7 +76,7 @@ int IoUring::open(std::uint32_t submission_entries, std::uint32_t completion_ent
 }
 
 int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t completion_entries, unsigned cpu,
-                      unsigned idle_ms) {
+                         unsigned idle_ms) {
   io_uring_params params{};
   params.sq_thread_cpu = cpu;
   params.sq_thread_idle = idle_ms;
@@ -84,7 +84,7 @@ int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t complet
 }
 
 int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
-                    std::uint32_t completion_entries) {
+                       std::uint32_t completion_entries) {
   LOCKSTEP_ASSERT(!open_, "a ring is opened once");
   std::uint32_t submissions = submission_entries, completions = completion_entries;
   int result = climb_down(params, steps, submissions, completions);
@@ -104,8 +104,8 @@ int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> 
   return result;
 }
 
-int IoUring::climb_down(const io_uring_params& wanted, std::span<const unsigned> steps, std::uint32_t submission_entries,
-                     std::uint32_t completion_entries) {
+int IoUring::climb_down(const io_uring_params& wanted, std::span<const unsigned> steps,
+                        std::uint32_t submission_entries, std::uint32_t completion_entries) {
   int result = -EINVAL;
   for (const unsigned flags : steps) {
     io_uring_params params = wanted;

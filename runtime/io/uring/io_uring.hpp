@@ -25,8 +25,8 @@
 #include <thread>
 
 #include "base/error.hpp"
-#include "runtime/io/tag.hpp"
 #include "base/metrics.hpp"
+#include "runtime/io/tag.hpp"
 
 namespace lockstep::io {
 

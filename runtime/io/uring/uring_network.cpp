@@ -43,7 +43,7 @@ UringNetwork::~UringNetwork() {
 }
 
 Result<void> UringNetwork::start() {
-  if (auto mapped = buffers_.map(options_.receive_buffers, options_.receive_buffer_bytes); !mapped) return mapped;
+  LOCKSTEP_TRY(buffers_.map(options_.receive_buffers, options_.receive_buffer_bytes));
   return buffer_ring_.open(ring_, buffers_, buffer_group);
 }
 
@@ -57,22 +57,20 @@ UringNetwork::Connection* UringNetwork::find_open(ConnectionId id) {
 }
 
 Result<Endpoint> UringNetwork::listen(const Endpoint& at) {
-  auto listening = open_listener(at);
-  if (!listening) return std::unexpected(listening.error());
-  listeners_.push_back({.socket = std::move(listening->socket)});
+  auto listening = LOCKSTEP_TRY(open_listener(at));
+  listeners_.push_back({.socket = std::move(listening.socket)});
   arm_accept(static_cast<std::uint32_t>(listeners_.size() - 1));
-  return listening->bound;
+  return listening.bound;
 }
 
 Result<ConnectionId> UringNetwork::connect(const Endpoint& to) {
   if (connections_.full())
     return fail(ErrorCode::full, "connect to " + to.text() + ": all " + std::to_string(options_.max_connections) +
                                      " connections are in use");
-  auto dialler = open_dialler(to, 0);
-  if (!dialler) return std::unexpected(dialler.error());
-  const std::uint32_t slot = connections_.add(dialler->socket.release());
+  auto dialler = LOCKSTEP_TRY(open_dialler(to, 0));
+  const std::uint32_t slot = connections_.add(dialler.socket.release());
   Connection& connection = connections_.at(slot);
-  connection.dialled = std::make_unique<DiallingSocket>(std::move(*dialler));
+  connection.dialled = std::make_unique<DiallingSocket>(std::move(dialler));
   ++connection.outstanding;
   ring_.queue(tag_of(TagKind::connect, slot), [&](io_uring_sqe* entry) {
     io_uring_prep_connect(entry, connection.fd, reinterpret_cast<const sockaddr*>(&connection.dialled->to),

@@ -19,15 +19,15 @@
 #include <vector>
 
 #include "base/descriptor.hpp"
-#include "runtime/io/uring/buffer_ring.hpp"
 #include "runtime/io/connection_table.hpp"
 #include "runtime/io/event_queue.hpp"
 #include "runtime/io/network.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/reactor_counts.hpp"
 #include "runtime/io/receive_buffers.hpp"
-#include "runtime/io/uring/io_uring.hpp"
 #include "runtime/io/sockets.hpp"
+#include "runtime/io/uring/buffer_ring.hpp"
+#include "runtime/io/uring/io_uring.hpp"
 
 namespace lockstep::io {
 

@@ -20,7 +20,7 @@ constexpr int full_round = 16;
 
 Result<std::unique_ptr<Reactor>> UringReactor::make(const ReactorOptions& options) {
   auto reactor = std::make_unique<UringReactor>(options);
-  if (auto started = reactor->start(options); !started) return std::unexpected(started.error());
+  LOCKSTEP_TRY(reactor->start(options));
   return reactor;
 }
 
@@ -37,7 +37,7 @@ UringReactor::~UringReactor() {
 }
 
 Result<void> UringReactor::start(const ReactorOptions& options) {
-  if (auto opened = waker_.open(); !opened) return opened;
+  LOCKSTEP_TRY(waker_.open());
   const int result = ring_.open(options.submission_entries, options.completion_entries);
   if (result != 0) return std::unexpected(ring_unavailable(-result));
   return network_.start();

@@ -2,8 +2,8 @@
 #pragma once
 
 /// Whether this host can send and receive without copying (SEND_ZC, RECV_ZC): two rows of `lockstep doctor`. lockstep
-/// uses neither; docs/reference/performance.md says why, with figures, and what would change that. Trying is apart from judging,
-/// so that any outcome can be judged in a test. Cold path. Any thread.
+/// uses neither; docs/reference/performance.md says why, with figures, and what would change that. Trying is apart from
+/// judging, so that any outcome can be judged in a test. Cold path. Any thread.
 
 #include <string>
 #include <vector>

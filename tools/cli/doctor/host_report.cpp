@@ -19,8 +19,8 @@
 
 #include "base/descriptor.hpp"
 #include "base/system_error.hpp"
-#include "tools/cli/doctor/host_tuning.hpp"
 #include "runtime/io/proc_files.hpp"
+#include "tools/cli/doctor/host_tuning.hpp"
 
 namespace lockstep::io {
 namespace {

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// AlignedBuffer: an owned run of bytes on a 4096 boundary, as O_DIRECT wants it and as FlatBuffers in a payload profit
-/// from. Its length is rounded up to whole 4096-byte blocks and starts zeroed. Allocates at construction only.
+/// AlignedBuffer owns a zero-initialised buffer whose address and size are multiples of 4096, as O_DIRECT requires.
 
 #include <cstddef>
 #include <cstring>

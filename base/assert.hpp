@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LOCKSTEP_ASSERT(condition, cause): a bug trap that is always on. It is for states that only a programming error can
-/// reach; what comes from outside (sockets, files, flags) is refused with an Error instead. Prints one line with the
-/// cause and the place, a backtrace, and aborts. Any thread.
+/// LOCKSTEP_ASSERT(condition, cause) prints the cause, location and a backtrace, then aborts. It is enabled in all
+/// builds. Use it only for programming errors; return an Error for invalid external input. Thread-safe.
 
 namespace lockstep {
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Clock: where time enters the process. A runner reads it once a loop turn and hands the value to its agents; nothing
-/// else reads a clock, so a simulator can own time. Stamps are `real_ns`; deadlines and idle policies use `steady_ns`.
+/// Clock abstracts time so that the simulator can control it. A runner reads it once per poll iteration and passes the
+/// value to its agents. Timestamps use real_ns(). Deadlines and idle policies use steady_ns().
 
 #include <cstdint>
 
@@ -11,20 +11,20 @@ namespace lockstep {
 class Clock {
  public:
   virtual ~Clock() = default;
-  /// Nanoseconds since the Unix epoch; may step in either direction.
+  /// Returns nanoseconds since the Unix epoch. The value can jump in either direction.
   [[nodiscard]] virtual std::int64_t real_ns() = 0;
-  /// Nanoseconds since some start; never runs back.
+  /// Returns monotonic nanoseconds since an arbitrary origin.
   [[nodiscard]] virtual std::int64_t steady_ns() = 0;
 };
 
-/// CLOCK_REALTIME and CLOCK_MONOTONIC. Any thread.
+/// Reads CLOCK_REALTIME and CLOCK_MONOTONIC. Thread-safe.
 class SystemClock final : public Clock {
  public:
   std::int64_t real_ns() override;
   std::int64_t steady_ns() override;
 };
 
-/// A clock that moves only when told to: tests, the simulator, replay. One thread.
+/// A manually advanced clock for tests, simulation and replay. Not thread-safe.
 class ManualClock final : public Clock {
  public:
   explicit ManualClock(std::int64_t real_ns = 0) : real_ns_(real_ns) {}

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The hint that a loop is waiting for another core. Any thread.
+/// Issues the CPU's spin-wait hint.
 
 namespace lockstep {
 

@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// parse_decimal: a whole number as people write it: all of the text, digits only, with a '-' before them where the
-/// type has a sign. Nothing is skipped, wrapped or clamped, and a leading zero is refused: 010 is 8 to some who read
-/// it. Pure; any thread.
+/// Strict parsing and formatting of decimal integers.
 
 #include <charconv>
 #include <concepts>
@@ -16,7 +14,8 @@
 
 namespace lockstep {
 
-/// Nothing when `text` is not one, or does not fit a Number.
+/// Parses all of `text` as digits, with an optional '-' for signed types. Returns nullopt on other characters, on
+/// overflow, or on a leading zero, which could be mistaken for octal.
 template <std::integral Number>
 [[nodiscard]] std::optional<Number> parse_decimal(std::string_view text) {
   Number number = 0;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Descriptor: owns one file descriptor and closes it. Move-only. One thread at a time.
+/// Descriptor owns a file descriptor and closes it on destruction. Not thread-safe.
 
 #include <unistd.h>
 

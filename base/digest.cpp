@@ -26,7 +26,7 @@ BulkHashFunction best_bulk_hash() {
   return bulk_hash_portable;
 }
 
-/// Above this XXH3 works in stripes, which wider vectors speed up; below, a call would only cost.
+/// XXH3 benefits from wider SIMD only for inputs larger than this.
 constexpr std::size_t bulk_bytes = 240;
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Digest: a 128-bit XXH3 value, the one hash of journals, chains and state trees (hash_alg 1; xxHash >= 0.8.0, whose
-/// XXH3 format is frozen). It tells accidents apart, not attackers. Stored little-endian, low half first.
-/// Source: https://github.com/Cyan4973/xxHash/blob/v0.8.1/doc/xxhash_spec.md. Any thread.
+/// Digest is the 128-bit XXH3 hash used for journals, hash chains and state trees (hash_alg 1). It detects accidental
+/// corruption and is not cryptographic. It is stored little-endian, low half first. XXH3 is stable since xxHash 0.8.0:
+/// https://github.com/Cyan4973/xxHash/blob/v0.8.1/doc/xxhash_spec.md.
 
 #include <compare>
 #include <cstddef>
@@ -23,10 +23,10 @@ struct Digest {
   friend bool operator==(const Digest&, const Digest&) = default;
   [[nodiscard]] bool is_zero() const { return (low | high) == 0; }
 
-  /// 32 lower-case hex digits, high half first; `short_hex` is its first 16.
+  /// Returns 32 lower-case hex digits, high half first.
   [[nodiscard]] std::string hex() const;
   [[nodiscard]] std::string short_hex() const { return hex().substr(0, 16); }
-  /// hex() read back; nothing for anything but 32 hex digits.
+  /// Parses the output of hex(). Returns nullopt unless `text` is exactly 32 hex digits.
   [[nodiscard]] static std::optional<Digest> from_hex(std::string_view text);
 };
 static_assert(sizeof(Digest) == 16);
@@ -34,8 +34,7 @@ static_assert(sizeof(Digest) == 16);
 [[nodiscard]] Digest xxh3_128(std::span<const std::byte> bytes, std::uint64_t seed = 0);
 [[nodiscard]] std::uint64_t xxh3_64(std::span<const std::byte> bytes, std::uint64_t seed = 0);
 
-/// xxh3_64() of the 16 bytes of two words, for keys on hot paths: a dozen instructions and no call. The two constants
-/// are from the algorithm's default secret.
+/// Computes xxh3_64() of two words inline, for hot paths. The XOR constants derive from XXH3's default secret.
 [[nodiscard]] constexpr std::uint64_t xxh3_64_of(std::uint64_t first, std::uint64_t second) {
   __extension__ using Wide = unsigned __int128;
   const std::uint64_t low = first ^ 0x6782737BEA4239B9ULL;
@@ -47,7 +46,7 @@ static_assert(sizeof(Digest) == 16);
   return hash ^ hash >> 32;
 }
 
-/// The bytes of a trivially copyable object without padding.
+/// Returns the bytes of a trivially copyable object that has no padding.
 template <class T>
 [[nodiscard]] std::span<const std::byte> object_bytes(const T& object) {
   static_assert(std::has_unique_object_representations_v<T>, "hashing an object with padding is not deterministic");

@@ -6,10 +6,10 @@
 
 namespace lockstep {
 
-/// LOCKSTEP_BULK_HASH is the variant's name, from the build.
+/// The build defines LOCKSTEP_BULK_HASH as the function name for each instruction set.
 BulkHash LOCKSTEP_BULK_HASH(const void* bytes, std::size_t size, std::uint64_t seed) {
   const XXH128_hash_t hash =
-      seed == 0 ? XXH3_128bits(bytes, size) : XXH3_128bits_withSeed(bytes, size, seed);  // no secret to derive for 0
+      seed == 0 ? XXH3_128bits(bytes, size) : XXH3_128bits_withSeed(bytes, size, seed);  // Unseeded is faster.
   return {hash.low64, hash.high64};
 }
 

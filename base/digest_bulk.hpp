@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// XXH3-128 for long inputs, compiled for wider vectors than the program's own: the same values, up to twice as fast
-/// (pages, batches). digest.cpp picks one by what the CPU has. Internal to base; any thread.
+/// AVX2 and AVX-512 builds of XXH3-128, up to twice as fast on long inputs. digest.cpp selects one at run time.
 ///
-/// digest_bulk.cpp is compiled once a variant, with that variant's instructions. It includes nothing that has inline
-/// functions shared with the rest of the program, or the linker could keep the copy that not every CPU can run.
+/// digest_bulk.cpp is compiled once per instruction set. It must not share inline functions with other sources, because
+/// the linker could keep a copy that uses unsupported instructions.
 
 #include <cstddef>
 #include <cstdint>

@@ -12,7 +12,7 @@
 
 using lockstep::Digest;
 
-TEST_CASE("XXH3 gives the published values, so that journals can be read by another program") {
+TEST_CASE("XXH3 matches the reference values for short inputs") {
   const std::string_view text = "a";
   const auto bytes = std::as_bytes(std::span(text.data(), text.size()));
   CHECK(lockstep::xxh3_64(bytes) == 0xe6c632b61e964e1fULL);
@@ -20,7 +20,7 @@ TEST_CASE("XXH3 gives the published values, so that journals can be read by anot
   CHECK(lockstep::xxh3_128({}).hex() == "99aa06d3014798d86001c324468d497f");
 }
 
-TEST_CASE("the hash of two words is that of their bytes") {
+TEST_CASE("xxh3_64_of matches xxh3_64") {
   std::uint64_t word = 1;
   for (int i = 0; i < 1000; ++i) {
     const std::uint64_t words[2] = {word, i % 3 == 0 ? 0 : ~word};
@@ -30,7 +30,7 @@ TEST_CASE("the hash of two words is that of their bytes") {
 }
 
 #if defined(__x86_64__)
-TEST_CASE("every compiled variant of the hash that this CPU can run gives the same values") {
+TEST_CASE("all supported SIMD variants produce the same hash") {
   std::vector<std::byte> bytes(9'000);
   for (std::size_t i = 0; i < bytes.size(); ++i) bytes[i] = static_cast<std::byte>(i * 131 >> 3 & 255);
   for (const std::size_t size : {1U, 240U, 241U, 512U, 1'023U, 1'024U, 1'025U, 4'096U, 8'999U}) {
@@ -49,19 +49,19 @@ TEST_CASE("every compiled variant of the hash that this CPU can run gives the sa
 }
 #endif
 
-TEST_CASE("long inputs give the published algorithm's value") {
+TEST_CASE("XXH3 matches the reference values for long inputs") {
   const std::vector<std::byte> zeroes(4'096);
   CHECK(lockstep::xxh3_128(zeroes).hex() == "3ee8dc4f9e7ee49593d76fe148c689ba");
   CHECK(lockstep::xxh3_128(zeroes, 1).hex() == "0d50bb48e79874b4eca1fdafb7b0bd2a");
 }
 
-TEST_CASE("a digest prints its high half first and knows zero") {
+TEST_CASE("hex prints the high half first and is_zero detects the zero digest") {
   CHECK(Digest{0x1, 0x2}.hex() == "00000000000000020000000000000001");
   CHECK(Digest{}.is_zero());
   CHECK_FALSE(Digest{0, 1}.is_zero());
 }
 
-TEST_CASE("a printed digest reads back, and anything else is refused") {
+TEST_CASE("from_hex parses hex output and rejects malformed text") {
   const Digest digest{0x0123456789abcdefULL, 0xfedcba9876543210ULL};
   CHECK(Digest::from_hex(digest.hex()) == digest);
   for (const char* bad : {"", "00", "0x000000000000000000000000000000", "-0000000000000000000000000000001",

@@ -14,15 +14,15 @@ namespace lockstep {
 
 enum class ErrorCode {
   usage,         ///< A flag or a configuration value is invalid.
-  io,            ///< the kernel refused an operation; the message holds its errno
-  corrupt,       ///< bytes at rest are damaged where they were once durable
-  ambiguous,     ///< it cannot be told whether what is missing was ever acknowledged
-  incompatible,  ///< written by a newer version, for another cluster, or for another application
-  busy,          ///< somebody else holds it (a lock, a port)
-  full,          ///< no space, or a limit is reached
-  unsupported,   ///< this host cannot do it
-  diverged,      ///< a re-execution gave other bits than those recorded
-  incomplete,    ///< a comparison could not run; never to be read as "equal"
+  io,            ///< A system call failed. The message includes errno.
+  corrupt,       ///< Previously durable data is corrupt.
+  ambiguous,     ///< Data is missing and may have been acknowledged.
+  incompatible,  ///< The data belongs to a newer version, another cluster or another application.
+  busy,          ///< A resource, such as a lock or port, is in use.
+  full,          ///< Out of space, or a limit was reached.
+  unsupported,   ///< The host lacks a required feature.
+  diverged,      ///< Replay produced different results from those recorded.
+  incomplete,    ///< A comparison could not run. This must not be treated as a match.
 };
 
 struct Error {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// futex(2), for threads that sleep on a word of their own: std::atomic::wait knows no timeout. Any thread.
+/// futex(2) wrappers, needed because std::atomic::wait has no timeout.
 
 #include <linux/futex.h>
 #include <sys/syscall.h>
@@ -13,8 +13,8 @@
 
 namespace lockstep {
 
-/// Sleeps while `word` is `expected`, until futex_wake(), or for `timeout_ns` (< 0: no limit). It may also end for no
-/// reason at all.
+/// If `word` equals `expected`, sleeps until futex_wake() or for `timeout_ns` (unlimited if negative). May wake
+/// spuriously.
 inline void futex_wait(std::atomic<std::uint32_t>& word, std::uint32_t expected, std::int64_t timeout_ns) {
   const timespec timeout{timeout_ns / 1'000'000'000, timeout_ns % 1'000'000'000};
   syscall(SYS_futex, &word, FUTEX_WAIT_PRIVATE, expected, timeout_ns < 0 ? nullptr : &timeout, nullptr, 0);

@@ -33,11 +33,11 @@ std::string Histogram::hgrm(double unit) const {
   std::string text = "       Value     Percentile TotalCount 1/(1-Percentile)\n\n";
   const auto out = std::back_inserter(text);
   const double total = static_cast<double>(count_);
-  // Five lines for each halving of what is left above, as HdrHistogram's own writer does.
+  // Like HdrHistogram, print five lines each time the distance to 100% halves.
   constexpr double lines_per_half = 5;
   double next_percentile = 0;
   std::uint64_t seen = 0;
-  double squares = 0;  // of distances from the mean
+  double squares = 0;  // Sum of squared deviations from the mean.
   for (std::size_t i = 0; i < counts_.size() && seen < count_; ++i) {
     if (counts_[i] == 0) continue;
     seen += counts_[i];

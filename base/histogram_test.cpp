@@ -11,7 +11,7 @@
 
 using lockstep::Histogram;
 
-TEST_CASE("an empty histogram answers zero to everything") {
+TEST_CASE("an empty histogram returns zero for all statistics") {
   const Histogram empty;
   CHECK(empty.count() == 0);
   CHECK(empty.min() == 0);
@@ -20,7 +20,7 @@ TEST_CASE("an empty histogram answers zero to everything") {
   CHECK(empty.mean() == 0);
 }
 
-TEST_CASE("small values are exact, the ends of the range too") {
+TEST_CASE("small values and the maximum are exact") {
   Histogram histogram;
   for (std::uint64_t value = 1; value <= 100; ++value) histogram.add(value);
   CHECK(histogram.percentile(0) == 1);
@@ -34,7 +34,7 @@ TEST_CASE("small values are exact, the ends of the range too") {
   CHECK(histogram.percentile(100) == UINT64_MAX);
 }
 
-TEST_CASE("percentiles are those of the sorted values, never below and at most 0.8 % above") {
+TEST_CASE("percentiles overestimate the exact value by at most 0.8%") {
   std::mt19937_64 random(7);
   std::vector<std::uint64_t> values;
   Histogram histogram;
@@ -52,7 +52,7 @@ TEST_CASE("percentiles are those of the sorted values, never below and at most 0
   }
 }
 
-TEST_CASE("merged histograms are the histogram of all values") {
+TEST_CASE("merging is equivalent to adding all values to one histogram") {
   std::mt19937_64 random(8);
   Histogram all;
   Histogram first;
@@ -69,7 +69,7 @@ TEST_CASE("merged histograms are the histogram of all values") {
   CHECK(first.mean() == doctest::Approx(all.mean()));
 }
 
-TEST_CASE("the .hgrm text rises from the least value to the greatest and ends at percentile 1") {
+TEST_CASE("hgrm output is ascending and ends at percentile 1") {
   Histogram histogram;
   for (std::uint64_t value = 1000; value <= 100'000; value += 7) histogram.add(value);
   std::istringstream lines(histogram.hgrm(1000));

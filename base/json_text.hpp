@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// json_text: a JSON value as one line of valid JSON, whatever its strings hold. Paths and what is said of them come
-/// from outside and need not be UTF-8, for which nlohmann's dump() throws: here each byte that is none becomes U+FFFD.
-/// Any thread.
+/// json_text() serialises a JSON value on one line. It replaces invalid UTF-8, which paths may contain, with U+FFFD
+/// instead of throwing.
 
 #include <nlohmann/json.hpp>
 #include <string>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Operator log: one line an event on stderr, "2026-01-07T10:36:02.118Z info node: text". Cold path only (start, stop,
-/// faults, refusals in bulk); never per message. Any thread; a line is one write(2), so lines do not mix.
+/// The operator log writes one line per event to stderr: "2026-01-07T10:36:02.118Z info node: text". Do not use it on
+/// the hot path. It is thread-safe, because each line is a single write(2).
 
 #include <fmt/format.h>
 

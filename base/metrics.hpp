@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Metrics: what a node tells the world about itself, as a list of samples gathered when somebody asks. Agents count in
-/// plain counters of their own (see Counter); nothing on a hot path knows of names, labels or Prometheus.
+/// Agents update plain Counters on the hot path. Names and labels are attached only when a scrape collects Samples.
 
 #include <atomic>
 #include <cstdint>
@@ -12,7 +11,7 @@
 
 namespace lockstep {
 
-/// A number with one writer and any number of readers. The writer pays a plain load and store.
+/// A counter with one writer and any number of readers. An update is a relaxed load and store.
 class Counter {
  public:
   void add(std::uint64_t by = 1) { set(value_.load(std::memory_order_relaxed) + by); }
@@ -26,7 +25,7 @@ class Counter {
 struct Sample {
   enum class Kind { counter, gauge };
   Kind kind = Kind::counter;
-  std::string name;  ///< lockstep_..., unit last, counters end in _total
+  std::string name;  ///< Starts with lockstep_ and ends with the unit; counters end in _total.
   std::string help;
   double value = 0;
   std::vector<std::pair<std::string, std::string>> labels;

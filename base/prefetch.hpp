@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A hint that this core is about to write to a cache line that another one has read: the line becomes its own while
-/// there is still something else to do, so that the write, and what is published behind it, does not wait for that.
-/// Any address will do; nothing is read or changed. Any thread.
+/// Prefetches a cache line in exclusive state, so that a later write does not stall on another core's copy. The address
+/// need not be valid.
 
 namespace lockstep {
 
 inline void prefetch_for_write(const void* address) {
 #if defined(__x86_64__)
-  // By hand, as __builtin_prefetch() makes it a read unless told of the CPU. Those that do not know it pass over it.
+  // Without CPU-specific flags, __builtin_prefetch() emits a read prefetch. CPUs without prefetchw ignore it.
   asm volatile("prefetchw (%0)" : : "r"(address));
 #else
   __builtin_prefetch(address, 1);

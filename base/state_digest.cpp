@@ -28,7 +28,7 @@ void TreeDigest::push(std::size_t level, Digest digest) {
     at.used = 0;
     push(level + 1, tree_node(at.digests, static_cast<unsigned>(level + 1)));
   }
-  Level& now = levels_[level];  // the push above may have moved them
+  Level& now = levels_[level];  // The recursive push may have reallocated levels_.
   now.digests[now.used++] = digest;
   ++now.total;
 }
@@ -49,7 +49,7 @@ Digest TreeDigest::finish() {
 
 void StateDigest::add_pages(std::span<const std::byte> pages) {
   while (!pages.empty()) {
-    LOCKSTEP_ASSERT(left_ > 0, "an arena was given more pages than its image has");
+    LOCKSTEP_ASSERT(left_ > 0, "pages must not extend past the arena image");
     const std::uint64_t bytes = std::min<std::uint64_t>(state_page_bytes, left_);
     pages_.add(xxh3_128(pages.first(bytes)));
     left_ -= bytes;
@@ -58,7 +58,7 @@ void StateDigest::add_pages(std::span<const std::byte> pages) {
 }
 
 Digest StateDigest::end_arena() {
-  LOCKSTEP_ASSERT(left_ == 0, "an arena's digest was asked for before its last page");
+  LOCKSTEP_ASSERT(left_ == 0, "all pages must be added before end_arena()");
   const Digest root = pages_.finish();
   arenas_.add(root);
   return root;

@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The state root's formula, in the one place that both who keeps state and who reads it from a disk use:
+/// Defines the state root hash, for both live state and snapshots:
 ///
-///     page    XXH3-128 of its bytes below the image's end
-///     tree    of leaves: level k has ceil(count / 64^k) nodes, each XXH3-128 of its up to 64 children, seeded with k;
-///             the root is the first level with a single digest; of no leaves, the zero digest
-///     arena   root of the tree of its pages
-///     shard   root of the tree of its arenas
-///     state   XXH3-128 of the genesis digest and the shards'
+///     page    XXH3-128 of its bytes, up to the end of the image.
+///     tree    Level k has ceil(leaves / 64^k) nodes. Each is the XXH3-128 of up to 64 children, seeded with k.
+///             The root is the first level with one digest. An empty tree has the zero digest.
+///     arena   Tree root over its pages.
+///     shard   Tree root over its arenas.
+///     state   XXH3-128 of the genesis digest followed by the shard digests.
 ///
-/// runtime/memory/hash_tree.hpp keeps such trees up to date; StateDigest computes them once, from pages that come by in
-/// order. Pure functions; one thread an object.
+/// hash_tree.hpp maintains these trees incrementally. StateDigest computes them in one pass and is not thread-safe.
 
 #include <array>
 #include <cstddef>
@@ -26,20 +25,20 @@ namespace lockstep {
 inline constexpr std::uint64_t tree_fanout = 64;
 inline constexpr std::size_t state_page_bytes = 4096;
 
-/// A node of level `level` (1 above the leaves) over its children.
+/// Returns the hash of an inner node. Level 1 is directly above the leaves.
 [[nodiscard]] inline Digest tree_node(std::span<const Digest> children, unsigned level) {
   return xxh3_128(std::as_bytes(children), level);
 }
 
-/// The root over all shards. The effects of all shards are summed up by the same formula without a genesis digest.
+/// Returns the root hash over all shards. effects_root() is the same without the genesis digest.
 [[nodiscard]] Digest state_root(const Digest& genesis, std::span<const Digest> shards);
 [[nodiscard]] Digest effects_root(std::span<const Digest> shards);
 
-/// Root of a tree whose leaves come one by one.
+/// Computes a tree root from a stream of leaves.
 class TreeDigest {
  public:
   void add(Digest leaf);
-  /// The root over what was added; starts anew.
+  /// Returns the root and resets the tree.
   [[nodiscard]] Digest finish();
 
  private:
@@ -50,21 +49,21 @@ class TreeDigest {
   };
   void push(std::size_t level, Digest digest);
 
-  std::vector<Level> levels_;  // as many as the tree has needed so far
+  std::vector<Level> levels_;  // Grows on demand.
 };
 
-/// The state root of arenas whose pages come by in order: shard 0's arenas, shard 1's, ...
+/// Computes shard digests from a stream of pages, ordered by shard and then by arena.
 class StateDigest {
  public:
-  /// An arena whose image has `image_bytes`, above 0: its pages follow.
+  /// Starts an arena. `image_bytes` must be positive.
   void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes; }
-  /// The next whole pages of the arena; the last one's bytes beyond the image do not count.
+  /// Adds the arena's next whole pages. Bytes past the end of the image are ignored.
   void add_pages(std::span<const std::byte> pages);
-  /// After an arena's last page: its digest.
+  /// Returns the arena's digest. All its pages must have been added.
   [[nodiscard]] Digest end_arena();
   void end_shard() { shards_.push_back(arenas_.finish()); }
   [[nodiscard]] std::span<const Digest> shards() const { return shards_; }
-  /// Bytes of the arena's image that have not come by.
+  /// Returns the number of image bytes still to be added.
   [[nodiscard]] std::uint64_t left_bytes() const { return left_; }
 
  private:

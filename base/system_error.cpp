@@ -9,28 +9,28 @@
 namespace lockstep {
 namespace {
 
-struct Reading {
+struct ErrnoMapping {
   int error;
   ErrorCode code;
   const char* remedy;
 };
 
-constexpr Reading readings[] = {
+constexpr ErrnoMapping errno_mappings[] = {
     {ENOSPC, ErrorCode::full, "free space on that file system"},
     {EDQUOT, ErrorCode::full, "raise the disk quota"},
     {EFBIG, ErrorCode::full, "raise the file size limit (ulimit -f)"},
     {EMFILE, ErrorCode::full, "raise the descriptor limit of the process (ulimit -n)"},
     {ENFILE, ErrorCode::full, "raise the descriptor limit of the host (fs.file-max)"},
     {ENOMEM, ErrorCode::full, "free memory, or raise the locked-memory limit (ulimit -l)"},
-    {EADDRINUSE, ErrorCode::busy, "another process listens there; choose another port"},
-    {EADDRNOTAVAIL, ErrorCode::usage, "this host has no such address; choose one of its own"},
-    {EWOULDBLOCK, ErrorCode::busy, "another process holds it"},
-    {EBUSY, ErrorCode::busy, "somebody else holds it"},
+    {EADDRINUSE, ErrorCode::busy, "another process is listening on this address; choose another port"},
+    {EADDRNOTAVAIL, ErrorCode::usage, "choose an address assigned to this host"},
+    {EWOULDBLOCK, ErrorCode::busy, "in use by another process"},
+    {EBUSY, ErrorCode::busy, "the resource is in use"},
     {EACCES, ErrorCode::io, "check owner and permissions"},
-    {EPERM, ErrorCode::io, "this process is not permitted to"},
+    {EPERM, ErrorCode::io, "check the privileges of this process"},
     {EROFS, ErrorCode::io, "the file system is mounted read-only"},
-    {EOPNOTSUPP, ErrorCode::unsupported, "this file system or kernel cannot do it"},
-    {ENOSYS, ErrorCode::unsupported, "this kernel cannot do it, or a sandbox forbids it"},
+    {EOPNOTSUPP, ErrorCode::unsupported, "not supported by this file system or kernel"},
+    {ENOSYS, ErrorCode::unsupported, "not supported by this kernel, or blocked by a sandbox"},
     {EIO, ErrorCode::io, "the device failed; see the kernel log"},
 };
 
@@ -44,9 +44,9 @@ std::string errno_text(int error) {
 }
 
 Error system_error(std::string_view operation, std::string_view object, int error) {
-  for (const Reading& reading : readings) {
-    if (reading.error != error) continue;
-    return {reading.code, fmt::format("{} {}: {}; {}", operation, object, errno_text(error), reading.remedy)};
+  for (const ErrnoMapping& mapping : errno_mappings) {
+    if (mapping.error != error) continue;
+    return {mapping.code, fmt::format("{} {}: {}; {}", operation, object, errno_text(error), mapping.remedy)};
   }
   return {ErrorCode::io, fmt::format("{} {}: {}", operation, object, errno_text(error))};
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// AppendsInFlight: the appends that a driver was asked for and has not called durable yet, and up to which index each
-/// still says something about the log: a later append that starts below its end has replaced the rest. One thread.
+/// Tracks log appends that are not yet durable. Each records its last valid index, which drops if a later append
+/// truncates the log. Not thread-safe.
 
 #include <algorithm>
 #include <deque>
@@ -18,12 +18,12 @@ class AppendsInFlight {
     return newest_;
   }
 
-  /// The log is replaced from `first` on.
+  /// Invalidates in-flight entries at index `first` and above.
   void truncate(Index first) {
     for (InFlight& append : appends_) append.last = std::min(append.last, first - 1);
   }
 
-  /// All up to `ticket` are durable: the highest index that this says so of, or 0.
+  /// Completes all appends up to `ticket`. Returns the highest index they made durable, or 0.
   [[nodiscard]] Index finish(Ticket ticket) {
     Index last = 0;
     for (; !appends_.empty() && appends_.front().ticket <= ticket; appends_.pop_front())

@@ -8,12 +8,12 @@
 namespace lockstep::consensus {
 
 const Entry& DescriptorLog::at(Index index) const {
-  LOCKSTEP_ASSERT(holds(index), "an engine looks up an entry that its log does not hold");
+  LOCKSTEP_ASSERT(holds(index), "index must be within the log");
   return entries_[index - first_];
 }
 
 void DescriptorLog::replace_from(Index index, std::span<const Entry> entries) {
-  LOCKSTEP_ASSERT(index >= first_ && index <= last_index() + 1, "an append leaves a gap in an engine's log");
+  LOCKSTEP_ASSERT(index >= first_ && index <= last_index() + 1, "appended entries must be contiguous with the log");
   entries_.resize(index - first_);
   entries_.insert(entries_.end(), entries.begin(), entries.end());
 }

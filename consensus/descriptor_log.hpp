@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DescriptorLog: an engine's copy of the log, in memory: what AppendRequests are filled from, and where terms and
-/// memberships are looked up. Holds the entries from first_index() on without a gap. One thread.
+/// The engine's in-memory copy of the log, contiguous from first_index(). Used to build AppendRequests and to look up
+/// terms and memberships. Not thread-safe.
 
 #include <deque>
 #include <span>
@@ -14,16 +14,16 @@ namespace lockstep::consensus {
 class DescriptorLog {
  public:
   [[nodiscard]] Index first_index() const { return first_; }
-  /// first_index() - 1 when it is empty.
+  /// Returns first_index() - 1 if the log is empty.
   [[nodiscard]] Index last_index() const { return first_ + entries_.size() - 1; }
   [[nodiscard]] bool holds(Index index) const { return index >= first_ && index <= last_index(); }
   [[nodiscard]] const Entry& at(Index index) const;
 
-  /// The log from `index` on is `entries`; `index` is at most one past the last.
+  /// Replaces the suffix starting at `index` with `entries`. Requires index <= last_index() + 1.
   void replace_from(Index index, std::span<const Entry> entries);
-  /// Forgets everything up to and with `index`.
+  /// Discards entries up to and including `index`.
   void drop_through(Index index);
-  /// Empty, the next entry being `first`.
+  /// Clears the log. The next entry gets index `first`.
   void reset(Index first);
 
  private:

@@ -1,31 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Engine: decides which entries are the history of a cluster, and does nothing else. No clock, no disk, no network, no
-/// thread, no randomness that was not handed in: a driver tells it what happened and when, and carries out what the
-/// Update asks for. Equal calls give equal updates, so a whole cluster runs in one thread under a simulator.
+/// Consensus as a deterministic state machine with no I/O, clock or threads. The caller (the driver) feeds it events
+/// and performs the actions in the resulting Update. Not thread-safe. No call blocks.
 ///
-/// The driver owns the log, the batches, the snapshots and the connections. The engine owns its own copy of the log's
-/// descriptors (104 bytes an entry, from the last snapshot less `trailing` on). One thread at a time; no call blocks.
+/// The driver owns the journal, batches, snapshots and connections. The engine keeps only log descriptors (104 bytes
+/// per entry), starting `trailing` entries before the last snapshot.
 ///
-/// What the driver owes:
-///   * Carry out an Update in the order of its members, and all of it. What must be durable when:
-///     - `vote`, before any message of this or of a later Update leaves. Nothing else waits for it.
-///     - `appends`, in their order. Messages need not wait for them: a leader's disk and its followers' work side by
-///     side.
-///       persisted() says they are durable; a follower's acknowledgement comes out of that call.
-///     - `install`: the snapshot durable and the log before it gone, in one atomic step; only then installed().
-///   * A failed write or sync ends the node. An engine is never told that something is durable which is not.
-///   * `now_ms` never runs back. Call timeout() when status().deadline_ms is reached.
-///   * Apply entries up to status().commit_index, in order, and say so with applied(). The index may be ahead of the
-///   local
-///     disk, since a majority's disks are what commits. It never falls.
-///   * An Update adds up over several calls; clear it when it has been carried out.
+/// The driver must:
+///   * Process every field of an Update in declaration order, then clear it. Calls append to the Update.
+///     - Make `vote` durable before sending any message from this or a later Update.
+///     - Write `appends` in order, then call persisted(), which produces a follower's acknowledgement.
+///       Messages need not wait for appends, so the leader and followers write in parallel.
+///     - For `install`, atomically store the snapshot and discard the old log, then call installed().
+///   * Stop the node if a write or sync fails.
+///   * Pass a monotonic `now_ms`, and call timeout() at status().deadline_ms.
+///   * Apply entries in order up to status().commit_index, then call applied(). The commit index never
+///     decreases. It can exceed the local durable index because a quorum need not include this node.
 ///
-/// Errors: submit(), change_membership(), transfer(), catch_up() and snapshot_taken() refuse what is not possible now,
-/// and nothing has changed then. receive() answers `corrupt` to a message that no sound peer sends: drop that peer.
-/// Every other Error ends the node: what it knows contradicts what others know, and it must not go on. Source: D.
-/// Ongaro, Consensus: Bridging Theory and Practice, 2014.
+/// submit(), change_membership(), transfer(), catch_up() and snapshot_taken() can reject a call without changing state.
+/// receive() returns `corrupt` for a malformed message: disconnect that peer. All other errors are fatal.
+///
+/// Reference: D. Ongaro, Consensus: Bridging Theory and Practice, 2014.
 
 #include <optional>
 #include <span>
@@ -35,25 +31,25 @@
 
 namespace lockstep::consensus {
 
-/// Stands for one Append until it is durable; grows with each.
+/// Identifies an Append until it is durable. Strictly increasing.
 using Ticket = std::uint64_t;
 
-/// What a node must not forget: it votes once in a term.
+/// Raft's persistent term and vote.
 struct HardVote {
   Term term = 0;
-  NodeId voted_for = 0;  ///< 0 for nobody
+  NodeId voted_for = 0;  ///< 0 if no vote was cast.
 
   friend bool operator==(const HardVote&, const HardVote&) = default;
 };
 
-/// The log from `first_index` on is `entries`; what was there, durable or on its way, is gone.
+/// Replaces the log from `first_index` onward, including writes still in flight.
 struct Append {
   Ticket ticket = 0;
   Index first_index = 0;
-  std::vector<Entry> entries;  ///< at least one
+  std::vector<Entry> entries;  ///< Never empty.
 };
 
-/// What the driver has to do, in this order.
+/// Actions for the driver to perform, in field order.
 struct Update {
   std::optional<HardVote> vote;
   std::vector<Append> appends;
@@ -68,23 +64,22 @@ struct Update {
   }
 };
 
-/// StoredState::recovery_target_index of who cannot tell: a node that comes to a cluster may have been a member of it
-/// before.
+/// Recovery target of a joining node. It may be a former member that lost its disk, so its past acknowledgements are
+/// unknown.
 inline constexpr Index unknown_recovery_target = UINT64_MAX;
 
-/// What a node finds on its disk.
+/// Persistent state loaded at startup.
 struct StoredState {
   HardVote vote;
   std::optional<Snapshot> snapshot;
-  Index first_index = 1;  ///< of `entries`; at most one past the snapshot
+  Index first_index = 1;  ///< Index of entries[0]. At most the snapshot index + 1.
   std::vector<Entry> entries;
-  /// Acknowledged once, perhaps, up to here, and not on this disk any more; 0 if nothing is missing. Until the leader
-  /// has brought the log this far the node votes as if its last entry were this one, of the stored term, and does not
-  /// stand.
+  /// Highest index this node may have acknowledged and then lost, or 0. Until its log reaches this index, the node does
+  /// not campaign, and it votes as if its log ended here in the stored term.
   Index recovery_target_index = 0;
 };
 
-/// What the first members of a new cluster start from, the same for each. A node that joins later starts from nothing.
+/// Returns the initial state for the founding members of a cluster. Nodes that join later start empty.
 [[nodiscard]] StoredState bootstrap_state(const Membership& membership);
 
 enum class Role : std::uint8_t { follower, candidate, leader };
@@ -92,24 +87,25 @@ enum class Role : std::uint8_t { follower, candidate, leader };
 struct Status {
   Role role = Role::follower;
   Term term = 0;
-  NodeId leader = 0;  ///< 0 while none is known
-  /// An entry of the leader's own term is applied: all that was ever acknowledged is known, and it may stamp.
+  NodeId leader = 0;  ///< 0 if unknown.
+  /// True once this leader has applied an entry of its own term. Its state then includes all acknowledged writes, and
+  /// it can accept requests.
   bool settled = false;
-  NodeId transferring_to = 0;  ///< while a leader hands over, it takes no submissions
-  bool installing = false;     ///< between Update::install and installed()
-  bool recovering = false;     ///< StoredState::recovery_target_index is not made good yet
-  Index commit_index = 0;      ///< never falls
+  NodeId transferring_to = 0;  ///< Transfer target. submit() fails while this is set.
+  bool installing = false;     ///< True between Update::install and installed().
+  bool recovering = false;     ///< The log has not reached the recovery target.
+  Index commit_index = 0;      ///< Never decreases.
   Index applied_index = 0;
-  Index durable_index = 0;  ///< all up to here is on this node's disk
+  Index durable_index = 0;  ///< Last index that is durable locally.
   Index last_index = 0;
-  std::uint64_t deadline_ms = 0;  ///< call timeout() then
+  std::uint64_t deadline_ms = 0;  ///< When to call timeout().
 };
 
 enum class CatchUp : std::uint8_t { none, running, aborted, finished };
 
-/// What a leader knows of a member.
+/// The leader's view of a member's replication progress.
 struct PeerProgress {
-  Index match_index = 0;  ///< durable there, and equal to the leader's
+  Index match_index = 0;  ///< Last matching entry that is durable on the member.
   CatchUp catch_up = CatchUp::none;
 };
 
@@ -117,65 +113,65 @@ class Engine {
  public:
   virtual ~Engine() = default;
 
-  /// The first call, once. The applied index is then the snapshot's, or 0: entries after it are applied again, as they
-  /// are found committed.
+  /// Starts the engine. Call once, first. The applied index starts at the snapshot index, or 0. Later entries are
+  /// reapplied once known to be committed.
   virtual Result<void> start(std::uint64_t now_ms, StoredState state, Update& update) = 0;
 
-  /// A message from an authenticated peer. The batches of an AppendRequest have arrived and match their descriptors. Of
-  /// an InstallRequest, fetch the files first: until this call the node goes on with the log it has, and votes.
+  /// Handles a message from an authenticated peer. For an AppendRequest, first verify the batches against their
+  /// descriptors. For an InstallRequest, first fetch the files; the node keeps its log and votes meanwhile.
   virtual Result<void> receive(std::uint64_t now_ms, Message message, Update& update) = 0;
 
-  /// The Append with this ticket, and all before it, are durable. One call for a group of writes is enough.
+  /// Reports that all appends up to and including `ticket` are durable.
   virtual Result<void> persisted(std::uint64_t now_ms, Ticket ticket, Update& update) = 0;
 
-  /// Update::install is done, and the state machine is the snapshot's. The applied index is its index.
+  /// Reports that Update::install is complete. Sets the applied index to the snapshot index.
   virtual Result<void> installed(std::uint64_t now_ms, Update& update) = 0;
 
   virtual Result<void> timeout(std::uint64_t now_ms, Update& update) = 0;
 
-  /// Appends batches to the log; returns the index of the first. Refused (busy) unless this node leads.
+  /// Appends batches and returns the index of the first. Fails with `busy` unless this node is the leader.
   virtual Result<Index> submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) = 0;
 
-  /// Makes `membership` the members, one change at a time: it differs from the one that stands in one member, added,
-  /// removed, or with another role. A voter is added as a learner, has caught up, and is then promoted. At least three
-  /// voters, or one dead node stops the rest; going back to a single voter is refused. Returns the index of the entry.
+  /// Proposes a membership that adds, removes or changes exactly one member, and returns the entry's index. A new voter
+  /// must join as a learner and catch up before promotion. Shrinking to one voter is rejected. Tolerating a failure
+  /// takes three voters.
   virtual Result<Index> change_membership(std::uint64_t now_ms, const Membership& membership, Update& update) = 0;
 
-  /// Everything up to `index`, which is at most the commit index, has been given to the state machine.
+  /// Reports that entries up to `index` were passed to the state machine. Requires index <= commit index.
   virtual Result<void> applied(std::uint64_t now_ms, Index index, Update& update) = 0;
 
-  /// What a snapshot of the state after the applied entry `index` has to be stored with. Ask for it right before the
-  /// snapshot gets its name: refused (busy) until the log is durable up to there, which a state machine may run ahead
-  /// of.
+  /// Returns the metadata for a snapshot at applied entry `index`. Call just before publishing the snapshot file. Fails
+  /// with `busy` until the local log is durable up to `index`.
   [[nodiscard]] virtual Result<SnapshotMark> mark(Index index) const = 0;
 
-  /// That snapshot is durable. The engine forgets entries up to its index less `trailing`; a follower that needs those
-  /// is sent the snapshot. The driver's own log may reach further back, and never less far; at start() it has to reach
-  /// the snapshot, or to begin right after it.
+  /// Reports a durable snapshot and compacts the log, keeping `trailing` entries before it. Followers that need older
+  /// entries receive the snapshot. The driver must retain at least the same entries, with no gap between the snapshot
+  /// and its log at start().
   virtual Result<void> snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, Index trailing, Update& update) = 0;
 
-  /// Hands leadership to a voter, or to whichever is furthest (0). It is over, one way or the other, when
-  /// status().transferring_to is 0 again or another leads.
+  /// Starts a leadership transfer to voter `to`, or to the most up-to-date voter if 0. The attempt ends when
+  /// status().transferring_to returns to 0 or the leader changes.
   virtual Result<void> transfer(std::uint64_t now_ms, NodeId to, Update& update) = 0;
 
-  /// Sends a learner, or a spare, the log in rounds until it is close behind; see progress().
+  /// Replicates to a learner or spare in rounds until it has nearly caught up. See progress().
   virtual Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) = 0;
 
-  /// Tells followers the commit index where no entries will take it to them soon. Only a leader says anything.
+  /// Sends the commit index to followers without waiting for the next append or heartbeat. Does nothing unless this
+  /// node is the leader.
   virtual void hint(std::uint64_t now_ms, Update& update) = 0;
 
-  /// Whether this node may stand for election; a fenced node and one that repairs its journal may not. A leader that
-  /// loses the right goes on until it has handed over: see transfer().
+  /// Allows or forbids campaigning, for example while fenced or repairing. A current leader does not step down: use
+  /// transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// The leader of `term` was asked since start(), and its log ends at `last_index`: of what this node acknowledged
-  /// before, nothing behind that was ever committed. So its limbo ends there at the latest.
+  /// Lowers the recovery target to `last_index`, the end of the log of the leader of `term`. The value must have been
+  /// requested after start(), so that it covers every committed entry this node acknowledged earlier.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;
-  /// The newest one in the log, committed or not.
+  /// Returns the latest membership in the log, even if uncommitted.
   [[nodiscard]] virtual const Membership& membership() const = 0;
-  /// Nothing unless this node leads and `member` is one.
+  /// Returns nullopt if this node is not the leader or `member` is unknown.
   [[nodiscard]] virtual std::optional<PeerProgress> progress(NodeId member) const = 0;
 };
 

@@ -21,15 +21,15 @@ std::size_t voter_count(const Membership& membership) {
 
 std::string_view fault_of(const Membership& membership) {
   for (auto member = membership.begin(); member != membership.end(); ++member) {
-    if (member->id == 0) return "a member has the id 0";
-    if (member->role > MemberRole::spare) return "a member has no such role";
-    if (member->address.find('\0') != std::string::npos) return "an address holds a NUL";
+    if (member->id == 0) return "member id must not be 0";
+    if (member->role > MemberRole::spare) return "invalid member role";
+    if (member->address.find('\0') != std::string::npos) return "member address contains a NUL byte";
     for (auto other = membership.begin(); other != member; ++other) {
-      if (other->id == member->id) return "two members have one id";
-      if (other->address == member->address) return "two members have one address";
+      if (other->id == member->id) return "duplicate member id";
+      if (other->address == member->address) return "duplicate member address";
     }
   }
-  return voter_count(membership) == 0 ? "it has no voter" : "";
+  return voter_count(membership) == 0 ? "membership has no voter" : "";
 }
 
 }  // namespace lockstep::consensus

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a replicated log consists of, as an engine sees it: entries that carry the descriptor of a batch, never the
-/// batch. Values without behaviour; any thread.
+/// Value types for the Raft log. An entry carries a batch's descriptor, not its payload.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,19 +15,19 @@
 
 namespace lockstep::consensus {
 
-using NodeId = std::uint64_t;  ///< greater than 0; 0 is nobody
-using Term = std::uint64_t;    ///< 0 is "before any"
-using Index = std::uint64_t;   ///< of an entry of the log, from 1 and without gaps; 0 is "before the first"
+using NodeId = std::uint64_t;  ///< 0 means no node.
+using Term = std::uint64_t;    ///< Starts at 1.
+using Index = std::uint64_t;   ///< Log index, contiguous from 1.
 
 enum class MemberRole : std::uint8_t {
-  learner = 0,  ///< is sent the log, counts in no quorum
+  learner = 0,  ///< Receives the log but does not count toward a quorum.
   voter = 1,
-  spare = 2,  ///< is sent nothing
+  spare = 2,  ///< Neither receives the log nor votes.
 };
 
 struct Member {
   NodeId id = 0;
-  std::string address;  ///< for whoever connects to it; an engine only carries it
+  std::string address;  ///< Opaque to the engine.
   MemberRole role = MemberRole::voter;
 
   friend bool operator==(const Member&, const Member&) = default;
@@ -39,24 +38,24 @@ using Membership = std::vector<Member>;
 [[nodiscard]] const Member* find_member(const Membership& membership, NodeId id);
 [[nodiscard]] bool is_voter(const Membership& membership, NodeId id);
 [[nodiscard]] std::size_t voter_count(const Membership& membership);
-/// What is wrong with it (no voter, an id or an address twice, an id of 0, a NUL in an address); empty if nothing is.
+/// Returns why `membership` is invalid, or an empty string if it is valid.
 [[nodiscard]] std::string_view fault_of(const Membership& membership);
 
-/// What the engine replicates of a sealed batch, in place of it. Little-endian, no padding; equal on all nodes.
+/// Represents a sealed batch in the Raft log. Little-endian, unpadded and identical on all nodes.
 ///
 ///      0       8           16            24           32       48              52        56      64
 ///     +-------+-----------+-------------+------------+--------+---------------+---------+-------+
 ///     | batch | first seq | first stamp | last stamp | digest | payload bytes | records | flags |
 ///     +-------+-----------+-------------+------------+--------+---------------+---------+-------+
 struct Descriptor {
-  std::uint64_t batch = 0;  ///< the batch's number
+  std::uint64_t batch = 0;  ///< Batch number.
   std::uint64_t first_seq = 0;
   std::int64_t first_stamp_ns = 0;
   std::int64_t last_stamp_ns = 0;
-  Digest digest;  ///< of the payload
+  Digest digest;  ///< Payload hash.
   std::uint32_t payload_bytes = 0;
   std::uint32_t records = 0;
-  std::uint64_t flags = 0;  ///< the sequencer's; an engine only carries them
+  std::uint64_t flags = 0;  ///< Set by the sequencer. Opaque to the engine.
 
   friend bool operator==(const Descriptor&, const Descriptor&) = default;
 };
@@ -69,15 +68,15 @@ static_assert(offsetof(Descriptor, records) == 52 && offsetof(Descriptor, flags)
 
 enum class EntryKind : std::uint8_t {
   batch = 1,
-  barrier = 2,     ///< a leader's first entry; carries nothing
-  membership = 3,  ///< holds from where it stands in the log, committed or not
+  barrier = 2,     ///< No-op entry that starts a leader's term.
+  membership = 3,  ///< Takes effect when appended, before it commits.
 };
 
 struct Entry {
   Term term = 0;
   EntryKind kind = EntryKind::barrier;
-  Descriptor descriptor;  ///< of a batch; zero otherwise
-  Membership membership;  ///< of a membership entry; empty otherwise
+  Descriptor descriptor;  ///< Zero unless `kind` is `batch`.
+  Membership membership;  ///< Empty unless `kind` is `membership`.
 
   friend bool operator==(const Entry&, const Entry&) = default;
 };

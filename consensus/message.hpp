@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What engines say to each other. Structs, not bytes: the transport encodes them, authenticates peers, and adds what
-/// an engine never sees (the batches behind an AppendRequest's descriptors, the files behind an InstallRequest's
-/// manifest). Messages may be lost, delayed, doubled and overtaken by others. Values without behaviour; any thread.
+/// Raft messages. The transport encodes them, authenticates peers, and carries batch payloads and snapshot files.
+/// Messages may be lost, delayed, duplicated or reordered.
 
 #include <variant>
 
@@ -11,13 +10,13 @@
 
 namespace lockstep::consensus {
 
-/// A candidate asks for a vote, or, with `pre_vote`, whether it would get one: then `term` is the one it would begin.
+/// Raft's RequestVote. In a pre-vote, `term` is the term the candidate would start.
 struct VoteRequest {
   Term term = 0;
-  Index last_index = 0;  ///< of the candidate's durable log
+  Index last_index = 0;  ///< End of the candidate's durable log.
   Term last_term = 0;
   bool pre_vote = false;
-  bool disrupt_leader = false;  ///< sent on behalf of the leader (ElectNow): asks even those who hear from one
+  bool disrupt_leader = false;  ///< Leadership transfer: vote even if a leader is active.
 
   friend bool operator==(const VoteRequest&, const VoteRequest&) = default;
 };
@@ -25,12 +24,12 @@ struct VoteRequest {
 struct VoteReply {
   Term term = 0;
   bool granted = false;
-  bool pre_vote = false;  ///< answers a pre-vote
+  bool pre_vote = false;  ///< True in a reply to a pre-vote.
 
   friend bool operator==(const VoteReply&, const VoteReply&) = default;
 };
 
-/// The leader's entries after `previous_index`, or its heartbeat if there are none. The transport adds their batches.
+/// Raft's AppendEntries. A heartbeat has no entries.
 struct AppendRequest {
   Term term = 0;
   Index previous_index = 0;
@@ -41,16 +40,16 @@ struct AppendRequest {
   friend bool operator==(const AppendRequest&, const AppendRequest&) = default;
 };
 
-/// Says how far the sender's durable log is known to be the leader's, or which `previous_index` it refused.
+/// Acknowledges or rejects an AppendRequest.
 struct AppendReply {
   Term term = 0;
-  Index rejected_index = 0;  ///< 0 for a success
-  Index last_index = 0;      ///< a success: all up to here is durable and equal; a refusal: where to try again
+  Index rejected_index = 0;  ///< The rejected previous_index, or 0 on success.
+  Index last_index = 0;      ///< Last durable matching index, or a retry hint on rejection.
 
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };
 
-/// A snapshot in place of entries that the leader no longer has. See Engine::receive() on when to hand it over.
+/// Raft's InstallSnapshot. Fetch the files before passing this to Engine::receive().
 struct InstallRequest {
   Term term = 0;
   Snapshot snapshot;
@@ -58,7 +57,7 @@ struct InstallRequest {
   friend bool operator==(const InstallRequest&, const InstallRequest&) = default;
 };
 
-/// The leader asks a follower that has all its entries to stand for election at once.
+/// Raft's TimeoutNow: makes an up-to-date follower start an election immediately.
 struct ElectNow {
   Term term = 0;
   Index last_index = 0;
@@ -68,7 +67,7 @@ struct ElectNow {
 };
 
 struct Message {
-  NodeId peer = 0;  ///< whom to send it to, or who sent it, as the transport has authenticated it
+  NodeId peer = 0;  ///< Destination if outgoing, authenticated sender if incoming.
   std::variant<VoteRequest, VoteReply, AppendRequest, AppendReply, InstallRequest, ElectNow> body;
 
   friend bool operator==(const Message&, const Message&) = default;

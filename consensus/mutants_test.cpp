@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Each faulty engine by a script that a sound one survives. Seeds drawn at random miss most of these: they take two or
-// three things in one order. What a driver can get wrong around a sound engine is in tests/simulation.
+// Mutation tests: each scripted scenario must pass with a correct engine and fail with its mutants. Random simulation
+// rarely hits these orderings. Driver mutants are in tests/simulation.
 #include <doctest/doctest.h>
 
 #include <string>
@@ -12,7 +12,7 @@ using namespace lockstep::consensus::testing;
 
 namespace {
 
-/// A cluster of three, of mutants or not.
+/// Creates a three-node cluster, wrapping each engine with `wrap` if set.
 EngineGroup three(const WrapEngine& wrap) {
   EngineGroup group({}, wrap);
   for (NodeId id = 1; id <= 3; ++id) group.add(id, bootstrap_state(voters(3)));
@@ -23,38 +23,38 @@ void isolate(EngineGroup& group, NodeId id) {
   for (NodeId other = 1; other <= 3; ++other) group.cut(id, other);
 }
 void join(EngineGroup& group, NodeId id) {
-  for (NodeId other = 1; other <= 3; ++other) group.mend(id, other);
+  for (NodeId other = 1; other <= 3; ++other) group.heal(id, other);
 }
-/// What `from` sends as a leader is lost.
+/// Drops all AppendRequests sent by `from`.
 void lose_entries_of(EngineGroup& group, NodeId from) {
   group.lose([from](NodeId sender, const Message& message) {
     return sender == from && std::holds_alternative<AppendRequest>(message.body);
   });
 }
 
-/// A node that hears from a leader votes for nobody: `voter` has it forgotten.
-bool stand(EngineGroup& group, NodeId id, NodeId voter) {
+/// Restarts `voter` before the election, because a node with an active leader rejects vote requests.
+bool campaign(EngineGroup& group, NodeId id, NodeId voter) {
   group.restart(voter);
-  return group.stand(id);
+  return group.campaign(id);
 }
 void elect(EngineGroup& group, NodeId id, NodeId voter) {
-  REQUIRE(stand(group, id, voter));
+  REQUIRE(campaign(group, id, voter));
 }
 
-/// Node 3 votes for node 1, is restarted, and is asked by node 2 in the same term.
+/// Node 3 votes for node 1, restarts, and gets a vote request from node 2 in the same term.
 bool two_votes(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   isolate(group, 2);
   lose_entries_of(group, 1);
   group.elect(1);
   isolate(group, 1);
-  group.mend(2, 3);
+  group.heal(2, 3);
   group.restart(3);
-  group.stand(2);
+  group.campaign(2);
   return group.has_two_leaders();
 }
 
-/// What nodes 2 and 3 acknowledge, they lose.
+/// Nodes 2 and 3 receive an entry and crash before it is durable.
 bool lost_by_followers(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
@@ -67,7 +67,7 @@ bool lost_by_followers(const WrapEngine& wrap) {
   return group.diverged();
 }
 
-/// A leader that nobody hears, and another.
+/// An isolated leader appends an entry while the majority elects a new leader.
 bool alone(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
@@ -77,7 +77,7 @@ bool alone(const WrapEngine& wrap) {
   return group.diverged();
 }
 
-/// Node 2 has been sent an entry that no majority has, and loses it.
+/// Node 2 receives an uncommitted entry and loses it in a restart.
 bool uncommitted_at_a_follower(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
@@ -90,20 +90,20 @@ bool uncommitted_at_a_follower(const WrapEngine& wrap) {
   return group.diverged();
 }
 
-/// Nodes 1 and 2 have committed an entry, and node 3, which lacks it, is to be elected by node 2.
+/// Node 3 lacks a committed entry and requests node 2's vote.
 bool shorter_log(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
   isolate(group, 3);
   REQUIRE(group.submit(1, 77));
   isolate(group, 1);
-  group.mend(2, 3);
-  if (!stand(group, 3, 2)) elect(group, 2, 3);
+  group.heal(2, 3);
+  if (!campaign(group, 3, 2)) elect(group, 2, 3);
   return group.diverged();
 }
 
-/// Node 1 comes back with entries that node 2 has not compared, and has no room for what should replace them.
-bool foreign_suffix(const WrapEngine& wrap) {
+/// Node 1 rejoins with a conflicting log suffix and receives only heartbeats.
+bool conflicting_suffix(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
   isolate(group, 1);
@@ -114,18 +114,18 @@ bool foreign_suffix(const WrapEngine& wrap) {
   group.lose({});
   group.cut(2, 3);
   group.shorten(1, 0);
-  group.mend(1, 2);
+  group.heal(1, 2);
   group.pass(100);
   const bool misled = group[2].status().commit_index > 2;
   isolate(group, 2);
   group.shorten(1, SIZE_MAX);
-  group.mend(1, 3);
-  if (!stand(group, 1, 3)) elect(group, 3, 1);
+  group.heal(1, 3);
+  if (!campaign(group, 1, 3)) elect(group, 3, 1);
   return misled && group.diverged();
 }
 
-/// The same, and the others have committed theirs.
-bool foreign_suffix_told_of_commits(const WrapEngine& wrap) {
+/// Node 1 has a conflicting log suffix and receives heartbeats whose commit index covers it.
+bool conflicting_suffix_below_commit(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
   isolate(group, 1);
@@ -137,8 +137,8 @@ bool foreign_suffix_told_of_commits(const WrapEngine& wrap) {
   return group.diverged();
 }
 
-/// Node 1 gets an entry of an old term to node 3, and no more; node 2 has another of a newer term in its place.
-/// Source: D. Ongaro, J. Ousterhout, In Search of an Understandable Consensus Algorithm, 2014, figure 8.
+/// Node 1 replicates an old-term entry to node 3, while node 2 has a newer-term entry at that index. See D. Ongaro, J.
+/// Ousterhout, In Search of an Understandable Consensus Algorithm, 2014, figure 8.
 bool figure_eight(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
@@ -148,14 +148,14 @@ bool figure_eight(const WrapEngine& wrap) {
   elect(group, 2, 3);
   isolate(group, 2);
   group.lose({});
-  group.mend(1, 3);
+  group.heal(1, 3);
   group.shorten(3, 1);
   bool reached = false;
   group.lose([&](NodeId from, const Message& message) {
     const auto* const request = std::get_if<AppendRequest>(&message.body);
     if (from != 1 || request == nullptr) return false;
     reached = reached || (request->previous_index == 2 && !request->entries.empty());
-    return reached && request->previous_index >= 3;  // node 1's own barrier stays with it
+    return reached && request->previous_index >= 3;  // Drop node 1's barrier entry.
   });
   group.restart(1);
   elect(group, 1, 3);
@@ -164,12 +164,12 @@ bool figure_eight(const WrapEngine& wrap) {
   isolate(group, 1);
   group.lose({});
   group.shorten(3, SIZE_MAX);
-  group.mend(2, 3);
+  group.heal(2, 3);
   elect(group, 2, 3);
   return group.diverged();
 }
 
-/// A majority has the first of two entries.
+/// Only the first of two entries reaches a quorum.
 bool one_of_two(const WrapEngine& wrap) {
   EngineGroup group = three(wrap);
   group.elect(1);
@@ -192,21 +192,21 @@ struct Script {
 const Script scripts[] = {
     {"two votes in one term",
      two_votes,
-     {"forgets its vote at a restart", "stores no vote", "lets a vote's reply leave before the vote is stored",
-      "takes a refusal for a vote"}},
-    {"acknowledged and lost", lost_by_followers, {"acknowledges before its disk has it"}},
-    {"a leader alone", alone, {"commits by its own disk alone", "commits before any disk has it"}},
-    {"sent to a minority", uncommitted_at_a_follower, {"commits what it is sent, as a follower"}},
-    {"a shorter log", shorter_log, {"votes for a log that lacks what it has"}},
-    {"a suffix of its own", foreign_suffix, {"acknowledges what it has not compared"}},
-    {"a suffix of its own, and commits", foreign_suffix_told_of_commits, {"commits what it has not compared"}},
+     {"forgets its vote at a restart", "stores no vote", "replies before the vote is durable",
+      "counts rejections as votes"}},
+    {"acknowledged and lost", lost_by_followers, {"acknowledges entries before they are durable"}},
+    {"isolated leader", alone, {"commits without a quorum", "commits entries before they are durable"}},
+    {"sent to a minority", uncommitted_at_a_follower, {"commits on receipt as a follower"}},
+    {"a shorter log", shorter_log, {"votes for an outdated log"}},
+    {"conflicting suffix", conflicting_suffix, {"acknowledges unmatched entries"}},
+    {"conflicting suffix below the commit index", conflicting_suffix_below_commit, {"commits unmatched entries"}},
     {"one of two entries", one_of_two, {"commits all of its log or nothing"}},
-    {"figure 8", figure_eight, {"commits old terms' entries by counting"}},
+    {"figure 8", figure_eight, {"commits old-term entries by counting replicas"}},
 };
 
 }  // namespace
 
-TEST_CASE("each faulty engine is found by the script for it, and a sound one by none") {
+TEST_CASE("each scenario detects its mutants and passes with a correct engine") {
   for (const Script& script : scripts) {
     CAPTURE(script.name);
     CHECK_FALSE(script.finds({}));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// RaftCore: what a driver asks for.
+// RaftCore methods called by the driver.
 #include "consensus/raft_core.hpp"
 
 #include <fmt/format.h>
@@ -13,14 +13,14 @@
 namespace lockstep::consensus {
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options) {
-  if (options.id == 0) return fail(ErrorCode::usage, "make a cluster's engine: a node's id is greater than 0");
+  if (options.id == 0) return fail(ErrorCode::usage, "cannot create the Raft engine: node id must be greater than 0");
   LOCKSTEP_TRY(check_raft_library());
   return std::make_unique<RaftCore>(options);
 }
 
 RaftCore::RaftCore(const RaftOptions& options) : options_(options) {
   if (raft_init(&raft_, nullptr, nullptr, options.id, options.address.c_str()) != 0) throw std::bad_alloc();
-  raft_.tracer = nullptr;  // the default one formats each trace into a static buffer, from any thread
+  raft_.tracer = nullptr;  // The default tracer uses a static buffer and is not thread-safe.
   raft_seed(&raft_, options.seed);
   raft_set_election_timeout(&raft_, options.election_timeout_ms);
   raft_set_heartbeat_timeout(&raft_, options.heartbeat_ms);
@@ -34,8 +34,8 @@ RaftCore::~RaftCore() {
 }
 
 Result<void> RaftCore::begin_call(std::uint64_t now_ms) {
-  if (ended_) return std::unexpected(*ended_);
-  LOCKSTEP_ASSERT(now_ms >= now_ms_, "an engine's time runs back");
+  if (fatal_error_) return std::unexpected(*fatal_error_);
+  LOCKSTEP_ASSERT(now_ms >= now_ms_, "now_ms must not decrease");
   now_ms_ = now_ms;
   return {};
 }
@@ -46,7 +46,7 @@ bool RaftCore::is_sole_voter(const Membership& membership) const {
 
 Result<void> RaftCore::check_stored(const StoredState& state) const {
   const auto bad = [](std::string_view what) {
-    return fail(ErrorCode::corrupt, fmt::format("start a cluster's engine from the disk: {}", what));
+    return fail(ErrorCode::corrupt, fmt::format("cannot load Raft state: {}", what));
   };
   const Index snapshot_index = state.snapshot ? state.snapshot->mark.index : 0;
   if (state.first_index == 0 || state.first_index > snapshot_index + 1)
@@ -55,18 +55,18 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
     const SnapshotMark& mark = state.snapshot->mark;
     if (mark.index == 0 || mark.term == 0 || mark.term > state.vote.term || mark.membership_index == 0 ||
         mark.membership_index > mark.index || !fault_of(mark.membership).empty())
-      return bad("the snapshot's mark makes no sense");
+      return bad("invalid snapshot metadata");
     const Index last = state.first_index + state.entries.size() - 1;
     if (options_.rules.snapshot_within_durable && last < snapshot_index) return bad("the log ends before the snapshot");
     if (snapshot_index >= state.first_index && snapshot_index <= last &&
         state.entries[snapshot_index - state.first_index].term != mark.term)
-      return bad("the log and the snapshot are of different histories");
+      return bad("the log and the snapshot have different terms at the snapshot index");
   } else if (!state.entries.empty() && state.entries.front().kind != EntryKind::membership) {
-    return bad("the log does not begin with the members");
+    return bad("the first log entry is not a membership entry");
   }
   Term term = 1;
   for (const Entry& entry : state.entries) {
-    if (entry.term < term || entry.term > state.vote.term) return bad("an entry's term makes no sense");
+    if (entry.term < term || entry.term > state.vote.term) return bad("invalid entry term");
     if (entry.kind == EntryKind::membership && !fault_of(entry.membership).empty())
       return bad(fault_of(entry.membership));
     term = entry.term;
@@ -83,12 +83,10 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
   if (is_sole_voter(newest)) {
     if (state.recovery_target_index == unknown_recovery_target)
       return fail(ErrorCode::ambiguous,
-                  "start a cluster's engine from the disk: this node had not caught up, and was the only voter once: "
-                  "clear its directory, and let it come again");
+                  "cannot load Raft state: this node has not finished joining, but its log lists it as the only voter; clear its data directory and join again");
     if (state.recovery_target_index != 0)
       return fail(ErrorCode::ambiguous,
-                  "start a cluster's engine from the disk: acknowledged batches may be missing, and no "
-                  "other voter has them");
+                  "cannot load Raft state: acknowledged batches may be missing and there is no other voter to recover them from");
     if (options_.rules.sole_voter_new_term) {
       state.vote = {state.vote.term + 1, 0};
       update.vote = state.vote;
@@ -123,23 +121,23 @@ Result<void> RaftCore::start_from(const StoredState& state, Update& update) {
   event.start.start_index = state.first_index;
   event.start.entries = entries.data();
   event.start.n_entries = entries.size();
-  const auto started = step(event, "start from the disk", update);
-  if (!started) entries.give_all_away();  // libraft frees them when it fails, and only then
+  const auto started = step(event, "cannot load Raft state", update);
+  if (!started) entries.release_all();  // libraft frees the entries only on failure.
   return started;
 }
 
 Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  LOCKSTEP_ASSERT(ticket <= in_flight_.newest(), "an append that was never asked for is called durable");
+  LOCKSTEP_ASSERT(ticket <= in_flight_.newest(), "ticket must belong to an issued append");
   const Index index = in_flight_.finish(ticket);
   if (index != 0 && (!options_.rules.clamp_in_flight || (index > raft_.last_stored && !installing_))) {
     raft_event event{};
     event.type = RAFT_PERSISTED_ENTRIES;
     event.persisted_entries.index = index;
-    LOCKSTEP_TRY(step(event, "take note of durable entries", update));
+    LOCKSTEP_TRY(step(event, "cannot mark entries as durable", update));
   }
-  if (asked_to_stand_ && raft_.last_stored >= asked_to_stand_->request.last_index) {
-    const AskedToStand asked = *std::exchange(asked_to_stand_, std::nullopt);
+  if (deferred_election_ && raft_.last_stored >= deferred_election_->request.last_index) {
+    const DeferredElection asked = *std::exchange(deferred_election_, std::nullopt);
     if (now_ms_ < asked.until_ms) LOCKSTEP_TRY(on(asked.leader, asked.request, update));
   }
   return finish(update);
@@ -147,7 +145,7 @@ Result<void> RaftCore::persisted(std::uint64_t now_ms, Ticket ticket, Update& up
 
 Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  LOCKSTEP_ASSERT(installing_.has_value(), "a snapshot is installed that was not asked for");
+  LOCKSTEP_ASSERT(installing_.has_value(), "installed() requires a pending snapshot installation");
   snapshot_ = *std::exchange(installing_, std::nullopt);
   const SnapshotMark& mark = snapshot_->mark;
   memberships_ = {{mark.membership_index, mark.membership}};
@@ -157,23 +155,23 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
   event.type = RAFT_PERSISTED_SNAPSHOT;
   event.persisted_snapshot.metadata = {mark.index, mark.term, to_raft(mark.membership), mark.membership_index};
   event.persisted_snapshot.last = true;
-  LOCKSTEP_TRY(step(event, "take note of an installed snapshot", update));
+  LOCKSTEP_TRY(step(event, "cannot complete snapshot installation", update));
   return finish(update);
 }
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  // Who may not stand becomes a candidate all the same, silently and without a new term: that is how libraft forgets a
-  // leader, and votes again. A sole voter would lead at once.
-  if (may_stand() || leads() || !is_sole_voter(membership_)) {
-    if (options_.rules.ask_before_each_term && raft_.pre_vote && raft_.state == RAFT_CANDIDATE &&
+  // A node that may not campaign still becomes a pre-vote candidate, with its requests suppressed. libraft needs this
+  // to forget the old leader and grant votes again. A sole voter is excluded because it would win immediately.
+  if (may_campaign() || leads() || !is_sole_voter(membership_)) {
+    if (options_.rules.pre_vote_each_term && raft_.pre_vote && raft_.state == RAFT_CANDIDATE &&
         now_ms >= raft_timeout(&raft_)) {
       raft_.candidate_state.in_pre_vote = true;
       raft_.candidate_state.disrupt_leader = false;
     }
     raft_event event{};
     event.type = RAFT_TIMEOUT;
-    LOCKSTEP_TRY(step(event, "let time pass", update));
+    LOCKSTEP_TRY(step(event, "cannot process Raft timeout", update));
   }
   return finish(update);
 }
@@ -186,17 +184,17 @@ Result<Index> RaftCore::append(std::span<const Entry> entries, const char* what,
   event.submit.entries = submitted.data();
   event.submit.n = submitted.size();
   if (const int failed = try_step(event, update); failed != 0) return rejection(failed, what);
-  submitted.give_contents_away();
+  submitted.release_contents();
   return first;
 }
 
 Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor> batches, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  LOCKSTEP_ASSERT(!batches.empty(), "nothing is submitted");
+  LOCKSTEP_ASSERT(!batches.empty(), "submit() requires at least one batch");
   std::vector<Entry> entries;
   entries.reserve(batches.size());
   for (const Descriptor& descriptor : batches) entries.push_back(batch_entry(raft_current_term(&raft_), descriptor));
-  auto first = append(entries, "submit batches", update);
+  auto first = append(entries, "cannot submit batches", update);
   if (!first) return first;
   LOCKSTEP_TRY(finish(update));
   return first;
@@ -204,9 +202,9 @@ Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor>
 
 Result<void> RaftCore::check_change(const Membership& next) const {
   constexpr auto reject = [](ErrorCode code, std::string_view why) {
-    return fail(code, fmt::format("change the members: {}", why));
+    return fail(code, fmt::format("cannot change membership: {}", why));
   };
-  if (!leads()) return reject(ErrorCode::busy, "this node does not lead");
+  if (!leads()) return reject(ErrorCode::busy, "this node is not the leader");
   if (const auto fault = fault_of(next); !fault.empty()) return reject(ErrorCode::usage, fault);
   const Member* promoted = nullptr;
   std::size_t differences = 0;
@@ -215,7 +213,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
     if (before != nullptr && *before == member) continue;
     ++differences;
     if (before == nullptr && member.role == MemberRole::voter)
-      return reject(ErrorCode::usage, "a voter is added as a learner and promoted when it has caught up");
+      return reject(ErrorCode::usage, "add the node as a learner, then promote it after it has caught up");
     if (before != nullptr && before->role != member.role && member.role == MemberRole::voter) promoted = &member;
   }
   for (const Member& member : membership_)
@@ -223,14 +221,14 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   if (differences != 1)
     return reject(ErrorCode::usage, "exactly one member may be added, removed or changed at a time");
   if (voter_count(next) == 1 && voter_count(membership_) > 1)
-    return reject(ErrorCode::usage, "a cluster does not go back to one voter");
+    return reject(ErrorCode::usage, "a cluster cannot shrink to one voter");
   if (!options_.rules.settled_changes_only) return {};
 
   if (!status_.settled) return reject(ErrorCode::busy, "this leader has not applied an entry of its own term yet");
-  if (raft_.configuration_uncommitted_index != 0) return reject(ErrorCode::busy, "the last change is not applied yet");
+  if (raft_.configuration_uncommitted_index != 0) return reject(ErrorCode::busy, "the previous change is not applied yet");
   const auto waited_for = find_member(next, promoted_) == nullptr ? std::nullopt : progress(promoted_);
   if (waited_for && waited_for->match_index < promoted_index_)
-    return reject(ErrorCode::busy, "the node promoted last does not know of it yet");
+    return reject(ErrorCode::busy, "the last promoted node has not stored its promotion yet");
   if (promoted != nullptr) {
     const auto behind = progress(promoted->id);
     if (!behind || (behind->match_index < commit_index_ && behind->catch_up != CatchUp::finished))
@@ -246,7 +244,7 @@ Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership
   for (const Member& member : membership)
     if (member.role == MemberRole::voter && !is_voter(membership_, member.id)) promoted = member.id;
   const Entry entry = membership_entry(raft_current_term(&raft_), membership);
-  auto index = append({&entry, 1}, "change the members", update);
+  auto index = append({&entry, 1}, "cannot change membership", update);
   if (!index) return index;
   promoted_ = promoted;
   promoted_index_ = *index;
@@ -256,7 +254,7 @@ Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership
 
 Result<void> RaftCore::applied(std::uint64_t now_ms, Index index, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  LOCKSTEP_ASSERT(index <= commit_index_ && !installing_, "an entry is applied that is not committed");
+  LOCKSTEP_ASSERT(index <= commit_index_ && !installing_, "applied entries must be committed, with no snapshot installation pending");
   while (applied_index_ < index) {
     const Entry& entry = log_.at(++applied_index_);
     if (leads() && entry.term == raft_current_term(&raft_)) settled_term_ = entry.term;
@@ -267,26 +265,26 @@ Result<void> RaftCore::applied(std::uint64_t now_ms, Index index, Update& update
   return finish(update);
 }
 
-/// The change of members at `index` is committed.
+/// Notifies libraft that the membership entry at `index` is committed.
 Result<void> RaftCore::note_change(Index index, Update& update) {
   raft_event event{};
   event.type = RAFT_CONFIGURATION;
   event.configuration.index = index;
   event.configuration.conf = to_raft(log_.at(index).membership);
-  return step(event, "apply a change of members", update);
+  return step(event, "cannot apply membership change", update);
 }
 
 Result<SnapshotMark> RaftCore::mark(Index index) const {
   const auto reject = [&](ErrorCode code, std::string_view why) {
-    return fail(code, fmt::format("mark entry {} for a snapshot: {} (applied {}, durable {})", index, why,
+    return fail(code, fmt::format("cannot take a snapshot at entry {}: {} (applied {}, durable {})", index, why,
                                   applied_index_, raft_.last_stored));
   };
   if (options_.rules.snapshot_within_durable && index > raft_.last_stored)
-    return reject(ErrorCode::busy, "the log is not durable up to there yet");
+    return reject(ErrorCode::busy, "the entry is not durable yet");
   SnapshotMark made{index, index <= applied_index_ ? term_of(index) : 0, 0, {}};
   for (const CommittedMembership& committed : memberships_)
     if (committed.index <= index) made.membership_index = committed.index, made.membership = committed.membership;
-  if (made.term == 0 || made.membership_index == 0) return reject(ErrorCode::usage, "it is not applied, or forgotten");
+  if (made.term == 0 || made.membership_index == 0) return reject(ErrorCode::usage, "the entry is not applied yet or was compacted");
   return made;
 }
 
@@ -294,12 +292,12 @@ Result<void> RaftCore::snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, I
   LOCKSTEP_TRY(begin_call(now_ms));
   if (installing_ || (snapshot_ && snapshot.mark.index <= snapshot_->mark.index)) return finish(update);
   const SnapshotMark& mark = snapshot.mark;
-  LOCKSTEP_ASSERT(mark.index <= applied_index_, "a snapshot holds more than was applied");
+  LOCKSTEP_ASSERT(mark.index <= applied_index_, "snapshot index must not exceed the applied index");
   raft_event event{};
   event.type = RAFT_SNAPSHOT;
   event.snapshot.metadata = {mark.index, mark.term, to_raft(mark.membership), mark.membership_index};
   event.snapshot.trailing = static_cast<unsigned>(std::min<Index>(trailing, std::numeric_limits<unsigned>::max()));
-  LOCKSTEP_TRY(step(event, "take note of a snapshot", update));
+  LOCKSTEP_TRY(step(event, "cannot register snapshot", update));
   snapshot_ = std::move(snapshot);
   log_.drop_through(raft_.trail.offset);
   while (memberships_.size() > 1 && memberships_[1].index <= snapshot_->mark.index)
@@ -312,24 +310,24 @@ Result<void> RaftCore::transfer(std::uint64_t now_ms, NodeId to, Update& update)
   raft_event event{};
   event.type = RAFT_TRANSFER;
   event.transfer.server_id = to;
-  if (const int failed = try_step(event, update); failed != 0) return rejection(failed, "hand over leadership");
+  if (const int failed = try_step(event, update); failed != 0) return rejection(failed, "cannot transfer leadership");
   return finish(update);
 }
 
 Result<void> RaftCore::catch_up(std::uint64_t now_ms, NodeId member, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
   const Member* const found = find_member(membership_, member);
-  if (!leads()) return fail(ErrorCode::busy, "bring a member up to date: this node does not lead");
+  if (!leads()) return fail(ErrorCode::busy, "cannot start catch-up: this node is not the leader");
   if (found == nullptr || found->role == MemberRole::voter || member == options_.id)
     return fail(ErrorCode::usage,
-                fmt::format("bring a member up to date: node {} is no other learner or spare", member));
+                fmt::format("cannot start catch-up: node {} is not a learner or spare peer", member));
   if (raft_.leader_state.promotee_id != 0)
-    return fail(ErrorCode::busy, fmt::format("bring a member up to date: node {} is being brought up to date",
+    return fail(ErrorCode::busy, fmt::format("cannot start catch-up: node {} is already catching up",
                                              raft_.leader_state.promotee_id));
   raft_event event{};
   event.type = RAFT_CATCH_UP;
   event.catch_up.server_id = member;
-  LOCKSTEP_TRY(step(event, "bring a member up to date", update));
+  LOCKSTEP_TRY(step(event, "cannot start catch-up", update));
   return finish(update);
 }
 
@@ -350,10 +348,10 @@ void RaftCore::hint_to(NodeId peer, Update& update) {
 
 void RaftCore::may_lead(bool allowed) {
   may_lead_ = allowed;
-  raft_set_pre_vote(&raft_, options_.pre_vote || !may_stand());
+  raft_set_pre_vote(&raft_, options_.pre_vote || !may_campaign());
 }
 
-/// Of an earlier term than the leader's its first entry ends the limbo anyway.
+/// Ignores targets from earlier terms: committing the new leader's first entry ends that recovery anyway.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_.current_term || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RaftCore: libraft behind the seam, and the rules (RaftRules) that make it safe there. libraft remembers of the log
-/// only which terms it has; this keeps the descriptors, the snapshot, the appends in flight and the memberships, fills
-/// messages from them, and filters what libraft would answer wrongly. In raft_core.cpp what a driver asks for, in
-/// raft_receive.cpp what peers send, in raft_update.cpp what libraft wants done. One thread.
+/// Implements Engine with libraft and the workarounds in RaftRules. libraft tracks only the terms of log entries, so
+/// this class stores the descriptors, snapshot, in-flight appends and memberships. Not thread-safe.
 
 #include <map>
 
@@ -55,7 +53,7 @@ class RaftCore final : public Engine {
   Result<Index> append(std::span<const Entry> entries, const char* what, Update& update);
   Result<void> begin_call(std::uint64_t now_ms);
   [[nodiscard]] bool leads() const { return raft_.state == RAFT_LEADER; }
-  [[nodiscard]] bool may_stand() const { return may_lead_ && recovery_target_index_ == 0; }
+  [[nodiscard]] bool may_campaign() const { return may_lead_ && recovery_target_index_ == 0; }
   [[nodiscard]] bool is_sole_voter(const Membership& membership) const;
 
   // raft_receive.cpp
@@ -71,17 +69,17 @@ class RaftCore final : public Engine {
   Result<void> deliver_reply(NodeId peer, const AppendReply& reply, Update& update);
   [[nodiscard]] bool has_lost_entries(NodeId peer, const AppendReply& reply, Index matched);
   void anchor_at_snapshot(AppendRequest& request) const;
-  void say_committed(NodeId peer, const AppendRequest& request, Update& update);
+  void ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update);
   [[nodiscard]] Result<void> settle_earlier_change(Index previous_index, Term previous_term, Update& update);
   [[nodiscard]] Result<void> note_change(Index index, Update& update);
-  [[nodiscard]] bool hears_leader() const;
+  [[nodiscard]] bool has_active_leader() const;
   [[nodiscard]] bool is_behind(Index last_index, Term last_term);
   Result<void> vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update);
 
   // raft_update.cpp
-  /// One event, and what comes of it: 0, or libraft's refusal.
+  /// Passes `event` to libraft and adds its output to `update`. Returns 0 or a libraft error code.
   [[nodiscard]] int try_step(raft_event& event, Update& update);
-  /// The same where a refusal ends the engine.
+  /// Like try_step(), but an error is fatal to the engine.
   Result<void> step(raft_event& event, const char* what, Update& update);
   [[nodiscard]] std::unexpected<Error> rejection(int raft_error, const char* what) const;
   std::unexpected<Error> end(int raft_error, const char* what);
@@ -90,44 +88,44 @@ class RaftCore final : public Engine {
   void take_install(const raft_update& made, Update& update);
   void take_message(const raft_message& message, Update& update);
   void take_commit();
-  /// At the end of each call: a new leader's barrier, and the status.
+  /// Ends each call: appends a barrier entry if newly elected, and refreshes the status.
   Result<void> finish(Update& update);
   void refresh();
-  /// Tells a peer the commit index, as far as it is known to have the log.
+  /// Sends `peer` the commit index in a heartbeat anchored at its match index.
   void hint_to(NodeId peer, Update& update);
   [[nodiscard]] Term term_of(Index index) const;
 
   RaftOptions options_;
   ::raft raft_{};
-  std::optional<Error> ended_;  ///< what all calls answer from then on
+  std::optional<Error> fatal_error_;  ///< Returned by all later calls.
   std::uint64_t now_ms_ = 0;
   bool may_lead_ = true;
   HardVote vote_;
   Index recovery_target_index_ = 0;
   Term recovery_target_term_ = 0;
-  Term barrier_term_ = 0;  ///< the last one that this node began as leader
-  Term settled_term_ = 0;  ///< the last one in which it applied an entry of its own term
-  NodeId promoted_ = 0;    ///< by the change at promoted_index_
+  Term barrier_term_ = 0;  ///< Last term in which this node became leader.
+  Term settled_term_ = 0;  ///< Last term in which it applied its own entry as leader.
+  NodeId promoted_ = 0;    ///< Node promoted by the entry at promoted_index_.
   Index promoted_index_ = 0;
   Index commit_index_ = 0;
   Index applied_index_ = 0;
-  std::uint64_t heard_ms_ = 0;  ///< when a leader last said something
-  struct AskedToStand {
+  std::uint64_t leader_contact_ms_ = 0;  ///< Time of the last message from a leader.
+  struct DeferredElection {
     NodeId leader = 0;
     ElectNow request;
     std::uint64_t until_ms = 0;
   };
-  std::optional<AskedToStand> asked_to_stand_;  ///< before this node's disk had all the leader's log
+  std::optional<DeferredElection> deferred_election_;  ///< ElectNow deferred until the log is durable.
 
   DescriptorLog log_;
   AppendsInFlight in_flight_;
   std::optional<Snapshot> snapshot_;
   std::optional<Snapshot> installing_;
-  std::map<NodeId, Index> offered_to_;                ///< the last snapshot that each peer was offered
-  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< who refuses what it had acknowledged to this leader
-  Snapshot offered_;                                  ///< what libraft is looking at
-  std::vector<CommittedMembership> memberships_;      ///< applied, from the snapshot's on
-  const raft_server* known_servers_ = nullptr;        ///< what membership_ was read from
+  std::map<NodeId, Index> offered_to_;                ///< Last snapshot index offered to each peer.
+  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When a peer first rejected matched entries.
+  Snapshot offered_;                                  ///< Snapshot being passed to libraft.
+  std::vector<CommittedMembership> memberships_;      ///< Applied memberships since the snapshot.
+  const raft_server* known_servers_ = nullptr;        ///< Cache key for membership_.
   Index known_change_ = 0;
   Membership membership_;
   Status status_;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The engine of a cluster: Raft by libraft >= 0.22 (cowsql/raft) through its raft_step(), which has neither clock nor
-/// I/O. Debian 12's libraft 0.15 commits old terms' entries by counting and acknowledges what it has not compared, and
-/// is refused at configuration. 0.22.1 needs a driver that keeps some rules, or it loses writes or stops; they are kept
-/// in here, once, and each has a test that shows the fault without it. Made for what Engine says; one thread an engine.
+/// Raft engine built on the I/O-free raft_step() API of libraft 0.22 (cowsql/raft). Not thread-safe.
+///
+/// The build rejects Debian 12's libraft 0.15, which commits old-term entries by counting replicas and acknowledges
+/// unmatched entries. Version 0.22.1 can lose writes or stall without the workarounds in RaftRules.
 
 #include <memory>
 
@@ -12,70 +12,67 @@
 
 namespace lockstep::consensus {
 
-/// What is done around libraft. All of it, always; only tests switch one off, to show what it is for.
+/// Workarounds for libraft, always enabled in production. raft_rules_test.cpp disables each one to reproduce the
+/// failure it prevents.
 struct RaftRules {
-  /// 1. A write that a later one has replaced in part, or that a snapshot has, says nothing of what was replaced.
+  /// 1. A completed write does not mark entries durable if a later append or snapshot has replaced them.
   bool clamp_in_flight = true;
-  /// 2. The commit index never falls: libraft's does, at a late AppendRequest.
-  bool commit_never_falls = true;
-  /// 3. A vote's reply reaches none but a candidate: others would read it through the wrong member of a union.
+  /// 2. Keep the commit index monotonic. libraft lowers it on a delayed AppendRequest.
+  bool monotonic_commit = true;
+  /// 3. Deliver vote replies only to candidates. In other roles libraft reads an inactive union member.
   bool votes_for_candidates_only = true;
-  /// 4. A membership entry is the first of its AppendRequest, else it is taken for the entry at that first place.
+  /// 4. Split AppendRequests so that a membership entry comes first. libraft assigns it the request's first index.
   bool membership_first = true;
-  /// 5. A pre-vote of a lower term is told the real term, or two nodes that need each other never agree on one.
+  /// 5. Reject stale pre-votes with the current term. Otherwise two nodes may never converge on a term.
   bool reply_to_stale_pre_votes = true;
-  /// 6. No change of members before an entry of the own term is applied, one at a time, and none before those promoted
-  /// by
-  ///    the last one hold it: else two majorities can do without a common node.
+  /// 6. Allow a membership change only after an entry of the current term and the previous change are applied, and the
+  /// last promoted node has stored its promotion. Otherwise quorums may not overlap.
   bool settled_changes_only = true;
-  /// 7. A sole voter begins a new term at each start: what it wrote in the old one may be on other disks but not its
-  /// own.
+  /// 7. A sole voter starts a new term on restart. Learners may hold entries of the old term that it lost.
   bool sole_voter_new_term = true;
-  /// 8. No snapshot of entries that are not durable here, though they may be applied: a crash would leave a log with a
-  ///    hole, and libraft would vote and append as if the snapshot were not there.
+  /// 8. Snapshot only locally durable entries. Otherwise a crash leaves a gap in the log, and libraft ignores the
+  /// snapshot when voting and appending.
   bool snapshot_within_durable = true;
-  /// 9. Entries that begin below the snapshot are taken from the snapshot on, or the leader sends it all over again.
+  /// 9. Trim an AppendRequest that starts before the snapshot. Rejecting it would make the leader resend everything.
   bool anchor_at_snapshot = true;
-  /// 10. A late refusal of what has been matched since is dropped, or that follower gets no entry until the next
-  /// election.
+  /// 10. Drop delayed rejections of matched entries. They stall replication to that follower until the next election.
   bool drop_stale_rejections = true;
-  /// 11. A node votes although its own log does not make it a voter yet: a candidate counts the votes of its own log's.
+  /// 11. Let non-voters vote. The candidate's log may contain a promotion that they have not received yet.
   bool vote_before_promotion = true;
-  /// 12. Who refuses a heartbeat that begins behind its log says first how far its log is committed, which is how far
-  /// it is the leader's: a leader that offers snapshots heeds nothing else that tells it where a node stands.
-  bool say_committed_with_rejection = true;
-  /// 13. A leader whose offer of a snapshot was lost, and that has a newer one, takes a refusal of the newer one's
-  /// entry for what it is: that peer has neither. libraft waits for the offer's timeout, and may offer what is old by
-  /// then.
+  /// 12. Acknowledge the committed prefix before rejecting a heartbeat past the end of the log. A leader that is
+  /// offering a snapshot ignores other progress reports.
+  bool ack_before_rejection = true;
+  /// 13. Treat a rejection at a newer snapshot's index as a failure of the earlier snapshot offer. libraft would wait
+  /// for the offer to time out.
   bool rejections_of_newer_snapshots = true;
-  /// 14. A leader whose follower goes on refusing what it once acknowledged lets go: that one's disk has lost entries,
-  /// and libraft sends none again that were matched in its term.
-  bool let_go_of_lost_matches = true;
-  /// 15. Who is to take over stands for election once its disk has the leader's log, of which the end may just have
-  /// been sent. libraft ignores the leader's word until then, and nobody is served for the time of an election.
-  bool stand_once_durable = true;
-  /// 16. A change of members proves that the one before it is committed, although this node has not heard of that yet:
-  /// else libraft takes back both where the later one loses an election.
+  /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft never
+  /// resends matched entries within a term.
+  bool step_down_on_lost_entries = true;
+  /// 15. Defer ElectNow until the log is durable. libraft ignores an early one, which blocks requests for an election
+  /// timeout.
+  bool campaign_once_durable = true;
+  /// 16. On receiving a membership entry, mark the previous one committed. Otherwise libraft reverts both if the later
+  /// one is truncated.
   bool settle_earlier_change = true;
-  /// 17. A candidate asks anew whether it would be elected before it begins the next term: libraft does so only once,
-  /// and one that is cut off then unseats the leader when it is back.
-  bool ask_before_each_term = true;
+  /// 17. Run a pre-vote before every term increment. libraft runs only one, so a partitioned candidate disrupts the
+  /// leader when it rejoins.
+  bool pre_vote_each_term = true;
 };
 
 struct RaftOptions {
   NodeId id = 0;
   std::string address;
-  std::uint32_t seed = 1;                   ///< of the election timeouts; another for each node
-  std::uint32_t election_timeout_ms = 150;  ///< drawn from [this, twice this]; at least ten times the disk's slow sync
+  std::uint32_t seed = 1;                   ///< Election jitter seed. Must differ per node.
+  std::uint32_t election_timeout_ms = 150;  ///< Randomised up to 2x. Use at least 10x a slow fsync.
   std::uint32_t heartbeat_ms = 15;
-  std::uint32_t install_timeout_ms = 30'000;  ///< after which a snapshot is offered again
-  std::uint32_t in_flight_entries = 4096;     ///< that a follower is sent ahead of its replies
-  bool pre_vote = true;                       ///< a node that was cut off does not unseat the leader
+  std::uint32_t install_timeout_ms = 30'000;  ///< Retry interval for snapshot offers.
+  std::uint32_t in_flight_entries = 4096;     ///< Maximum unacknowledged entries per follower.
+  bool pre_vote = true;                       ///< Stops rejoining nodes from disrupting the leader.
   RaftRules rules{};
 };
 
-/// An engine that awaits start(). An Error if the build has no libraft, or the library at hand is not the one that the
-/// header described.
+/// Creates an engine. Call start() next. Fails if built without libraft or if the loaded library does not match its
+/// header.
 [[nodiscard]] Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& options);
 
 }  // namespace lockstep::consensus

@@ -5,7 +5,7 @@ namespace lockstep::consensus {
 
 Result<std::unique_ptr<Engine>> make_raft_engine(const RaftOptions& /*options*/) {
   return fail(ErrorCode::unsupported,
-              "start a cluster: this program was built without libraft; ./dev finds libraft >= 0.22 and builds it in");
+              "cannot start a cluster: this program was built without libraft; rebuild with ./dev and libraft >= 0.22");
 }
 
 }  // namespace lockstep::consensus

@@ -20,13 +20,13 @@ Snapshot snapshot_at(Index index, Term term, const Membership& members) {
 
 }  // namespace
 
-TEST_CASE("a leader begins its term with a barrier, and is settled when it has applied it") {
+TEST_CASE("a new leader appends a barrier entry and is settled after applying it") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
   CHECK(group[1].status().last_index == 2);
   CHECK(group[1].status().settled);
-  // Nothing awaits its commit when node 2 takes over; it writes a barrier all the same.
+  // Node 2 appends a barrier even though it has no uncommitted entries.
   for (const NodeId id : {NodeId{2}, NodeId{3}}) group.restart(id);
   group.elect(2);
   CHECK(group[2].status().last_index == 3);
@@ -34,7 +34,7 @@ TEST_CASE("a leader begins its term with a barrier, and is settled when it has a
   CHECK(!group[1].status().settled);
 }
 
-TEST_CASE("what is submitted is committed by a majority's disks, the leader's own not among them if it is slow") {
+TEST_CASE("a quorum of followers commits without the leader's disk") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -45,7 +45,7 @@ TEST_CASE("what is submitted is committed by a majority's disks, the leader's ow
   CHECK(group[1].status().applied_index == 3);
 }
 
-TEST_CASE("a follower that is idle learns of a commit by the leader's hint") {
+TEST_CASE("hint() sends the commit index to an idle follower") {
   LoneEngine leader(bootstrap_state(voters(3)));
   const Update begun = leader.elect(2);
   const Term term = leader.status().term;
@@ -55,23 +55,23 @@ TEST_CASE("a follower that is idle learns of a commit by the leader's hint") {
   Update update;
   leader->hint(leader.now_ms(), update);
   CHECK(sent<AppendRequest>(update, 2) == AppendRequest{term, 2, term, 2, {}});
-  CHECK(update.messages.size() == 1);  // of node 3 nothing is known yet
+  CHECK(update.messages.size() == 1);  // Node 3 has no match index yet.
 }
 
-TEST_CASE("a follower whose disk was slower than the commit is told of it when it has caught up") {
+TEST_CASE("a slow follower receives the commit index after it catches up") {
   LoneEngine leader(bootstrap_state(voters(3)));
   const Update begun = leader.elect(2);
   const Term term = leader.status().term;
   leader.persisted(begun.appends.at(0).ticket);
-  CHECK(leader.receive(2, AppendReply{term, 0, 2}).messages.empty());  // makes the commit: hint() will say so to all
+  CHECK(leader.receive(2, AppendReply{term, 0, 2}).messages.empty());  // Commits the entry.
   REQUIRE(leader.status().commit_index == 2);
-  const Update told = leader.receive(3, AppendReply{term, 0, 2});
-  CHECK(sent<AppendRequest>(told, 3) == AppendRequest{term, 2, term, 2, {}});
-  CHECK(told.messages.size() == 1);
-  CHECK(leader.receive(3, AppendReply{term, 0, 2}).messages.empty());  // its answer to that
+  const Update hinted = leader.receive(3, AppendReply{term, 0, 2});
+  CHECK(sent<AppendRequest>(hinted, 3) == AppendRequest{term, 2, term, 2, {}});
+  CHECK(hinted.messages.size() == 1);
+  CHECK(leader.receive(3, AppendReply{term, 0, 2}).messages.empty());  // The hint is not repeated.
 }
 
-TEST_CASE("a follower that has more to come is told of the commit with it") {
+TEST_CASE("no separate commit hint is sent while entries are pending") {
   LoneEngine leader(bootstrap_state(voters(3)));
   const Update begun = leader.elect(2);
   const Term term = leader.status().term;
@@ -85,7 +85,7 @@ TEST_CASE("a follower that has more to come is told of the commit with it") {
   }
 }
 
-TEST_CASE("a message that no sound peer sends is refused, and changes nothing") {
+TEST_CASE("malformed messages are rejected without changing state") {
   LoneEngine follower(bootstrap_state(voters(3)));
   Update update;
   Membership twice = voters(2);
@@ -111,7 +111,7 @@ TEST_CASE("a message that no sound peer sends is refused, and changes nothing") 
   CHECK(!update.vote);
 }
 
-TEST_CASE("a leader of an older term is told the newer one, in defined bytes") {
+TEST_CASE("a stale leader gets a fully initialised reply with the current term") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 6;
   LoneEngine follower(state);
@@ -120,7 +120,7 @@ TEST_CASE("a leader of an older term is told the newer one, in defined bytes") {
         AppendReply{6, 0, 0});
 }
 
-TEST_CASE("two leaders in a term, and a leader that contradicts what is committed, end an engine for good") {
+TEST_CASE("a second leader in a term or a conflict with a committed entry is fatal") {
   Update update;
   LoneEngine leader(bootstrap_state(voters(3)));
   leader.elect(2);
@@ -133,7 +133,7 @@ TEST_CASE("two leaders in a term, and a leader that contradicts what is committe
   CHECK(follower->receive(0, {3, AppendRequest{3, 2, 3, 2, {}}}, update).error().code == ErrorCode::diverged);
 }
 
-TEST_CASE("a follower that is far behind installs a snapshot, and one that comes meanwhile is let go") {
+TEST_CASE("a follower ignores a second snapshot while installing the first") {
   LoneEngine follower(bootstrap_state(voters(3)));
   const Membership four = [] {
     Membership members = voters(3);
@@ -160,7 +160,7 @@ TEST_CASE("a follower that is far behind installs a snapshot, and one that comes
   CHECK(follower->mark(51)->membership == four);
 }
 
-TEST_CASE("a leader offers its snapshot to who lacks what it forgot") {
+TEST_CASE("a leader sends its snapshot to a follower that needs compacted entries") {
   LoneEngine leader(bootstrap_state(voters(3)));
   const Update begun = leader.elect(2);
   const Term term = leader.status().term;
@@ -177,7 +177,7 @@ TEST_CASE("a leader offers its snapshot to who lacks what it forgot") {
   CHECK(sent<InstallRequest>(offered, 3) == InstallRequest{term, snapshot});
 }
 
-TEST_CASE("members change one at a time; a learner is promoted when it has caught up; one voter is never left") {
+TEST_CASE("membership changes must be single-step, promote only caught-up learners and keep two voters") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -202,7 +202,7 @@ TEST_CASE("members change one at a time; a learner is promoted when it has caugh
   CHECK(pair.change(1, voters(1)).error().code == ErrorCode::usage);
 }
 
-TEST_CASE("leadership is handed over to a voter, and submissions are refused meanwhile") {
+TEST_CASE("only the new leader accepts submissions after a leadership transfer") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -212,7 +212,7 @@ TEST_CASE("leadership is handed over to a voter, and submissions are refused mea
   REQUIRE(group.submit(3, 1));
 }
 
-TEST_CASE("a node that may not lead votes, stores, and does not stand") {
+TEST_CASE("a node barred from leading votes but does not campaign") {
   EngineGroup group({});
   start_all(group, 3);
   group[1].may_lead(false);
@@ -222,7 +222,7 @@ TEST_CASE("a node that may not lead votes, stores, and does not stand") {
   group.pass(3000);
   CHECK(!group.has_leader());
   CHECK(group[1].status().term == 1);
-  group.mend(1, 3);
+  group.heal(1, 3);
   group.pass(1000);
   CHECK(group.leads(3));
   group[1].may_lead(true);
@@ -231,7 +231,7 @@ TEST_CASE("a node that may not lead votes, stores, and does not stand") {
   CHECK(group.leads(1));
 }
 
-TEST_CASE("a node in limbo votes only for who has all it may have acknowledged, until the leader has made that good") {
+TEST_CASE("a recovering node votes only for logs that reach its recovery target") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
@@ -248,7 +248,7 @@ TEST_CASE("a node in limbo votes only for who has all it may have acknowledged, 
   CHECK(!node.status().recovering);
 }
 
-TEST_CASE("limbo ends where the leader's log ended when it was asked, and not before the node has that") {
+TEST_CASE("the current leader's last index caps the recovery target") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
@@ -266,8 +266,8 @@ TEST_CASE("limbo ends where the leader's log ended when it was asked, and not be
   CHECK_FALSE(node.status().recovering);
 }
 
-TEST_CASE("who comes to a cluster gives no vote before it has all that the leader had when it came") {
-  // It was a voter before it lost its disk: what it is sent first says that it is one.
+TEST_CASE("a joining node rejects candidates whose logs end before its recovery target") {
+  // The node was a voter before losing its disk, so the first log entry lists it as one.
   StoredState empty;
   empty.recovery_target_index = unknown_recovery_target;
   LoneEngine node(empty, {}, 3);
@@ -282,7 +282,7 @@ TEST_CASE("who comes to a cluster gives no vote before it has all that the leade
   CHECK_FALSE(votes());
 }
 
-TEST_CASE("a new leader's committed entry ends limbo too, though its log is shorter") {
+TEST_CASE("a committed entry from a newer term ends recovery early") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   state.recovery_target_index = 9;
@@ -293,7 +293,7 @@ TEST_CASE("a new leader's committed entry ends limbo too, though its log is shor
   CHECK(!node.status().recovering);
 }
 
-TEST_CASE("what is found on a disk and makes no sense is refused") {
+TEST_CASE("start() rejects inconsistent stored state") {
   const auto error_of = [](StoredState state) {
     Update update;
     return (*make_raft_engine(options_of(1, {})))->start(0, std::move(state), update).error().code;
@@ -314,7 +314,7 @@ TEST_CASE("what is found on a disk and makes no sense is refused") {
   CHECK(!make_raft_engine({}));
 }
 
-TEST_CASE("equal calls give equal updates") {
+TEST_CASE("the engine is deterministic") {
   const auto run = [] {
     EngineGroup group({});
     start_all(group, 3);

@@ -26,7 +26,7 @@ void* allocate(std::size_t bytes) {
   return memory;
 }
 
-/// A configuration as libraft writes it.
+/// Owns a membership in libraft's serialised format.
 class EncodedMembership {
  public:
   explicit EncodedMembership(const Membership& membership) {
@@ -49,9 +49,9 @@ class EncodedMembership {
 }  // namespace
 
 Result<void> check_raft_library() {
-  // The library of another layout would write elsewhere, and further: hence more room than any has needed.
-  alignas(::raft) std::byte room[4 * 992]{};
-  auto* const probe = reinterpret_cast<::raft*>(room);
+  // Oversized, because a mismatched library may write past the end of our struct raft.
+  alignas(::raft) std::byte storage[4 * 992]{};
+  auto* const probe = reinterpret_cast<::raft*>(storage);
   if (raft_init(probe, nullptr, nullptr, 0x1d, "probe") != 0) throw std::bad_alloc();
   probe->tracer = nullptr;
   raft_seed(probe, 0x5eed);
@@ -63,8 +63,7 @@ Result<void> check_raft_library() {
   if (!matches)
     return fail(
         ErrorCode::unsupported,
-        "load libraft: the library lays out struct raft in another way than the header this program was built with; "
-        "build again");
+        "cannot use libraft: the loaded library's struct raft layout differs from the build-time header; rebuild against this library");
   return {};
 }
 
@@ -74,7 +73,7 @@ raft_configuration to_raft(const Membership& membership) {
   for (const Member& member : membership) {
     const int failed =
         raft_configuration_add(&configuration, member.id, member.address.c_str(), static_cast<int>(member.role));
-    LOCKSTEP_ASSERT(failed == 0, "a membership reaches libraft that was not checked");
+    LOCKSTEP_ASSERT(failed == 0, "membership must be validated before conversion");
   }
   return configuration;
 }
@@ -90,12 +89,12 @@ Membership from_raft(const raft_configuration& configuration) {
 Entry from_raft(const raft_entry& entry) {
   Entry made{entry.term, static_cast<EntryKind>(entry.type), {}, {}};
   if (made.kind == EntryKind::batch) {
-    LOCKSTEP_ASSERT(entry.buf.len == sizeof(Descriptor), "libraft hands back an entry that was never given to it");
+    LOCKSTEP_ASSERT(entry.buf.len == sizeof(Descriptor), "a batch entry must contain exactly one descriptor");
     std::memcpy(&made.descriptor, entry.buf.base, sizeof(Descriptor));
   } else if (made.kind == EntryKind::membership) {
     raft_configuration configuration;
     const int failed = raft_configuration_decode(&entry.buf, &configuration);
-    LOCKSTEP_ASSERT(failed == 0, "libraft hands back a membership that cannot be read");
+    LOCKSTEP_ASSERT(failed == 0, "a membership entry from libraft must be decodable");
     made.membership = from_raft(configuration);
     raft_configuration_close(&configuration);
   }

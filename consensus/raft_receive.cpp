@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// RaftCore: what peers send. Each message is held to what a sound peer can send first; libraft asserts, or does not
-// look.
+// RaftCore message handlers. Messages are validated first because libraft either asserts on invalid input or does not
+// check it.
 #include <fmt/format.h>
 
 #include <algorithm>
@@ -19,22 +19,22 @@ constexpr unsigned char newest_message_version = 2;
 
 std::string_view fault_of(const VoteRequest& request) {
   return request.term == 0 || (request.last_index == 0) != (request.last_term == 0)
-             ? "a candidate's last entry makes no sense"
+             ? "invalid term or last index in vote request"
              : "";
 }
 
 std::string_view fault_of(const VoteReply& reply) {
-  return reply.term == 0 ? "no term" : "";
+  return reply.term == 0 ? "term is 0" : "";
 }
 
 std::string_view fault_of(const AppendRequest& request) {
   if (request.term == 0 || (request.previous_index == 0) != (request.previous_term == 0) ||
       request.previous_term > request.term)
-    return "the entry before those sent makes no sense";
+    return "invalid term or previous index in append request";
   Term term = std::max<Term>(request.previous_term, 1);
   for (const Entry& entry : request.entries) {
-    if (entry.term < term || entry.term > request.term) return "an entry's term makes no sense";
-    if (entry.kind < EntryKind::batch || entry.kind > EntryKind::membership) return "an entry has no such kind";
+    if (entry.term < term || entry.term > request.term) return "invalid entry term";
+    if (entry.kind < EntryKind::batch || entry.kind > EntryKind::membership) return "invalid entry kind";
     if (entry.kind == EntryKind::membership)
       if (const auto fault = fault_of(entry.membership); !fault.empty()) return fault;
     term = entry.term;
@@ -43,8 +43,8 @@ std::string_view fault_of(const AppendRequest& request) {
 }
 
 std::string_view fault_of(const AppendReply& reply) {
-  return reply.term == 0                                                         ? "no term"
-         : reply.rejected_index != 0 && reply.last_index >= reply.rejected_index ? "a refusal points ahead"
+  return reply.term == 0                                                         ? "term is 0"
+         : reply.rejected_index != 0 && reply.last_index >= reply.rejected_index ? "invalid retry index"
                                                                                  : "";
 }
 
@@ -52,12 +52,12 @@ std::string_view fault_of(const InstallRequest& request) {
   const SnapshotMark& mark = request.snapshot.mark;
   if (request.term == 0 || mark.index == 0 || mark.term == 0 || mark.term > request.term ||
       mark.membership_index == 0 || mark.membership_index > mark.index)
-    return "a snapshot's mark makes no sense";
+    return "invalid snapshot metadata";
   return fault_of(mark.membership);
 }
 
 std::string_view fault_of(const ElectNow& request) {
-  return request.term == 0 ? "no term" : "";
+  return request.term == 0 ? "term is 0" : "";
 }
 
 }  // namespace
@@ -68,8 +68,8 @@ Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& up
   const auto taken = std::visit(
       [&](auto& body) -> Result<void> {
         std::string_view fault = fault_of(body);
-        if (peer == 0 || peer == options_.id) fault = "it is not from another node";
-        if (!fault.empty()) return fail(ErrorCode::corrupt, fmt::format("a message from node {}: {}", peer, fault));
+        if (peer == 0 || peer == options_.id) fault = "sender id is 0 or this node's id";
+        if (!fault.empty()) return fail(ErrorCode::corrupt, fmt::format("invalid Raft message from node {}: {}", peer, fault));
         return on(peer, body, update);
       },
       message.body);
@@ -84,13 +84,13 @@ Result<void> RaftCore::deliver(NodeId peer, raft_message& message, Update& updat
   raft_event event{};
   event.type = RAFT_RECEIVE;
   event.receive.message = &message;
-  return step(event, "take a peer's message", update);
+  return step(event, "cannot process Raft message", update);
 }
 
-bool RaftCore::hears_leader() const {
+bool RaftCore::has_active_leader() const {
   if (leads()) return true;
   return raft_.state == RAFT_FOLLOWER && raft_.follower_state.current_leader.id != 0 &&
-         now_ms_ - heard_ms_ < raft_.election_timeout;
+         now_ms_ - leader_contact_ms_ < raft_.election_timeout;
 }
 
 bool RaftCore::is_behind(Index last_index, Term last_term) {
@@ -100,11 +100,11 @@ bool RaftCore::is_behind(Index last_index, Term last_term) {
 
 Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& update) {
   const RaftRules& rules = options_.rules;
-  const bool after_recovery =
+  const bool below_recovery_target =
       recovery_target_index_ != 0 &&
       std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
   const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.current_term;
-  if (after_recovery || lower_pre_vote) {
+  if (below_recovery_target || lower_pre_vote) {
     update.messages.push_back({peer, VoteReply{raft_.current_term, false, request.pre_vote}});
     return {};
   }
@@ -119,12 +119,11 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   return deliver(peer, message, update);
 }
 
-/// libraft refuses for a node that its own log does not call a voter. But the candidate counts by its own log, which
-/// may hold this node's promotion and lack nothing but this vote to bring it here. libraft takes note of the term; the
-/// vote is given here, by the same conditions. Whether a leader is heard is judged by time, since a learner never
-/// forgets one.
+/// Votes as a non-voter, which libraft never does. The candidate's log may already promote this node, so the election
+/// may depend on this vote. libraft updates the term and this function applies the usual voting rules. Leader liveness
+/// is based on time because a learner never clears its leader.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
-  const bool wanted = (request.disrupt_leader || !hears_leader()) && request.term >= raft_.current_term &&
+  const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_.current_term &&
                       !installing_ && !is_behind(request.last_index, request.last_term);
   if (request.pre_vote || !wanted) {
     const Term term = request.pre_vote ? request.term : raft_.current_term;
@@ -147,7 +146,7 @@ Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& req
 
 Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
   if (options_.rules.votes_for_candidates_only && raft_.state != RAFT_CANDIDATE) return {};
-  if (!may_stand()) return {};
+  if (!may_campaign()) return {};
   raft_message message{};
   message.type = RAFT_REQUEST_VOTE_RESULT;
   message.request_vote_result = {newest_message_version, reply.term, reply.granted, reply.pre_vote, 0, 0};
@@ -156,15 +155,15 @@ Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
 
 Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
   if (request.term < raft_.current_term) {
-    // libraft would send what happened to be in memory for the last index.
+    // Reply directly: libraft would send an uninitialised last index.
     const Index rejected = std::max<Index>(request.previous_index, 1);
     update.messages.push_back({peer, AppendReply{raft_.current_term, rejected, rejected - 1}});
     return {};
   }
-  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "meet a second leader");
-  heard_ms_ = now_ms_;
+  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "detected two leaders in one term");
+  leader_contact_ms_ = now_ms_;
   if (options_.rules.anchor_at_snapshot) anchor_at_snapshot(request);
-  say_committed(peer, request, update);
+  ack_committed_prefix(peer, request, update);
   Index previous_index = request.previous_index;
   Term previous_term = request.previous_term;
   std::span<const Entry> rest = request.entries;
@@ -182,7 +181,7 @@ Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
     previous_index += count;
     previous_term = rest[count - 1].term;
     rest = rest.subspan(count);
-    // What was refused, or came while a snapshot is installed, is refused in the same way further on.
+    // Stop if this part was not appended, because the rest would be rejected too.
   } while (term_of(previous_index) == previous_term);
   return {};
 }
@@ -194,10 +193,10 @@ Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous
   return note_change(earlier, update);
 }
 
-/// A leader has all that was ever committed, so this holds whatever the term.
-void RaftCore::say_committed(NodeId peer, const AppendRequest& request, Update& update) {
+/// Acknowledges the durable committed prefix. By leader completeness, it matches the leader's log in any term.
+void RaftCore::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
   const Index known = std::min<Index>(commit_index_, raft_.last_stored);
-  if (!options_.rules.say_committed_with_rejection || installing_ || known == 0) return;
+  if (!options_.rules.ack_before_rejection || installing_ || known == 0) return;
   if (!request.entries.empty() || request.previous_index <= raft_last_index(&raft_)) return;
   update.messages.push_back({peer, AppendReply{request.term, 0, known}});
 }
@@ -209,11 +208,11 @@ Result<void> RaftCore::deliver_entries(NodeId peer, const AppendRequest& request
   message.type = RAFT_APPEND_ENTRIES;
   message.append_entries = {
       0, request.term, previous_index, previous_term, request.commit_index, received.data(), received.size()};
-  received.give_contents_away();  // in any case: libraft frees them or hands them back
+  received.release_contents();  // libraft takes ownership even on failure.
   return deliver(peer, message, update);
 }
 
-/// The snapshot is of committed entries, so this leader has them: its entries may as well begin there.
+/// Drops entries covered by the local snapshot. They are committed, so they match the leader's log.
 void RaftCore::anchor_at_snapshot(AppendRequest& request) const {
   const Index snapshot = raft_.trail.snapshot.index;
   if (installing_ || raft_.trail.offset == 0) return;
@@ -230,24 +229,25 @@ Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update)
   const auto offered = offered_to_.find(peer);
   if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
     return {};
-  // Who lacks the newer one's entry, and ends before the one that was offered, has not got that either.
+  // If the peer's log still ends before the offered snapshot, report that offer as rejected too.
   const Index lacks = offered->second;
   if (reply.rejected_index <= lacks || reply.last_index >= lacks) return {};
   return deliver_reply(peer, {reply.term, lacks, reply.last_index}, update);
 }
 
-/// A refusal of what has been matched since is late, unless they go on, without a word that it is there after all.
+/// Returns true if `peer` has rejected matched entries for two election timeouts. Isolated rejections may just be
+/// delayed messages.
 bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
   if (reply.last_index >= matched) rejects_since_ms_.erase(peer);
   if (reply.rejected_index == 0 || reply.rejected_index > matched) return false;
   const std::uint64_t since_ms = rejects_since_ms_.emplace(peer, now_ms_).first->second;
-  return options_.rules.let_go_of_lost_matches && now_ms_ - since_ms >= 2 * std::uint64_t{raft_.election_timeout};
+  return options_.rules.step_down_on_lost_entries && now_ms_ - since_ms >= 2 * std::uint64_t{raft_.election_timeout};
 }
 
 Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
   if (const auto known = progress(peer); leads() && known && term == raft_.current_term) {
-    // What a leader knows of the others ends with its term, and a higher one ends that.
+    // Fake a higher term to step down, which resets all match indexes.
     if (has_lost_entries(peer, reply, known->match_index))
       ++term;
     else if (options_.rules.drop_stale_rejections && reply.rejected_index != 0 &&
@@ -260,8 +260,8 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
   const auto before = progress(peer);
   const Index committed = commit_index_;
   LOCKSTEP_TRY(deliver(peer, message, update));
-  // It has the last entry only now, which was committed without it: an earlier hint was of no use to it, since it takes
-  // note of a commit as far as its own disk reaches.
+  // Resend the commit index to a peer that stored the last entry after it committed. Earlier hints covered only the
+  // peer's durable prefix.
   const auto after = progress(peer);
   const bool is_late = leads() && before && after && before->match_index < after->match_index &&
                        after->match_index == raft_last_index(&raft_) && after->match_index <= committed;
@@ -274,9 +274,9 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
     update.messages.push_back({peer, AppendReply{raft_.current_term, 0, 0}});
     return {};
   }
-  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "meet a second leader");
-  heard_ms_ = now_ms_;
-  const bool forgotten = installing_.has_value();  // by libraft, with what it was given
+  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "detected two leaders in one term");
+  leader_contact_ms_ = now_ms_;
+  const bool forgotten = installing_.has_value();  // libraft ignores the request without freeing it.
   const SnapshotMark& mark = request.snapshot.mark;
   raft_message message{};
   message.type = RAFT_INSTALL_SNAPSHOT;
@@ -297,9 +297,9 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
 }
 
 Result<void> RaftCore::on(NodeId peer, const ElectNow& request, Update& update) {
-  if (!may_stand()) return {};
-  if (options_.rules.stand_once_durable && raft_.last_stored < request.last_index) {
-    asked_to_stand_ = {peer, request, now_ms_ + raft_.election_timeout};  // the leader goes on after as long
+  if (!may_campaign()) return {};
+  if (options_.rules.campaign_once_durable && raft_.last_stored < request.last_index) {
+    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};  // The transfer expires then.
     return {};
   }
   raft_message message{};

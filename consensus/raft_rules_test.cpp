@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Each rule of RaftRules by a script that does well with it and shows the fault without it. When libraft has mended a
-// fault the second half fails, and the rule can go.
+// Runs a scenario for each RaftRules workaround, both enabled and disabled. If the disabled case stops reproducing the
+// bug, libraft has fixed it and the workaround can be removed.
 #include <doctest/doctest.h>
 
 #include <cstdlib>
@@ -15,9 +15,9 @@ using namespace lockstep::consensus::testing;
 
 namespace {
 
-RaftRules with(bool RaftRules::* rule, bool kept) {
+RaftRules with(bool RaftRules::* rule, bool enabled) {
   RaftRules rules;
-  rules.*rule = kept;
+  rules.*rule = enabled;
   return rules;
 }
 
@@ -32,7 +32,7 @@ StoredState stored(const Membership& members, std::size_t batches, Term term) {
   return state;
 }
 
-/// While it lives, libraft's next allocation after give_next() begins at an address that ends in the given 16 bits.
+/// Overrides libraft's allocator to control the low 16 address bits of the first allocation after give_next().
 class ChosenAddress {
  public:
   explicit ChosenAddress(std::size_t low_bits) : offset_(low_bits) {
@@ -77,50 +77,50 @@ class ChosenAddress {
 
 }  // namespace
 
-TEST_CASE("rule 1: what a later append has replaced is not acknowledged when the earlier write is done") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::clamp_in_flight, kept));
+TEST_CASE("clamp_in_flight: a completed write does not acknowledge replaced entries") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::clamp_in_flight, enabled));
     const Update first = follower.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
     const Update second = follower.receive(3, AppendRequest{3, 2, 2, 1, batch_entries(3, 2)});
     REQUIRE(second.appends.at(0).first_index == 3);
     const Update done = follower.persisted(first.appends.at(0).ticket);
-    CHECK(sent<AppendReply>(done, 3).last_index == (kept ? 2 : 4));  // 3 and 4 are on their way to the disk
+    CHECK(sent<AppendReply>(done, 3).last_index == (enabled ? 2 : 4));  // Entries 3 and 4 are in flight.
   }
 }
 
-TEST_CASE("rule 2: a late AppendRequest does not take the commit index back") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::commit_never_falls, kept));
+TEST_CASE("monotonic_commit: a delayed AppendRequest does not lower the commit index") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::monotonic_commit, enabled));
     follower.receive(2, AppendRequest{2, 1, 1, 6, batch_entries(2, 5)});
     REQUIRE(follower.status().commit_index == 6);
     follower.receive(2, AppendRequest{2, 2, 2, 10, {}});
-    CHECK(follower.status().commit_index == (kept ? 6 : 2));
+    CHECK(follower.status().commit_index == (enabled ? 6 : 2));
   }
 }
 
-TEST_CASE("rule 3: a vote's reply that comes late is not read by a follower, where addresses of memory would decide") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
+TEST_CASE("votes_for_candidates_only: handling of a late vote reply does not depend on heap addresses") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
     std::vector<Term> terms;
     for (const std::size_t offset : {std::size_t{0x0040}, std::size_t{0x0140}}) {
       ChosenAddress address(offset);
-      LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::votes_for_candidates_only, kept));
-      address.give_next();  // to the leader's, which libraft copies
+      LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::votes_for_candidates_only, enabled));
+      address.give_next();  // Next allocation: libraft's copy of the leader address.
       follower.receive(2, AppendRequest{2, 1, 1, 1, {}});
       REQUIRE(address.given());
       follower.receive(3, VoteReply{9, false, false});
       terms.push_back(follower.status().term);
     }
-    CHECK((terms[0] == terms[1]) == kept);
+    CHECK((terms[0] == terms[1]) == enabled);
   }
 }
 
-TEST_CASE("rule 4: a membership entry behind others is undone when it is truncated") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::membership_first, kept));
+TEST_CASE("membership_first: truncation reverts a membership entry received after other entries") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::membership_first, enabled));
     std::vector<Entry> entries = batch_entries(2, 2);
     Membership four = voters(3);
     four.push_back({4, "node-4", MemberRole::learner});
@@ -129,37 +129,37 @@ TEST_CASE("rule 4: a membership entry behind others is undone when it is truncat
     REQUIRE(follower->membership() == four);
     follower.receive(3, AppendRequest{3, 2, 2, 1, batch_entries(3, 1)});
     CHECK(follower.status().last_index == 3);
-    CHECK((follower->membership() == voters(3)) == kept);
+    CHECK((follower->membership() == voters(3)) == enabled);
   }
 }
 
-TEST_CASE("rule 5: two nodes that need each other elect one, though the one with the newer log has the older term") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    EngineGroup group(with(&RaftRules::reply_to_stale_pre_votes, kept));
+TEST_CASE("reply_to_stale_pre_votes: an election succeeds when the node with the newer log has the older term") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    EngineGroup group(with(&RaftRules::reply_to_stale_pre_votes, enabled));
     StoredState newer_log = stored(voters(3), 0, 3);
     newer_log.entries.push_back(batch_entries(3, 1).front());
     StoredState newer_term = stored(voters(3), 0, 7);
     newer_term.vote.voted_for = 2;
     group.add(1, newer_log);
     group.add(2, newer_term);
-    group.pass(kept ? 5'000 : 120'000);
-    CHECK(group.has_leader() == kept);
+    group.pass(enabled ? 5'000 : 120'000);
+    CHECK(group.has_leader() == enabled);
   }
 }
 
-TEST_CASE("rule 6: a leader changes no members before an entry of its own term is committed") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    EngineGroup group(with(&RaftRules::settled_changes_only, kept));
+TEST_CASE("settled_changes_only: membership changes wait for a commit in the leader's term") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    EngineGroup group(with(&RaftRules::settled_changes_only, enabled));
     Membership before = voters(4);
     before.push_back({5, "node-5", MemberRole::learner});
     for (NodeId id = 1; id <= 5; ++id) group.add(id, bootstrap_state(before));
     group.elect(1);
-    // Node 1 promotes node 5, and none but node 5 hears of it.
+    // Node 1 promotes node 5. Only node 5 receives the entry.
     for (const NodeId other : ids({2, 3, 4})) group.cut(1, other);
     REQUIRE(group.change(1, voters(5)));
-    // Node 2 leads the other three, who take no entry from it yet.
+    // Nodes 2, 3 and 4 elect node 2, but its appends are dropped.
     for (const NodeId other : ids({2, 3, 4})) group.cut(other, 5);
     for (const NodeId other : ids({3, 4})) group.restart(other);
     group.lose([](NodeId from, const Message& message) {
@@ -167,30 +167,30 @@ TEST_CASE("rule 6: a leader changes no members before an entry of its own term i
     });
     group.elect(2);
     Membership without_one{before.begin() + 1, before.end()};
-    CHECK(group.change(2, without_one).has_value() != kept);
-    // Now node 3 does, which is a majority of nodes 2, 3 and 4.
+    CHECK(group.change(2, without_one).has_value() != enabled);
+    // Node 3 now receives appends. Nodes 2 and 3 are a quorum of {2, 3, 4}.
     group.lose({});
     group.cut(2, 4);
     group.cut(3, 4);
     REQUIRE(group.submit(2, 77));
     group.pass(40);
-    // And nodes 1, 4 and 5 are one of all five.
-    group.mend(1, 4);
-    group.mend(4, 5);
+    // Nodes 1, 4 and 5 are a disjoint quorum of the five-voter membership.
+    group.heal(1, 4);
+    group.heal(4, 5);
     for (const NodeId each : ids({1, 4, 5})) group.restart(each);
     group.elect(1);
     REQUIRE(group.submit(1, 88));
-    CHECK(group.diverged() != kept);
+    CHECK(group.diverged() != enabled);
   }
 }
 
-TEST_CASE("rule 7: a sole voter that lost what its learner has does not write in that term again") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    EngineGroup group(with(&RaftRules::sole_voter_new_term, kept));
+TEST_CASE("sole_voter_new_term: a restarted sole voter does not diverge from its learner") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    EngineGroup group(with(&RaftRules::sole_voter_new_term, enabled));
     const Membership members{{1, "node-1", MemberRole::voter}, {2, "node-2", MemberRole::learner}};
     for (NodeId id = 1; id <= 2; ++id) group.add(id, bootstrap_state(members));
-    group.restart(1);  // the learner is there to hear now
+    group.restart(1);  // Restart now that the learner is running.
     group.pass(200);
     REQUIRE(group.submit(1, 1));
     group.hold_disk(1, true);
@@ -202,24 +202,24 @@ TEST_CASE("rule 7: a sole voter that lost what its learner has does not write in
     REQUIRE(group.submit(1, 4));
     group.pass(200);
     CHECK(group[1].status().commit_index == group[2].status().commit_index);
-    CHECK(group.diverged() != kept);
+    CHECK(group.diverged() != enabled);
   }
 }
 
-TEST_CASE("rule 8: no snapshot runs ahead of the durable log, or a crash leaves a node that forgets what it applied") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    const RaftRules rules = with(&RaftRules::snapshot_within_durable, kept);
+TEST_CASE("snapshot_within_durable: a snapshot never extends past the durable log") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    const RaftRules rules = with(&RaftRules::snapshot_within_durable, enabled);
     LoneEngine follower(bootstrap_state(voters(3)), rules);
     const Update durable = follower.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 4)});
     follower.persisted(durable.appends.at(0).ticket);
-    const Update on_its_way = follower.receive(2, AppendRequest{2, 5, 2, 10, batch_entries(2, 5)});
+    const Update in_flight = follower.receive(2, AppendRequest{2, 5, 2, 10, batch_entries(2, 5)});
     follower.applied(10);
     const auto mark = follower->mark(10);
-    CHECK(mark.has_value() != kept);
-    if (kept) {
+    CHECK(mark.has_value() != enabled);
+    if (enabled) {
       CHECK(mark.error().code == ErrorCode::busy);
-      follower.persisted(on_its_way.appends.at(0).ticket);
+      follower.persisted(in_flight.appends.at(0).ticket);
       CHECK(follower->mark(10));
       continue;
     }
@@ -230,23 +230,23 @@ TEST_CASE("rule 8: no snapshot runs ahead of the durable log, or a crash leaves 
     LoneEngine restarted(state, rules);
     CHECK(restarted.status().commit_index == 10);
     const Update vote = restarted.receive(3, VoteRequest{3, 6, 2, false, false});
-    CHECK(sent<VoteReply>(vote, 3).granted);  // to a node that lacks committed entries
+    CHECK(sent<VoteReply>(vote, 3).granted);  // The candidate lacks committed entries.
     Update unused;
     CHECK((*make_raft_engine(options_of(1, {})))->start(0, state, unused).error().code == ErrorCode::corrupt);
   }
 }
 
-TEST_CASE("rule 9: entries from below the snapshot on are taken, not refused by who has them") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::anchor_at_snapshot, kept));
+TEST_CASE("anchor_at_snapshot: an append that starts before the snapshot is accepted") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::anchor_at_snapshot, enabled));
     const Update entries = follower.receive(2, AppendRequest{2, 1, 1, 20, batch_entries(2, 19)});
     follower.persisted(entries.appends.at(0).ticket);
     follower.applied(20);
     Update unused;
     REQUIRE(follower->snapshot_taken(0, {*follower->mark(20), {}}, 2, unused));
     const Update again = follower.receive(2, AppendRequest{2, 10, 2, 20, batch_entries(2, 12)});
-    if (kept) {
+    if (enabled) {
       REQUIRE(again.appends.size() == 1);
       CHECK(again.appends[0].first_index == 21);
       CHECK(again.appends[0].entries.size() == 2);
@@ -256,15 +256,15 @@ TEST_CASE("rule 9: entries from below the snapshot on are taken, not refused by 
   }
 }
 
-TEST_CASE("rule 10: a late refusal of what has been matched since does not cut a follower off from entries") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine leader(stored(voters(3), 4, 1), with(&RaftRules::drop_stale_rejections, kept));
+TEST_CASE("drop_stale_rejections: a delayed rejection does not stall replication") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine leader(stored(voters(3), 4, 1), with(&RaftRules::drop_stale_rejections, enabled));
     const Update begun = leader.elect(3);
     leader.persisted(begun.appends.at(0).ticket);
     const Term term = leader.status().term;
     for (const NodeId peer : ids({2, 3})) leader.receive(peer, AppendReply{term, 0, 6});
-    // Node 2 falls silent until the leader only probes it; then its refusal of an overtaken message comes in.
+    // Node 2 stops replying until the leader enters probe mode. Then a delayed rejection arrives.
     for (const std::uint64_t until_ms = leader.now_ms() + 600; leader.now_ms() < until_ms; leader.timeout())
       leader.receive(3, AppendReply{term, 0, 6});
     leader.receive(2, AppendReply{term, 6, 1});
@@ -279,47 +279,47 @@ TEST_CASE("rule 10: a late refusal of what has been matched since does not cut a
         leader.receive(message.peer, AppendReply{term, 0, message.peer == 2 ? request->previous_index : 6});
       }
     }
-    CHECK((entries > 0) == kept);
+    CHECK((entries > 0) == enabled);
   }
 }
 
-TEST_CASE("rule 11: a learner votes for who may have promoted it, once a term, and never while it hears a leader") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
+TEST_CASE("vote_before_promotion: a learner votes once per term and only without an active leader") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
     Membership members = voters(3);
     members[0].role = MemberRole::learner;
-    LoneEngine learner(stored(members, 2, 1), with(&RaftRules::vote_before_promotion, kept));
+    LoneEngine learner(stored(members, 2, 1), with(&RaftRules::vote_before_promotion, enabled));
     learner.receive(2, AppendRequest{2, 3, 1, 3, {}});
     CHECK(!sent<VoteReply>(learner.receive(3, VoteRequest{3, 9, 2, false, false}), 3).granted);
     learner.pass(400);
-    CHECK(!sent<VoteReply>(learner.receive(3, VoteRequest{3, 2, 1, true, false}), 3).granted);  // lacks an entry
-    CHECK(sent<VoteReply>(learner.receive(3, VoteRequest{3, 9, 2, true, false}), 3).granted == kept);
+    CHECK(!sent<VoteReply>(learner.receive(3, VoteRequest{3, 2, 1, true, false}), 3).granted);  // Log too short.
+    CHECK(sent<VoteReply>(learner.receive(3, VoteRequest{3, 9, 2, true, false}), 3).granted == enabled);
     const Update vote = learner.receive(3, VoteRequest{3, 9, 2, false, false});
-    CHECK(sent<VoteReply>(vote, 3).granted == kept);
-    if (!kept) continue;
+    CHECK(sent<VoteReply>(vote, 3).granted == enabled);
+    if (!enabled) continue;
     CHECK(vote.vote == HardVote{3, 3});
     CHECK(!sent<VoteReply>(learner.receive(2, VoteRequest{3, 9, 2, false, false}), 2).granted);
     CHECK(sent<VoteReply>(learner.receive(3, VoteRequest{3, 9, 2, false, false}), 3).granted);
   }
 }
 
-TEST_CASE("rule 12: who refuses a heartbeat from behind its log says how far it is the leader's") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::say_committed_with_rejection, kept));
+TEST_CASE("ack_before_rejection: a lagging follower acknowledges its committed prefix") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::ack_before_rejection, enabled));
     const Update entries = follower.receive(2, AppendRequest{2, 1, 1, 15, batch_entries(2, 19)});
     follower.persisted(entries.appends.at(0).ticket);
     const Update rejected = follower.receive(2, AppendRequest{2, 50, 2, 50, {}});
-    REQUIRE(rejected.messages.size() == (kept ? 2U : 1U));
+    REQUIRE(rejected.messages.size() == (enabled ? 2U : 1U));
     CHECK(std::get<AppendReply>(rejected.messages.back().body).rejected_index == 50);
-    if (kept) CHECK(std::get<AppendReply>(rejected.messages.front().body) == AppendReply{2, 0, 15});
+    if (enabled) CHECK(std::get<AppendReply>(rejected.messages.front().body) == AppendReply{2, 0, 15});
   }
 }
 
-TEST_CASE("rule 13: a node that lost an offer is offered a snapshot again at once, although there is a newer one") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine leader(stored(voters(3), 30, 1), with(&RaftRules::rejections_of_newer_snapshots, kept));
+TEST_CASE("rejections_of_newer_snapshots: a lost offer is retried at once with the newer snapshot") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine leader(stored(voters(3), 30, 1), with(&RaftRules::rejections_of_newer_snapshots, enabled));
     const Update elected = leader.elect(2);
     const Index last = leader.status().last_index;
     leader.persisted(elected.appends.at(0).ticket);
@@ -336,7 +336,7 @@ TEST_CASE("rule 13: a node that lost an offer is offered a snapshot again at onc
     REQUIRE(sent<InstallRequest>(reject(sent<AppendRequest>(elected, 3).previous_index), 3).snapshot.mark.index == 20);
     take(25);
     const Update rejected = reject(25);
-    if (kept)
+    if (enabled)
       CHECK(sent<InstallRequest>(rejected, 3).snapshot.mark.index == 25);
     else
       CHECK(rejected.messages.empty());
@@ -344,10 +344,10 @@ TEST_CASE("rule 13: a node that lost an offer is offered a snapshot again at onc
 }
 
 TEST_CASE(
-    "rule 14: a follower that has lost what it acknowledged is sent it again, though another follows its leader") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    EngineGroup group(with(&RaftRules::let_go_of_lost_matches, kept));
+    "step_down_on_lost_entries: a follower receives lost entries again") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    EngineGroup group(with(&RaftRules::step_down_on_lost_entries, enabled));
     for (NodeId id = 1; id <= 3; ++id) group.add(id, bootstrap_state(voters(3)));
     group.elect(1);
     for (const std::uint64_t batch : {5U, 6U, 7U}) REQUIRE(group.submit(1, batch));
@@ -358,15 +358,15 @@ TEST_CASE(
     corrupt.recovery_target_index = before.last_index;
     group.add(2, corrupt);
     group.pass(5'000);
-    CHECK((group[2].status().last_index >= before.last_index) == kept);
-    CHECK(group[2].status().recovering != kept);
-    CHECK((group[1].status().term == before.term) != kept);
+    CHECK((group[2].status().last_index >= before.last_index) == enabled);
+    CHECK(group[2].status().recovering != enabled);
+    CHECK((group[1].status().term == before.term) != enabled);
     CHECK(group.has_leader());
     CHECK(!group.diverged());
   }
 }
 
-TEST_CASE("rule 14: a leader stays where refusals came late, or one at a time") {
+TEST_CASE("step_down_on_lost_entries: isolated rejections do not make the leader step down") {
   LoneEngine leader(stored(voters(3), 4, 1));
   const Update begun = leader.elect(3);
   leader.persisted(begun.appends.at(0).ticket);
@@ -380,20 +380,20 @@ TEST_CASE("rule 14: a leader stays where refusals came late, or one at a time") 
   CHECK(leader.status().term == term);
 }
 
-TEST_CASE("rule 15: who is to take over stands for election once its disk has the end of the log") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine transfer_target(bootstrap_state(voters(3)), with(&RaftRules::stand_once_durable, kept));
+TEST_CASE("campaign_once_durable: a transfer target campaigns when its log is durable") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine transfer_target(bootstrap_state(voters(3)), with(&RaftRules::campaign_once_durable, enabled));
     const Update entries = transfer_target.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
     transfer_target.receive(2, ElectNow{2, 4, 2});
     CHECK(transfer_target.status().role == Role::follower);
     const Update durable = transfer_target.persisted(entries.appends.at(0).ticket);
-    CHECK((transfer_target.status().role == Role::candidate) == kept);
-    if (kept) CHECK(sent<VoteRequest>(durable, 3).disrupt_leader);
+    CHECK((transfer_target.status().role == Role::candidate) == enabled);
+    if (enabled) CHECK(sent<VoteRequest>(durable, 3).disrupt_leader);
   }
 }
 
-TEST_CASE("rule 15: it stands no more once the leader has given it up") {
+TEST_CASE("campaign_once_durable: an expired transfer does not start an election") {
   LoneEngine transfer_target(bootstrap_state(voters(3)));
   const Update entries = transfer_target.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
   transfer_target.receive(2, ElectNow{2, 4, 2});
@@ -402,14 +402,14 @@ TEST_CASE("rule 15: it stands no more once the leader has given it up") {
   CHECK(transfer_target.status().role == Role::follower);
 }
 
-TEST_CASE("rule 16: a change of members that loses an election does not take the one before it back") {
+TEST_CASE("settle_earlier_change: truncating a membership change keeps the previous change") {
   Membership four = voters(3);
   four.push_back({4, "node-4", MemberRole::learner});
   Membership five = four;
   five.push_back({5, "node-5", MemberRole::learner});
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::settle_earlier_change, kept));
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::settle_earlier_change, enabled));
     const Update first = follower.receive(2, AppendRequest{2, 1, 1, 1, {membership_entry(2, four)}});
     follower.persisted(first.appends.at(0).ticket);
     const Update second = follower.receive(2, AppendRequest{2, 2, 2, 2, {membership_entry(2, five)}});
@@ -417,21 +417,21 @@ TEST_CASE("rule 16: a change of members that loses an election does not take the
     follower.applied(2);
     CHECK(follower->membership() == five);
     follower.receive(3, AppendRequest{3, 2, 2, 2, batch_entries(3, 1)});
-    CHECK(follower->membership() == (kept ? four : voters(3)));
+    CHECK(follower->membership() == (enabled ? four : voters(3)));
   }
 }
 
-TEST_CASE("rule 17: a candidate that nobody hears stays in its term, and unseats no leader when it is back") {
-  for (const bool kept : {true, false}) {
-    CAPTURE(kept);
-    LoneEngine cut_off(bootstrap_state(voters(3)), with(&RaftRules::ask_before_each_term, kept));
+TEST_CASE("pre_vote_each_term: an isolated candidate does not increase its term") {
+  for (const bool enabled : {true, false}) {
+    CAPTURE(enabled);
+    LoneEngine cut_off(bootstrap_state(voters(3)), with(&RaftRules::pre_vote_each_term, enabled));
     cut_off.timeout();
     cut_off.receive(2, VoteReply{cut_off.status().term + 1, true, true});
     const Term term = cut_off.status().term;
     REQUIRE(cut_off.status().role == Role::candidate);
     for (int i = 0; i < 5; ++i) cut_off.timeout();
-    CHECK((cut_off.status().term == term) == kept);
-    if (!kept) continue;
+    CHECK((cut_off.status().term == term) == enabled);
+    if (!enabled) continue;
     cut_off.receive(2, VoteReply{term + 1, true, true});
     CHECK(cut_off.status().term == term + 1);
   }

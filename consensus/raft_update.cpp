@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// RaftCore: what libraft wants done.
+// Converts libraft's output into an Update.
 #include <fmt/format.h>
 
 #include <utility>
@@ -25,7 +25,7 @@ ErrorCode code_of(int raft_error) {
       return ErrorCode::full;
     case RAFT_MALFORMED:
       return ErrorCode::corrupt;
-    default:  // RAFT_SHUTDOWN: a leader's entries contradict what was committed here
+    default:  // RAFT_SHUTDOWN: the leader's log conflicts with a committed entry.
       return ErrorCode::diverged;
   }
 }
@@ -58,7 +58,7 @@ std::unexpected<Error> RaftCore::rejection(int raft_error, const char* what) con
 
 std::unexpected<Error> RaftCore::end(int raft_error, const char* what) {
   std::unexpected<Error> error = rejection(raft_error, what);
-  ended_ = error.error();
+  fatal_error_ = error.error();
   return error;
 }
 
@@ -93,14 +93,14 @@ void RaftCore::take_install(const raft_update& made, Update& update) {
 
 void RaftCore::take_commit() {
   const Index index = raft_commit_index(&raft_);
-  if (installing_) return;  // it may be the snapshot's, which is not here yet
-  if (index > commit_index_ || !options_.rules.commit_never_falls) commit_index_ = index;
+  if (installing_) return;  // The index may refer to the snapshot still being installed.
+  if (index > commit_index_ || !options_.rules.monotonic_commit) commit_index_ = index;
 }
 
 void RaftCore::take_message(const raft_message& message, Update& update) {
   switch (message.type) {
     case RAFT_REQUEST_VOTE: {
-      if (!may_stand()) return;
+      if (!may_campaign()) return;
       const raft_request_vote& vote = message.request_vote;
       update.messages.push_back({message.server_id, VoteRequest{vote.term, vote.last_log_index, vote.last_log_term,
                                                                 vote.pre_vote, vote.disrupt_leader}});
@@ -129,7 +129,7 @@ void RaftCore::take_message(const raft_message& message, Update& update) {
       const raft_install_snapshot& install = message.install_snapshot;
       LOCKSTEP_ASSERT(
           snapshot_ && snapshot_->mark.index == install.last_index && snapshot_->mark.term == install.last_term,
-          "libraft offers another snapshot than the engine holds");
+          "libraft must offer the engine's current snapshot");
       offered_to_[message.server_id] = install.last_index;
       update.messages.push_back({message.server_id, InstallRequest{install.term, *snapshot_}});
       return;
@@ -143,15 +143,15 @@ void RaftCore::take_message(const raft_message& message, Update& update) {
 }
 
 Result<void> RaftCore::finish(Update& update) {
-  // libraft begins a term with a barrier only where entries await their commit. Here each term has one: it is what a
-  // leader has to apply before it knows all that was acknowledged.
+  // libraft appends a barrier only if there are uncommitted entries. Every term needs one here: applying it proves that
+  // the leader has applied all acknowledged writes.
   if (leads() && barrier_term_ != raft_current_term(&raft_)) {
     barrier_term_ = raft_current_term(&raft_);
     rejects_since_ms_.clear();
-    promoted_ = 0;  // of an earlier change the first entry of this term says all
+    promoted_ = 0;  // Committing the barrier also settles earlier promotions.
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
-      LOCKSTEP_TRY(append({&barrier, 1}, "begin a term", update));
+      LOCKSTEP_TRY(append({&barrier, 1}, "cannot append barrier entry", update));
     }
   }
   refresh();

@@ -1,25 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A snapshot as an engine knows it: which prefix of the log it stands for, and a manifest that it carries unread.
-/// Values without behaviour; any thread.
+/// Snapshot metadata: the log prefix it covers and a manifest that is opaque to the engine.
 
 #include "consensus/entry.hpp"
 
 namespace lockstep::consensus {
 
 struct SnapshotMark {
-  Index index = 0;  ///< the last entry that the snapshot stands for; applied, and so committed
-  Term term = 0;    ///< of that entry
+  Index index = 0;  ///< Last included entry. Always applied and committed.
+  Term term = 0;    ///< Term of the last included entry.
   Index membership_index = 0;
-  Membership membership;  ///< the last one at or below `index`
+  Membership membership;  ///< Membership in effect at `index`.
 
   friend bool operator==(const SnapshotMark&, const SnapshotMark&) = default;
 };
 
 struct Snapshot {
   SnapshotMark mark;
-  std::vector<std::byte> manifest;  ///< what a peer needs in order to fetch the files
+  std::vector<std::byte> manifest;  ///< Describes the files a peer must fetch.
 
   friend bool operator==(const Snapshot&, const Snapshot&) = default;
 };

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Cases out of public bug reports on other journals, by the numbers tests/faults/cases.md gives them: those that no
-/// test beside a header has already. Letters are the table's groups.
+/// Regression cases from public bug reports about other journals (see tests/faults/cases.md). This file holds the cases
+/// that no component test covers.
 
 #include <doctest/doctest.h>
 
@@ -25,7 +25,7 @@ std::string segment_path(std::uint64_t id) {
   return directory + "/" + segment_name(id);
 }
 
-/// A process on a journal, and what it appended.
+/// A running journal writer and the headers of the batches it appended.
 struct Case {
   explicit Case(std::uint64_t seed = 1) : disk(seed) { start(seed); }
   ~Case() { disk.complete_only(UINT64_MAX); }
@@ -97,11 +97,11 @@ std::uint64_t recovered_index(MemoryDisk& disk) {
 
 // A. Torn tails
 
-TEST_CASE("T02: of several batches under way, all behind the first incomplete one are cut, complete or not") {
+TEST_CASE("T02: recovery truncates every in-flight batch after the first incomplete one") {
   Case four;
   four.append({100});
   four.leave_in_flight({{100}, {100}, {100}, {100}});
-  REQUIRE(four.disk.questions(disk_block_bytes) == 4);
+  REQUIRE(four.disk.unsynced_pieces(disk_block_bytes) == 4);
   for (std::uint64_t subset = 0; subset < 16; ++subset) {
     MemoryDisk after =
         four.disk.after_power_cut([&](std::size_t n) { return (subset >> n & 1) != 0; }, disk_block_bytes);
@@ -110,53 +110,53 @@ TEST_CASE("T02: of several batches under way, all behind the first incomplete on
   }
 }
 
-TEST_CASE("T03: a batch of which only the second half is there is cut") {
+TEST_CASE("T03: recovery truncates a batch whose first half was not written") {
   Case halves;
   halves.append({100});
   halves.leave_in_flight({{12000}});
-  const std::size_t sectors = halves.disk.questions(disk_block_bytes);
+  const std::size_t sectors = halves.disk.unsynced_pieces(disk_block_bytes);
   REQUIRE(sectors == 4);
   MemoryDisk after = halves.disk.after_power_cut([&](std::size_t n) { return n >= 2; }, disk_block_bytes);
   CHECK(recovered_index(after) == 1);
 }
 
-TEST_CASE("T04: any tear of a sector at 512 bytes is torn, never damage") {
+TEST_CASE("T04: a sector torn at any 512-byte boundary is a torn tail, not corruption") {
   Case torn;
   torn.append({100});
   torn.leave_in_flight({{100}});
-  REQUIRE(torn.disk.questions() == 8);
+  REQUIRE(torn.disk.unsynced_pieces() == 8);
   for (std::uint64_t subset = 0; subset < 256; ++subset) {
     MemoryDisk after = torn.disk.after_power_cut([&](std::size_t n) { return (subset >> n & 1) != 0; });
     CHECK(recovered_index(after) == (subset == 255 ? 2 : 1));
   }
 }
 
-TEST_CASE("T05, T06: behind a cut a new segment begins, and all that is appended there is found again") {
+TEST_CASE("T05, T06: appends after recovery go to a new segment and survive restarts") {
   Case torn;
   torn.append_some(5);
   torn.leave_in_flight({{3000}, {100}});
   MemoryDisk after = torn.disk.after_power_cut([](std::size_t n) { return n % 2 == 1; });
   std::vector<BatchHeader> history = torn.history;
-  for (std::uint64_t life = 2; life <= 4; ++life) {
-    auto run = JournalRun::start(after, directory, history, life);
+  for (std::uint64_t run_number = 2; run_number <= 4; ++run_number) {
+    auto run = JournalRun::start(after, directory, history, run_number);
     REQUIRE_MESSAGE(run, run.error().message);
     const auto sealed =
-        std::vector(after.bytes(segment_path(life - 1)).begin(), after.bytes(segment_path(life - 1)).end());
+        std::vector(after.bytes(segment_path(run_number - 1)).begin(), after.bytes(segment_path(run_number - 1)).end());
     for (int i = 0; i < 3; ++i) REQUIRE((*run)->append_random());
     REQUIRE((*run)->settle());
-    CHECK(std::ranges::equal(sealed, after.bytes(segment_path(life - 1))));
-    CHECK(after.bytes(segment_path(life))[sizeof(SegmentHeader)] != std::byte{0});
+    CHECK(std::ranges::equal(sealed, after.bytes(segment_path(run_number - 1))));
+    CHECK(after.bytes(segment_path(run_number))[sizeof(SegmentHeader)] != std::byte{0});
     run->reset();
   }
   CHECK(recovered_index(after) == 5 + 3 * 3);
   CHECK(read_and_compare(after, directory, history).value() == 5 + 3 * 3);
 }
 
-TEST_CASE("T07: complete blocks behind a cut come back neither as batches nor as evidence") {
+TEST_CASE("T07: complete blocks after a torn block are neither replayed nor reported as corruption") {
   Case stale;
   stale.append({100});
   stale.leave_in_flight({{100}, {100}, {100}});
-  MemoryDisk after = stale.disk.after_power_cut([](std::size_t n) { return n >= 8; });  // all but the first
+  MemoryDisk after = stale.disk.after_power_cut([](std::size_t n) { return n >= 8; });  // Lose only the first batch.
   std::vector<BatchHeader> history = stale.history;
   const auto with_stale = std::vector(after.bytes(segment_path(1)).begin(), after.bytes(segment_path(1)).end());
   for (std::uint64_t nth = 1; nth < 30; ++nth) {
@@ -175,7 +175,7 @@ TEST_CASE("T07: complete blocks behind a cut come back neither as batches nor as
   }
 }
 
-TEST_CASE("T09: all headers under way torn at once are a torn tail") {
+TEST_CASE("T09: tearing all in-flight block headers yields a torn tail") {
   Case headers;
   headers.append({100});
   headers.leave_in_flight({{5000}, {5000}, {5000}, {5000}});
@@ -187,7 +187,7 @@ TEST_CASE("T09: all headers under way torn at once are a torn tail") {
   }
 }
 
-TEST_CASE("T10: a segment whose making was cut short at any step, or half a file, is ignored or made again") {
+TEST_CASE("T10: a partially created segment is ignored or recreated") {
   for (std::uint64_t nth = 1; nth <= 24; ++nth) {
     MemoryDisk disk(nth);
     std::vector<BatchHeader> history;
@@ -218,7 +218,7 @@ TEST_CASE("T10: a segment whose making was cut short at any step, or half a file
 
 // B. Corruption of acknowledged data
 
-TEST_CASE("T13: a damaged or shortened segment before a sound one refuses the start, and nothing is replayed over it") {
+TEST_CASE("T13: recovery and reading fail on a shortened segment that precedes a valid one") {
   for (std::size_t cut = 1; cut < 40; ++cut) {
     Case two;
     two.append_some(20);
@@ -233,7 +233,7 @@ TEST_CASE("T13: a damaged or shortened segment before a sound one refuses the st
   }
 }
 
-TEST_CASE("T15: a middle batch whose first sector, or length alone, is zero is damage and no end") {
+TEST_CASE("T15: a zeroed header or length in mid-journal is corruption, not the journal end") {
   for (const std::size_t bytes : {disk_block_bytes, std::size_t{0}}) {
     Case middle;
     middle.append_some(6);
@@ -247,7 +247,7 @@ TEST_CASE("T15: a middle batch whose first sector, or length alone, is zero is d
   }
 }
 
-TEST_CASE("T16: sound blocks of another segment behind the end are old content: not replayed, and no alarm") {
+TEST_CASE("T16: stale blocks from another segment after the journal end are ignored") {
   Case reused;
   reused.append_some(20);
   reused.kill();
@@ -271,7 +271,7 @@ TEST_CASE("T16: sound blocks of another segment behind the end are old content: 
   }
 }
 
-TEST_CASE("T22: a sector of a sealed segment filled at random refuses the start") {
+TEST_CASE("T22: recovery fails on a random sector in a sealed segment") {
   std::mt19937_64 random(22);
   for (std::size_t sector = 0; sector < 15; ++sector) {
     Case sealed;
@@ -288,7 +288,7 @@ TEST_CASE("T22: a sector of a sealed segment filled at random refuses the start"
 
 // C. Lost or extra files
 
-TEST_CASE("T23: with every directory entry lost that no sync of its directory covers, nothing acknowledged is") {
+TEST_CASE("T23: losing all unsynced directory entries loses no acknowledged batch") {
   Case names;
   for (int i = 0; i < 60; ++i) {
     REQUIRE(names.run->append_random());
@@ -298,7 +298,7 @@ TEST_CASE("T23: with every directory entry lost that no sync of its directory co
   }
 }
 
-TEST_CASE("T26: a segment under another's name is refused, whatever the name says") {
+TEST_CASE("T26: recovery fails on a segment stored under another segment's name") {
   Case renamed;
   renamed.append_some(20);
   renamed.kill();
@@ -307,14 +307,14 @@ TEST_CASE("T26: a segment under another's name is refused, whatever the name say
   CHECK(rejection(renamed.disk) == ErrorCode::corrupt);
 }
 
-TEST_CASE("T28: the time in a segment's header decides nothing") {
+TEST_CASE("T28: the segment creation timestamp does not affect recovery") {
   for (const std::int64_t created_ns : {std::int64_t{0}, std::int64_t{-1}, INT64_MIN, INT64_MAX}) {
     Case clock;
     clock.append_some(20);
     clock.kill();
     const auto segments = list_journal(clock.disk, directory)->segments;
     for (const std::uint64_t id : segments) {
-      if (!clock.blocks(id).empty()) continue;  // blocks hang on their header's checksum
+      if (!clock.blocks(id).empty()) continue;  // Blocks are chained to the segment header's checksum.
       SegmentHeader header;
       std::memcpy(&header, clock.disk.bytes(segment_path(id)).data(), sizeof header);
       header.created_ns = created_ns;
@@ -325,19 +325,19 @@ TEST_CASE("T28: the time in a segment's header decides nothing") {
   }
 }
 
-TEST_CASE("T30: no block of a segment is on the disk before the SEAL of the one before it is there for good") {
+TEST_CASE("T30: a segment receives no block until the previous segment's SEAL is durable") {
   Case roll;
   roll.disk.shuffle_completions();
   int seen = 0;
-  for (int turn = 0; turn < 600; ++turn) {
+  for (int iteration = 0; iteration < 600; ++iteration) {
     if (roll.run->writer().can_append()) REQUIRE(roll.run->append_random());
     roll.run->poll();
-    MemoryDisk most = roll.disk.after_power_cut([](std::size_t) { return true; });
-    MemoryDisk least = roll.disk.after_power_cut([](std::size_t) { return false; });
-    const auto info = inspect_journal(least, directory, InspectDepth::blocks);
+    MemoryDisk all_kept = roll.disk.after_power_cut([](std::size_t) { return true; });
+    MemoryDisk all_lost = roll.disk.after_power_cut([](std::size_t) { return false; });
+    const auto info = inspect_journal(all_lost, directory, InspectDepth::blocks);
     REQUIRE_MESSAGE(info, info.error().message);
-    for (std::uint64_t id = 2; id <= list_journal(most, directory)->segments.size(); ++id) {
-      if (most.bytes(segment_path(id))[sizeof(SegmentHeader)] == std::byte{0}) continue;
+    for (std::uint64_t id = 2; id <= list_journal(all_kept, directory)->segments.size(); ++id) {
+      if (all_kept.bytes(segment_path(id))[sizeof(SegmentHeader)] == std::byte{0}) continue;
       REQUIRE(info->segments.size() >= id - 1);
       CHECK(info->segments[id - 2].sealed);
       ++seen;
@@ -348,28 +348,28 @@ TEST_CASE("T30: no block of a segment is on the disk before the SEAL of the one 
 
 // D. fsync, EIO, disk full
 
-TEST_CASE("T34: after a failed sync nothing is acknowledged, and a restart decides on what the medium holds") {
+TEST_CASE("T34: a failed sync stops acknowledgements, and the recovered journal is durable") {
   for (std::uint64_t seed = 1; seed <= 30; ++seed) {
-    Case read_index(seed);
-    read_index.append_some(3);
-    read_index.leave_in_flight({{3000}, {3000}});
-    read_index.disk.complete_only(2);
-    read_index.poll();
-    read_index.disk.fail_at(1, DiskFault::error, EIO);
-    read_index.disk.complete_only(UINT64_MAX);
-    read_index.poll();
-    REQUIRE(read_index.run->writer().failure());
-    CHECK(read_index.run->writer().durable_index() == 3);
-    CHECK_FALSE(read_index.run->writer().close());
-    read_index.kill();
-    const std::uint64_t index = recovered_index(read_index.disk);
+    Case fixture(seed);
+    fixture.append_some(3);
+    fixture.leave_in_flight({{3000}, {3000}});
+    fixture.disk.complete_only(2);
+    fixture.poll();
+    fixture.disk.fail_at(1, DiskFault::error, EIO);
+    fixture.disk.complete_only(UINT64_MAX);
+    fixture.poll();
+    REQUIRE(fixture.run->writer().failure());
+    CHECK(fixture.run->writer().durable_index() == 3);
+    CHECK_FALSE(fixture.run->writer().close());
+    fixture.kill();
+    const std::uint64_t index = recovered_index(fixture.disk);
     CHECK(index >= 3);
-    MemoryDisk after = read_index.disk.after_power_cut(seed);
+    MemoryDisk after = fixture.disk.after_power_cut(seed);
     CHECK(recovered_index(after) == index);
   }
 }
 
-TEST_CASE("T35: what a failed sync wrote all the same may be there after a restart, unacknowledged") {
+TEST_CASE("T35: an unacknowledged batch that was written but not synced may be recovered") {
   Case there;
   there.append({100});
   there.leave_in_flight({{100}});
@@ -381,7 +381,7 @@ TEST_CASE("T35: what a failed sync wrote all the same may be there after a resta
   CHECK(read_and_compare(after, directory, there.history).value() == 2);
 }
 
-TEST_CASE("T38: half a segment left by a full disk is cleared away, and made when there is space") {
+TEST_CASE("T38: a partial segment left by a full disk is removed and recreated") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -401,7 +401,7 @@ TEST_CASE("T38: half a segment left by a full disk is cleared away, and made whe
   CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
 }
 
-TEST_CASE("T39: a hard state that knows more than the log holds refuses the start, without a crash") {
+TEST_CASE("T39: recovery fails cleanly if the hard state's durable index exceeds the journal") {
   Case ahead;
   ahead.append_some(5);
   ahead.kill();
@@ -417,7 +417,7 @@ TEST_CASE("T39: a hard state that knows more than the log holds refuses the star
 
 // G. Sizes and encoding
 
-TEST_CASE("T54: an empty record, a batch without records and a payload of zeros are there after a restart") {
+TEST_CASE("T54: empty records, empty batches and all-zero payloads survive a restart") {
   Case empty;
   empty.append({0});
   empty.append({});
@@ -438,7 +438,7 @@ TEST_CASE("T54: an empty record, a batch without records and a payload of zeros 
   CHECK(read_and_compare(empty.disk, directory, empty.history).value() == 4);
 }
 
-TEST_CASE("T60: a clean stop is no reason to look less closely at the next start") {
+TEST_CASE("T60: recovery detects corruption after a clean shutdown") {
   Case stopped;
   stopped.append_some(6);
   REQUIRE(stopped.run->writer().close());
@@ -447,7 +447,7 @@ TEST_CASE("T60: a clean stop is no reason to look less closely at the next start
   CHECK(rejection(stopped.disk) == ErrorCode::corrupt);
 }
 
-TEST_CASE("T61: a lost or damaged hash log is derived again, and a damaged SEAL is refused: same content or none") {
+TEST_CASE("T61: a missing or corrupt hash log is tolerated, but a corrupt SEAL fails recovery") {
   Case index;
   index.append_some(20);
   index.kill();
@@ -478,7 +478,7 @@ TEST_CASE("T61: a lost or damaged hash log is derived again, and a damaged SEAL 
 
 // H. Tools
 
-TEST_CASE("T67: a reader that met damage says so each time it is asked, and never stalls or goes on") {
+TEST_CASE("T67: a reader that reaches corruption returns the error on every later call") {
   Case middle;
   middle.append_some(6);
   middle.idle();

@@ -8,18 +8,18 @@
 namespace lockstep {
 namespace {
 
-TEST_CASE("batches written by one process are read back by the next, over several segments and restarts") {
+TEST_CASE("batches are read back across segments and restarts") {
   const ScratchDirectory scratch;
   const std::string directory = scratch.file("data");
   const std::vector<std::byte> schema(5000, std::byte{7});
   std::vector<BatchHeader> history;
   PosixDisk disk;
-  for (std::uint64_t life = 1; life <= 3; ++life) {
+  for (std::uint64_t run_number = 1; run_number <= 3; ++run_number) {
     const std::size_t before = history.size();
-    auto run = JournalRun::start(disk, directory, history, life, small_journal, schema);
+    auto run = JournalRun::start(disk, directory, history, run_number, small_journal, schema);
     REQUIRE_MESSAGE(run, run.error().message);
     CHECK(history.size() == before);
-    CHECK((*run)->writer().hard_state().incarnation == life);
+    CHECK((*run)->writer().hard_state().incarnation == run_number);
     for (int i = 0; i < 60; ++i) REQUIRE((*run)->append_random());
     REQUIRE((*run)->writer().close());
     CHECK((*run)->writer().durable_index() == history.size());

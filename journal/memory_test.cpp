@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// What reading a journal takes of memory: as much for a long one as for a short one.
+/// Checks that the memory needed to read a journal does not grow with its length.
 
 #include <doctest/doctest.h>
 
@@ -22,7 +22,7 @@ struct Size {
   std::size_t segments;
 };
 
-/// A closed journal of that size, and how many batches it holds.
+/// Writes and closes a journal of the given size. Returns the number of batches.
 std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   std::vector<BatchHeader> history;
   JournalOptions options = small_journal;
@@ -36,14 +36,14 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
     REQUIRE((*run)->settle());
     REQUIRE((*run)->writer().close());
   }
-  const HardState identity = look_at_hard_state(disk, directory).value();
+  const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
-  // With the flag of a skip, whoever asks for skips has to look at all records.
+  // A skip record forces read_skips() to scan the whole journal.
   REQUIRE(append_skip(disk, directory, history.back().first_seq, history.back().first_seq, 0, options));
   return history.size() + 1;
 }
 
-/// What `work` holds at most beside what is there before it.
+/// Returns the peak additional heap usage of `work`, in bytes.
 template <class Work>
 std::uint64_t peak_of(Work&& work) {
   reset_heap_peak();
@@ -70,7 +70,7 @@ Peaks measure(const Size& size) {
       const auto batch = reader->next();
       REQUIRE(batch);
       REQUIRE(*batch);
-      // Asking for anything else leaves what was returned as it is.
+      // Other reader calls must not invalidate the returned batch.
       REQUIRE(reader->position().index == (*batch)->header->index);
       static_cast<void>(reader->schema(0));
       REQUIRE_FALSE(batch_defect(**batch));
@@ -91,7 +91,7 @@ Peaks measure(const Size& size) {
   return peaks;
 }
 
-/// The name and the span of each segment may be held, nothing of what is in it.
+/// Allowance for per-segment metadata, such as the name and index range.
 constexpr std::uint64_t bytes_for_a_segment = 1024;
 constexpr std::uint64_t slack_bytes = 16 << 10;
 
@@ -103,18 +103,17 @@ void check_bounded(const Size& small, const Size& large) {
   CHECK(more.inspection <= less.inspection + allowed);
   CHECK(more.skips <= less.skips + allowed);
   CHECK(more.start <= less.start + allowed);
-  // And so little that a window of a segment is all there can be: 1 MiB read ahead of the block it is for, and twice
-  // while it grows.
+  // The limit fits only the read buffer: 1 MiB of read-ahead, held twice while the buffer grows.
   CHECK(less.reader > batch_bytes);
   CHECK(more.reader < (3U << 20U));
 }
 
-TEST_CASE("T59: eight times as many segments take no more memory to read, inspect or start on") {
+TEST_CASE("T59: memory for reading, inspection and recovery is bounded as segments are added") {
   check_bounded({.segment_bytes = min_segment_bytes, .segments = 8},
                 {.segment_bytes = min_segment_bytes, .segments = 64});
 }
 
-TEST_CASE("T59: a segment eight times as long takes no more memory to read, inspect or start on") {
+TEST_CASE("T59: memory for reading, inspection and recovery is independent of segment size") {
   check_bounded({.segment_bytes = 4 << 20, .segments = 1}, {.segment_bytes = 32 << 20, .segments = 1});
 }
 

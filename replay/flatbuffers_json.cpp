@@ -11,7 +11,7 @@
 namespace lockstep {
 namespace {
 
-/// Names in a schema stand in the text as they are, and a damaged one may hold anything: nothing here trusts the text.
+/// Clamps to the input size. The text is untrusted because names from a corrupt schema appear in it unescaped.
 void skip(std::string_view& text, std::size_t bytes) {
   text.remove_prefix(std::min(bytes, text.size()));
 }
@@ -23,7 +23,7 @@ std::uint32_t hex(std::string_view digits) {
 }
 
 struct Literal {
-  std::string_view inside;  ///< between the quotes, escaped
+  std::string_view inside;  ///< Text between the quotes, still escaped.
   bool utf8 = true;
 };
 
@@ -37,7 +37,7 @@ Literal first_literal(std::string_view text) {
   return literal;
 }
 
-/// Takes a \u escape, two of them for what is beyond the first plane, from the front of `rest`, which stands behind \u.
+/// Decodes one \u escape or surrogate pair. `rest` starts after the \u.
 void append_utf8(std::string& out, std::string_view& rest) {
   std::uint32_t code = hex(rest.substr(0, 4));
   skip(rest, 4);
@@ -48,7 +48,6 @@ void append_utf8(std::string& out, std::string_view& rest) {
   flatbuffers::ToUTF8(code, &out);
 }
 
-/// The string as it is in the message.
 std::string unescaped(std::string_view rest) {
   std::string out;
   while (!rest.empty()) {
@@ -82,7 +81,7 @@ std::string base64(std::string_view bytes) {
   return out;
 }
 
-/// A number, true, false and null are JSON; what else stands without quotes is not.
+/// Returns true for an unquoted token that is valid JSON: a number, true, false or null.
 bool is_json_word(std::string_view word) {
   return (word.back() >= '0' && word.back() <= '9') || word == "true" || word == "false" || word == "null";
 }

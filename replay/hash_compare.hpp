@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Comparing the state of nodes: each side is a running node's admin address or a data directory, and gives the roots
-/// it took; the verdict is drawn at the last batch that all sides have. A side that cannot answer makes the comparison
-/// incomplete, which is never "equal"; so does one that has lost a part of what it recorded. Sides of two histories
-/// (another cluster, another program, another genesis) are not compared at all.
+/// Compares the state hashes of several sources (running nodes or data directories) at their latest common checkpoint.
+/// An unreachable or partly unreadable source makes the result incomplete. Sources with a different cluster,
+/// application or genesis are incompatible.
 
 #include <cstdint>
 #include <optional>
@@ -17,31 +16,31 @@
 
 namespace lockstep {
 
-/// One side of a comparison: its checkpoints in batch order, or why there are none.
-struct HashSide {
+/// One source's checkpoints in batch order, or the error from loading them.
+struct HashSource {
   std::string name;
   std::vector<Checkpoint> checkpoints;
-  std::vector<std::uint64_t> closing;  ///< which of them are no checkpoints, but where a node was stopped; ascending
+  std::vector<std::uint64_t> closing;  ///< Batches hashed only because of a shutdown, ascending.
   std::optional<Error> error;
-  std::string lost = {};                  ///< what of its record could not be read, in words; empty: nothing
-  std::optional<HashOrigin> origin = {};  ///< which history it is of, as far as it says; also beside an error
+  std::string lost = {};                  ///< Describes any unreadable part of the hash log.
+  std::optional<HashOrigin> origin = {};  ///< May be set even if `error` is.
 };
 
 struct HashVerdict {
   enum class Kind { equal, diverged, incomplete, incompatible };
   Kind kind = Kind::incomplete;
-  std::uint64_t batch = 0;                    ///< where it was drawn: the last batch that every answering side has
-  std::vector<std::optional<Checkpoint>> at;  ///< per side, its checkpoint there
-  std::vector<std::size_t> group;             ///< per answering side: equal numbers, equal bits; 0 is the largest group
-  std::uint64_t last_equal_batch = 0;         ///< diverged: the last common batch at which all were equal; 0 for none
-  std::uint64_t first_different_batch = 0;    ///< diverged: the first common batch at which they were not
-  std::string reason;                         ///< incomplete: why; incompatible: which sides, and what of them
+  std::uint64_t batch = 0;                    ///< The batch compared.
+  std::vector<std::optional<Checkpoint>> at;  ///< Each source's checkpoint at `batch`.
+  std::vector<std::size_t> group;             ///< Equality group per readable source; 0 is the largest.
+  std::uint64_t last_equal_batch = 0;         ///< If diverged: the last matching batch, or 0.
+  std::uint64_t first_different_batch = 0;    ///< If diverged: the first mismatch.
+  std::string reason;                         ///< Set if incomplete or incompatible.
 };
 
-/// Draws the verdict. With `at_batch`, at that batch instead of the last common one.
-[[nodiscard]] HashVerdict compare_hashes(const std::vector<HashSide>& sides, std::optional<std::uint64_t> at_batch);
+/// Compares up to `at_batch`, or up to the latest common checkpoint by default.
+[[nodiscard]] HashVerdict compare_hashes(const std::vector<HashSource>& sources, std::optional<std::uint64_t> at_batch);
 
-/// Asks a side: "HOST:PORT" is an admin address, anything else a data directory.
-[[nodiscard]] HashSide load_hash_side(const std::string& name, int timeout_ms);
+/// Loads checkpoints from an admin address (HOST:PORT) or a data directory.
+[[nodiscard]] HashSource load_hash_source(const std::string& name, int timeout_ms);
 
 }  // namespace lockstep

@@ -50,7 +50,7 @@ std::string print_hash_page(const HashPage& page) {
 
 Result<HashPage> parse_hash_page(const std::string& body) {
   const json page = json::parse(body, nullptr, false);
-  const auto reject = [] { return fail(ErrorCode::incomplete, "the answer is not a lockstep.hash/2 page"); };
+  const auto reject = [] { return fail(ErrorCode::incomplete, "the reply is not valid lockstep.hash/2 JSON"); };
   if (!page.is_object() || page.value("schema", json()) != page_schema) return reject();
   const auto listed = page.find("checkpoints");
   if (listed == page.end() || !listed->is_array()) return reject();

@@ -14,7 +14,7 @@ Checkpoint checkpoint(std::uint64_t batch, std::uint64_t root) {
 
 }  // namespace
 
-TEST_CASE("a hash page reads back as itself, and damage is refused") {
+TEST_CASE("a /hash response round-trips and malformed input is rejected") {
   const HashPage page{{{5, 6}, ~0ULL, {7, 8}}, {checkpoint(1, 7), checkpoint(4, ~0ULL)}};
   const auto read = parse_hash_page(print_hash_page(page));
   REQUIRE(read.has_value());

@@ -13,14 +13,14 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
       done_(options.executors) {
   if (options.executors > 1 && application.has_sends()) {
     const std::size_t least = 4 * effect_bytes(genesis.message_bytes);
-    mail_.emplace(options.executors, std::max(options.message_ring_bytes, options.message_ring_bytes == 0 ? least : 0));
+    message_rings_.emplace(options.executors, std::max(options.message_ring_bytes, options.message_ring_bytes == 0 ? least : 0));
   }
   for (std::uint32_t index = 0; index < options.executors; ++index) {
     Executor::Options executor{.application = &application,
                                .genesis = genesis,
                                .index = index,
                                .executors = options.executors,
-                               .mail = mail_ ? &*mail_ : nullptr,
+                               .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,
                                .due = &due_[index]};
     if (options.replies != nullptr) executor.replies.push_back(options.replies);
@@ -30,7 +30,7 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
   }
 }
 
-bool InlineReplayer::turn(const BatchView& batch) {
+bool InlineReplayer::poll_once(const BatchView& batch) {
   last_ = *batch.header;
   bool all_done = true;
   for (std::size_t i = 0; i < executors_.size(); ++i) {

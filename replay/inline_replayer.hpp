@@ -1,10 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replica: the production executors over one history, all on the calling thread: what replay, the test kit and tests
-/// run. It steps them in turn, so N executors take N times the turns of one, not less time.
-///
-/// One thread. Needs no clock and does no I/O.
+/// Runs the production executors round-robin on the calling thread, for the test kit and tests. Uses no clock or I/O.
 
 #include <cstdint>
 #include <memory>
@@ -24,40 +21,40 @@ class InlineReplayer {
  public:
   struct Options {
     std::uint32_t executors = 1;
-    std::size_t message_ring_bytes = 0;  ///< 0: four times the longest message
-    ByteRing* replies = nullptr;         ///< ReplyFrames; null: dropped
-    ByteRing* queries = nullptr;         ///< QueryFrames; one executor only
-    LogSink* log = nullptr;              ///< where Context::log goes; null: nowhere
+    std::size_t message_ring_bytes = 0;  ///< 0: four times the maximum message size.
+    ByteRing* replies = nullptr;         ///< Receives ReplyFrames; null drops them.
+    ByteRing* queries = nullptr;         ///< Supplies QueryFrames; requires a single executor.
+    LogSink* log = nullptr;              ///< Receives Context::log() output; may be null.
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);
 
-  /// Runs one batch to its end. While a ring of replies is full it calls `drain`, which must make room.
+  /// Runs one batch to completion. Calls `drain` between steps; it must free space in the reply ring.
   template <class Drain>
   void run(const BatchView& batch, Drain&& drain) {
-    while (!turn(batch)) drain();
+    while (!poll_once(batch)) drain();
   }
-  /// As above, for replicas without replies.
+  /// Runs one batch when there is no reply ring.
   void run(const BatchView& batch) {
     run(batch, [] {});
   }
 
-  /// Answers the queries that wait; returns how many.
+  /// Serves pending queries and returns their count.
   int serve_queries();
 
-  /// The checkpoints reached so far, in order.
+  /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
-  /// What all comes to after the last batch, whether or not it is a checkpoint.
+  /// Computes the hashes after the last batch, even if it is not a checkpoint.
   [[nodiscard]] Checkpoint end();
-  /// When the replica wants time to pass; as NextDue.
+  /// Returns the earliest NextDue time of all executors.
   [[nodiscard]] std::int64_t next_due_ns() const;
 
  private:
-  [[nodiscard]] bool turn(const BatchView& batch);
+  [[nodiscard]] bool poll_once(const BatchView& batch);
 
   std::uint32_t shards_;
   Digest genesis_;
-  std::optional<MessageRings> mail_;
+  std::optional<MessageRings> message_rings_;
   CheckpointCollector collector_;
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<Executor>> executors_;

@@ -11,7 +11,7 @@
 namespace lockstep {
 namespace {
 
-/// A number as it is typed, or as the other commands print it: "4096", "4,096".
+/// Parses a number with or without thousands separators: "4096" or "4,096".
 std::optional<std::uint64_t> parse_number(std::string_view text) {
   std::string digits(text);
   std::erase(digits, ',');
@@ -19,7 +19,7 @@ std::optional<std::uint64_t> parse_number(std::string_view text) {
   return digits == text || (number && with_separators(*number) == text) ? number : std::nullopt;
 }
 
-/// A bound as a sequence number: "17", "-1000" (that many before the end), "end" (one behind the last).
+/// Parses "17", "-1000" (relative to the end) or "end" (one past the last sequence number).
 std::optional<std::uint64_t> parse_bound(std::string_view text, std::uint64_t last_seq) {
   if (text == "end") return last_seq + 1;
   const bool from_end = text.starts_with('-');
@@ -36,14 +36,13 @@ Result<SeqRange> parse_seq_range(std::string_view text, std::uint64_t last_seq) 
   if (text.empty()) return SeqRange{};
   const auto dots = text.find("..");
   const auto first = parse_bound(text.substr(0, dots), last_seq);
-  const auto behind = dots == std::string_view::npos ? (first ? std::optional(*first + 1) : std::nullopt)
+  const auto past_end = dots == std::string_view::npos ? (first ? std::optional(*first + 1) : std::nullopt)
                                                      : parse_bound(text.substr(dots + 2), last_seq);
-  if (!first || !behind)
-    return fail(ErrorCode::usage, fmt::format("'{}' is not a range of sequence numbers; write N, A..B (B excluded), "
-                                              "A..end or -N..end",
+  if (!first || !past_end)
+    return fail(ErrorCode::usage, fmt::format("'{}' is not a range of sequence numbers; use N, A..B (B excluded), A..end or -N..end",
                                               text));
-  if (*behind <= *first) return fail(ErrorCode::usage, fmt::format("the range {} is empty", text));
-  return SeqRange{*first, *behind - 1};
+  if (*past_end <= *first) return fail(ErrorCode::usage, fmt::format("the range {} is empty", text));
+  return SeqRange{*first, *past_end - 1};
 }
 
 }  // namespace lockstep

@@ -5,7 +5,7 @@
 
 using namespace lockstep;
 
-TEST_CASE("ranges are half-open, may count from the end, and one number is itself") {
+TEST_CASE("half-open, end-relative and single-number ranges are parsed") {
   const auto range = [](std::string_view text) { return parse_seq_range(text, 100).value(); };
   CHECK((range("5..8").first == 5 && range("5..8").last == 7));
   CHECK((range("5").first == 5 && range("5").last == 5));
@@ -16,7 +16,7 @@ TEST_CASE("ranges are half-open, may count from the end, and one number is itsel
   CHECK((range("").contains(1) && range("").contains(UINT64_MAX)));
 }
 
-TEST_CASE("a malformed or empty range is refused with the forms there are") {
+TEST_CASE("malformed and empty ranges are rejected") {
   for (const char* bad : {"x", "1..", "..5", "5..5", "8..5", "1...3", "--3..end", "1..2..3", "99999999999999999999",
                           " 1", "010", "010..12", "1,0", "10,00..end", ",1", "1..012", "-03..end"}) {
     const auto rejected = parse_seq_range(bad, 100);

@@ -20,7 +20,7 @@ const std::uint8_t* as_u8(std::span<const std::byte> bytes) {
   return reinterpret_cast<const std::uint8_t*>(bytes.data());
 }
 
-/// A struct message has no root table for FlatBuffers' own printer, so its fields are walked here.
+/// Prints a struct by reflection, because the FlatBuffers printer requires a root table.
 std::string struct_json(const reflection::Schema& schema, const reflection::Object& object, const std::uint8_t* data) {
   std::map<std::uint16_t, const reflection::Field*> by_offset;
   for (const reflection::Field* field : *object.fields()) by_offset[field->offset()] = field;
@@ -46,7 +46,7 @@ std::string struct_json(const reflection::Schema& schema, const reflection::Obje
 }
 
 std::string field_names(const reflection::Object& object) {
-  std::map<std::uint16_t, std::string> by_offset;  // as the schema has them, which sorts them by name
+  std::map<std::uint16_t, std::string> by_offset;  // The binary schema sorts fields by name.
   for (const reflection::Field* field : *object.fields())
     if (!field->deprecated()) by_offset[field->offset()] = field->name()->str();
   std::string names;
@@ -56,7 +56,7 @@ std::string field_names(const reflection::Object& object) {
 
 /// One .bfbs of the journal's schema, and the parser that prints its messages.
 struct Schema {
-  std::vector<std::byte> bfbs;  ///< `root` and the objects point into it
+  std::vector<std::byte> bfbs;  ///< Backing storage for `root` and its objects.
   const reflection::Schema* root = nullptr;
   std::unique_ptr<flatbuffers::Parser> parser;
 };
@@ -70,13 +70,13 @@ Result<std::unique_ptr<Schema>> load_schema(std::span<const std::byte> bfbs) {
   schema->root = reflection::GetSchema(schema->bfbs.data());
   flatbuffers::IDLOptions options;
   options.strict_json = true;
-  options.indent_step = -1;  // one line
+  options.indent_step = -1;  // Single-line output.
   options.output_default_scalars_in_json = true;
   options.output_enum_identifiers = true;
-  options.allow_non_utf8 = true;  // a FlatBuffers string may hold any bytes; valid_json() sees to them
+  options.allow_non_utf8 = true;  // valid_json() encodes such strings as base64.
   schema->parser = std::make_unique<flatbuffers::Parser>(options);
   if (!schema->parser->Deserialize(as_u8(schema->bfbs), schema->bfbs.size()))
-    return fail(ErrorCode::incompatible, "the journal's schema was written by a FlatBuffers this build cannot read");
+    return fail(ErrorCode::incompatible, "the journal's schema was written by an unsupported FlatBuffers version");
   return schema;
 }
 
@@ -103,7 +103,7 @@ Result<MessageDecoder> MessageDecoder::from_schema(std::span<const std::byte> sc
     std::uint64_t length = 0;
     if (schema.size() >= header_bytes) std::memcpy(&length, schema.data(), sizeof length);
     if (schema.size() < header_bytes || length == 0 || length > schema.size() - header_bytes)
-      return fail(ErrorCode::corrupt, "the journal's schema block is cut short");
+      return fail(ErrorCode::corrupt, "the journal's schema block is truncated");
     auto loaded = LOCKSTEP_TRY(load_schema(schema.subspan(header_bytes, length)));
     for (const reflection::Object* object : *loaded->root->objects())
       state->messages[name_id(object->name()->string_view())] = {loaded.get(), object};
@@ -141,11 +141,11 @@ Result<std::string> MessageDecoder::json(std::uint32_t message_type, std::span<c
   if (payload.empty() || !flatbuffers::Verify(*schema->root, *object, as_u8(payload), payload.size())) return reject();
   std::string text;
   if (!schema->parser->SetRootType(name.c_str()) || !flatbuffers::GenerateText(*schema->parser, as_u8(payload), &text))
-    return fail(ErrorCode::unsupported, fmt::format("a {} that FlatBuffers cannot print", name));
+    return fail(ErrorCode::unsupported, fmt::format("FlatBuffers cannot print this {} message", name));
   return valid_json(text);
 }
 
-/// FlatBuffers parses tables only, so a struct goes into one that has nothing else.
+/// FlatBuffers parses only tables, so a struct is wrapped in a single-field table.
 Result<std::vector<std::byte>> MessageDecoder::encode(std::uint32_t message_type, const std::string& text) const {
   const auto found = state_->messages.find(message_type);
   if (found == state_->messages.end())
@@ -156,12 +156,12 @@ Result<std::vector<std::byte>> MessageDecoder::encode(std::uint32_t message_type
   const std::string holder = fmt::format("holder_of_{:08x}", message_type);
   if (object->is_struct() && parser.LookupStruct(holder) == nullptr &&
       !parser.Parse(fmt::format("namespace ; table {} {{ it: {} (id: 0); }}", holder, name).c_str()))
-    return fail(ErrorCode::unsupported, fmt::format("a {} cannot be made from JSON: {}", name, parser.error_));
+    return fail(ErrorCode::unsupported, fmt::format("cannot encode {} from JSON: {}", name, parser.error_));
   const bool parsed =
       parser.SetRootType(object->is_struct() ? holder.c_str() : name.c_str()) &&
       parser.ParseJson(object->is_struct() ? fmt::format("{{\"it\": {}}}", text).c_str() : text.c_str());
   if (!parsed)
-    return fail(ErrorCode::usage, fmt::format("'{}' is not a {} as JSON: {}; it has {}", text, name, parser.error_,
+    return fail(ErrorCode::usage, fmt::format("cannot parse '{}' as {}: {}; expected fields: {}", text, name, parser.error_,
                                               field_names(*object)));
   const std::span bytes(parser.builder_.GetBufferPointer(), parser.builder_.GetSize());
   const auto* first = reinterpret_cast<const std::byte*>(bytes.data());

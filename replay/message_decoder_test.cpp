@@ -30,7 +30,7 @@ std::span<const std::byte> test_schema() {
 
 }  // namespace
 
-TEST_CASE("messages are printed through the schema that travels with them") {
+TEST_CASE("tables and structs are printed using the stored schema") {
   const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
   REQUIRE_MESSAGE(decoder.has_value(), decoder.error().message);
   CHECK(decoder->name(message_id<testing::Deposit>) == "lockstep.testing.Deposit");
@@ -45,7 +45,7 @@ TEST_CASE("messages are printed through the schema that travels with them") {
   CHECK(*level == R"({"price": 101, "size": 5})");
 }
 
-TEST_CASE("a string that is not UTF-8 is printed whole, as base64, and a number that JSON lacks as a string") {
+TEST_CASE("invalid UTF-8 is printed as base64 and non-finite numbers as strings") {
   const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
   REQUIRE(decoder.has_value());
   MessageBuilder builder(4096);
@@ -58,8 +58,8 @@ TEST_CASE("a string that is not UTF-8 is printed whole, as base64, and a number 
   CHECK(printed("\\x41 \"\\") == R"("\\x41 \"\\"})");
   CHECK(printed("\xc3\xbc") == R"("\u00FC"})");
   CHECK(printed("\xff") == R"({"base64": "/w=="}})");
-  CHECK(printed("\n\"\\\xff\x01") == R"({"base64": "CiJc/wE="}})");                    // behind escapes of every kind
-  CHECK(printed("\xc3\xbc\xf0\x9f\x99\x82\x80") == R"({"base64": "w7zwn5mCgA=="}})");  // \u once, and as a pair
+  CHECK(printed("\n\"\\\xff\x01") == R"({"base64": "CiJc/wE="}})");                    // Mixed escapes.
+  CHECK(printed("\xc3\xbc\xf0\x9f\x99\x82\x80") == R"({"base64": "w7zwn5mCgA=="}})");  // Includes a surrogate pair.
 
   CHECK(valid_json(R"({"a": nan,"b": [-inf, inf, 1e-05, -2.0],"c": true,"d": null,"e": "nan\"inf"})") ==
         R"({"a": "nan","b": ["-inf", "inf", 1e-05, -2.0],"c": true,"d": null,"e": "nan\"inf"})");
@@ -68,7 +68,7 @@ TEST_CASE("a string that is not UTF-8 is printed whole, as base64, and a number 
     CHECK_FALSE(valid_json(cut).empty());
 }
 
-TEST_CASE("a payload that is not the message it claims to be is refused, not printed") {
+TEST_CASE("a payload that does not match its type is rejected") {
   const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
   REQUIRE(decoder.has_value());
   alignas(16) const std::byte garbage[32] = {std::byte{0xff}, std::byte{0xff}, std::byte{0xff}, std::byte{0x7f}};
@@ -78,10 +78,10 @@ TEST_CASE("a payload that is not the message it claims to be is refused, not pri
   CHECK_FALSE(decoder->json(99, garbage).has_value());
 }
 
-TEST_CASE("JSON becomes the message that it says, a table or a struct") {
+TEST_CASE("tables and structs round-trip through JSON") {
   const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
   REQUIRE(decoder.has_value());
-  const auto there_and_back = [&](std::uint32_t type, const std::string& text) {
+  const auto round_trip = [&](std::uint32_t type, const std::string& text) {
     const auto payload = decoder->encode(type, text);
     REQUIRE_MESSAGE(payload.has_value(), payload.error().message);
     const auto json = decoder->json(type, *payload);
@@ -89,23 +89,23 @@ TEST_CASE("JSON becomes the message that it says, a table or a struct") {
     return *json;
   };
   for (int twice = 0; twice < 2; ++twice) {
-    CHECK(there_and_back(message_id<testing::Deposit>, R"({"amount": -3, "account": 18446744073709551615})") ==
+    CHECK(round_trip(message_id<testing::Deposit>, R"({"amount": -3, "account": 18446744073709551615})") ==
           R"({"account": 18446744073709551615,"amount": -3})");
-    CHECK(there_and_back(message_id<testing::Deposit>, "{}") == R"({"account": 0,"amount": 0})");
-    CHECK(there_and_back(message_id<testing::Level>, R"({"price": 101, "size": 5})") == R"({"price": 101, "size": 5})");
+    CHECK(round_trip(message_id<testing::Deposit>, "{}") == R"({"account": 0,"amount": 0})");
+    CHECK(round_trip(message_id<testing::Level>, R"({"price": 101, "size": 5})") == R"({"price": 101, "size": 5})");
   }
   for (const char* wrong : {"", "17", "{", R"({"acount": 1})", R"({"account": -1})", R"({"account": 1} {})"}) {
     CAPTURE(wrong);
     const auto rejected = decoder->encode(message_id<testing::Deposit>, wrong);
     REQUIRE_FALSE(rejected.has_value());
     CHECK(rejected.error().code == ErrorCode::usage);
-    CHECK(rejected.error().message.find("it has account, amount") != std::string::npos);
+    CHECK(rejected.error().message.find("expected fields: account, amount") != std::string::npos);
   }
   CHECK_FALSE(decoder->encode(message_id<testing::Level>, R"({"price": 101})").has_value());
   CHECK_FALSE(decoder->encode(99, "{}").has_value());
 }
 
-TEST_CASE("a damaged schema is refused") {
+TEST_CASE("a corrupt schema is rejected") {
   auto block = schema_block(test_schema());
   CHECK_FALSE(MessageDecoder::from_schema(std::span(block).first(40)).has_value());
   CHECK_FALSE(MessageDecoder::from_schema(std::span(block).first(8)).has_value());

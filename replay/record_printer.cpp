@@ -27,7 +27,7 @@ std::string time_text(std::int64_t time_ns) {
 
 namespace {
 
-/// What a record is that is no message to an actor.
+/// Returns the name of a control record kind, or "" for a message.
 std::string kind_name(RecordKind kind) {
   switch (kind) {
     case RecordKind::message:
@@ -48,7 +48,7 @@ std::string kind_name(RecordKind kind) {
   return {};
 }
 
-/// Edits from one to the other, whatever their case; of a qualified name the last part counts.
+/// Returns the case-insensitive edit distance. Ignores the namespace of `name` if `wanted` has none.
 std::size_t spelling_distance(std::string_view wanted, std::string_view name) {
   const auto lower = [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; };
   if (const auto dot = name.rfind('.'); dot != std::string_view::npos && wanted.find('.') == std::string_view::npos)
@@ -94,7 +94,7 @@ Result<void> RecordPrinter::check_type() const {
   if (std::ranges::any_of(all, named)) return {};
   std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
   all.resize(std::min(all.size(), shown));
-  return fail(ErrorCode::usage, fmt::format("no type in this journal has '{}' in its name; the nearest are {}", type_,
+  return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_,
                                             fmt::join(all, ", ")));
 }
 
@@ -119,7 +119,7 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
                                       {"shards", genesis->shards},
                                       {"max_rounds", genesis->max_rounds},
                                       {"checkpoint_interval", genesis->checkpoint_interval}});
-  } else if (header.kind == RecordKind::session_open) {  // its secret is nobody's business
+  } else if (header.kind == RecordKind::session_open) {  // Never print the session secret.
     good = verify<control::SessionOpen>(record.payload);
     body = json_text(nlohmann::json{{"resumes", header.session != 0}});
   } else if (header.kind == RecordKind::session_close) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RecordPrinter: a journal's records as lines on stdout: for people, or one JSON object each. Messages are decoded by
-/// the schema that travels in the journal; without one they are shown without their fields. One thread.
+/// Prints journal records to stdout as text or JSON lines. Message fields are omitted if the journal has no schema.
+/// Single-threaded.
 
 #include <cstdint>
 #include <optional>
@@ -14,20 +14,20 @@
 
 namespace lockstep {
 
-/// Stamped time as a person and `date` read it: 2026-01-07T10:36:02.118197000Z.
+/// Formats a timestamp as 2026-01-07T10:36:02.118197000Z.
 [[nodiscard]] std::string time_text(std::int64_t time_ns);
 
 class RecordPrinter {
  public:
-  /// `type`, when not empty: only messages whose name contains it.
+  /// A non-empty `type` selects records whose type name contains it.
   RecordPrinter(std::string type, bool json) : type_(std::move(type)), json_(json) {}
 
-  /// Has the schema ready that the reader's last batch names.
+  /// Loads the schema for the reader's current batch.
   void use_schema(const JournalReader& reader, std::uint64_t schema_id);
-  /// Refuses a type that no record of the schemas so far can have, and names what is spelt like it.
+  /// Fails, suggesting similar names, if the filter matches no type in the schemas loaded so far.
   [[nodiscard]] Result<void> check_type() const;
   [[nodiscard]] bool matches(const RecordView& record) const;
-  /// False when the record's payload is not what the schema says.
+  /// Returns false if the payload does not match the schema.
   bool print(const RecordView& record, std::uint64_t batch) const;
 
  private:
@@ -35,7 +35,7 @@ class RecordPrinter {
   bool json_;
   std::optional<MessageDecoder> decoder_;
   std::uint64_t schema_id_ = 0;
-  std::vector<std::string> names_;  ///< of the messages in all schemas so far
+  std::vector<std::string> names_;  ///< Type names from all schemas loaded so far.
 };
 
 }  // namespace lockstep

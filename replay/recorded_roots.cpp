@@ -18,13 +18,12 @@ Result<void> RecordedRoots::compare(const Checkpoint& now) {
   }
   const HashEntry& then = content_.entries[next_];
   if (then.index == now.batch) return compare_entry(then, now);
-  if (then.kind == HashKind::resumed) {  // the run that recorded it did not see this one
+  if (then.kind == HashKind::resumed) {  // The recorded run resumed after this batch.
     ++not_recorded_;
     return {};
   }
   return fail(ErrorCode::diverged,
-              fmt::format("the histories differ: batch {} ends in a checkpoint now, but the recorded run passed it "
-                          "without one; {}",
+              fmt::format("replay diverged: batch {} is a checkpoint now but was not in the recorded run; {}",
                           now.batch, last_equal()));
 }
 
@@ -34,15 +33,13 @@ Result<void> RecordedRoots::compare_end(const Checkpoint& now) {
   return compare_entry(content_.entries[next_], now);
 }
 
-/// Moves to the first entry at or behind `batch`. A stop left entries that no later run takes; a checkpoint it must
-/// take.
+/// Advances to the first entry at or after `batch`. Shutdown entries may be skipped, but checkpoints may not.
 Result<void> RecordedRoots::pass(std::uint64_t batch) {
   for (; next_ < content_.entries.size() && content_.entries[next_].index < batch; ++next_) {
     const HashEntry& then = content_.entries[next_];
     if (then.kind == HashKind::checkpoint && then.index > last_equal_batch_)
       return fail(ErrorCode::diverged,
-                  fmt::format("the histories differ: batch {} ended in a checkpoint when it was recorded, and does not "
-                              "now; {}",
+                  fmt::format("replay diverged: batch {} was a checkpoint in the recorded run but is not now; {}",
                               then.index, last_equal()));
   }
   return {};

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RecordedRoots: the hash log a live run left, held against what the same journal comes to when it is executed again.
-/// Where checkpoints are taken is a function of the history, so it is not enough that roots agree where both have one:
-/// a checkpoint that was recorded and is not taken now, or is taken now and was passed over then, is a divergence too.
+/// Compares a replay with the hash log of the original run. Checkpoint positions are deterministic, so a checkpoint
+/// taken by only one of the runs is also a divergence.
 ///
-/// Ask for the checkpoints in order, then for the end. One thread.
+/// Call compare() for each checkpoint in order, then compare_end(). Single-threaded.
 
 #include <cstdint>
 #include <string>
@@ -20,17 +19,17 @@ class RecordedRoots {
  public:
   explicit RecordedRoots(HashLogContent content) : content_(std::move(content)) {}
 
-  /// Before all others, when the execution went on from a snapshot: what it began with.
+  /// Compares the restored state. Call first when replay starts from a snapshot.
   [[nodiscard]] Result<void> begin_at(const Checkpoint& restored);
-  /// The next checkpoint. ErrorCode::diverged says what differs and where both were last equal; one that the log does
-  /// not reach (a crash lost its tail) only counts as not recorded.
+  /// Fails with ErrorCode::diverged on a mismatch. A checkpoint after the end of the log only counts as not recorded,
+  /// since a crash may have lost the tail.
   [[nodiscard]] Result<void> compare(const Checkpoint& now);
-  /// Where the execution ended, checkpoint or not: compared with the entry there, if there is one.
+  /// Compares the final state if the log has an entry for that batch.
   [[nodiscard]] Result<void> compare_end(const Checkpoint& now);
 
   [[nodiscard]] std::uint64_t compared() const { return compared_; }
   [[nodiscard]] std::uint64_t not_recorded() const { return not_recorded_; }
-  /// All up to the end of this batch is as it was recorded, since state, effects and chain hold all that was before.
+  /// Returns the last matching batch. The hashes are cumulative, so all earlier batches match too.
   [[nodiscard]] std::uint64_t last_equal_batch() const { return last_equal_batch_; }
 
  private:
@@ -39,7 +38,7 @@ class RecordedRoots {
   [[nodiscard]] std::string last_equal() const;
 
   HashLogContent content_;
-  std::size_t next_ = 0;  ///< the first entry that has not been passed
+  std::size_t next_ = 0;  ///< Index of the next entry to compare.
   std::uint64_t compared_ = 0;
   std::uint64_t not_recorded_ = 0;
   std::uint64_t last_equal_batch_ = 0;

@@ -27,7 +27,7 @@ RecordedRoots recorded(std::vector<HashEntry> entries) {
 
 }  // namespace
 
-TEST_CASE("a run that comes to what was recorded is equal, past the entries that stops left") {
+TEST_CASE("a matching replay skips intermediate shutdown entries") {
   RecordedRoots roots =
       recorded({entry(2, 7), entry(3, 70, HashKind::closing), entry(5, 8), entry(6, 9, HashKind::closing)});
   CHECK(roots.compare(at(2, 7)).has_value());
@@ -37,7 +37,7 @@ TEST_CASE("a run that comes to what was recorded is equal, past the entries that
   CHECK(roots.not_recorded() == 0);
 }
 
-TEST_CASE("another root, effect or chain at a batch is a divergence that names the last equal one") {
+TEST_CASE("a hash mismatch reports the last equal checkpoint") {
   RecordedRoots roots = recorded({entry(2, 7), entry(5, 8)});
   CHECK(roots.compare(at(2, 7)).has_value());
   const auto differs = roots.compare(at(5, 80));
@@ -47,7 +47,7 @@ TEST_CASE("another root, effect or chain at a batch is a divergence that names t
   CHECK_FALSE(recorded({entry(6, 9, HashKind::closing)}).compare_end(at(6, 90)).has_value());
 }
 
-TEST_CASE("a recorded checkpoint that is not taken now is a divergence") {
+TEST_CASE("a recorded checkpoint missing from the replay is a divergence") {
   RecordedRoots roots = recorded({entry(2, 7), entry(4, 8)});
   CHECK(roots.compare(at(2, 7)).has_value());
   CHECK_FALSE(roots.compare(at(5, 8)).has_value());
@@ -56,7 +56,7 @@ TEST_CASE("a recorded checkpoint that is not taken now is a divergence") {
   CHECK_FALSE(ended.compare_end(at(5, 8)).has_value());
 }
 
-TEST_CASE("a checkpoint that the recorded run passed over is a divergence, one behind the log's end is not") {
+TEST_CASE("an unrecorded checkpoint is a divergence unless it is after the end of the log") {
   RecordedRoots roots = recorded({entry(2, 7), entry(5, 8)});
   CHECK_FALSE(roots.compare(at(1, 7)).has_value());
   RecordedRoots lost = recorded({entry(2, 7)});

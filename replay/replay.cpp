@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Copies batches from the journal into the pool, as far as there is room.
+/// Copies batches from the journal into free slabs of the pool.
 class Feed {
  public:
   Feed(JournalReader& reader, BatchPool& pool, const ReplaySettings& options)
@@ -24,7 +24,7 @@ class Feed {
         last_(batch_at(options.from)),
         at_end_(last_.index >= options.last_index) {}
 
-  Result<int> turn() {
+  Result<int> poll_once() {
     int fed = 0;
     while (!at_end_ && fed < batches_per_poll && pool_.can_open(last_.index + 1)) {
       const auto batch = reader_.next();
@@ -55,7 +55,7 @@ class Feed {
     return header->first_seq + header->record_count > seq;
   }
 
-  /// All that was wanted has been fed, and only then comes damage.
+  /// Returns true if `error` is corruption after the requested range.
   [[nodiscard]] bool ends_before_corruption(const Error& error) const {
     return stop_before_seq_ != 0 && error.code == ErrorCode::corrupt &&
            last_.first_seq + last_.record_count >= stop_before_seq_;
@@ -63,8 +63,7 @@ class Feed {
 
   Result<void> take(const BatchView& batch) {
     if (batch.payload.size() > pool_.max_batch_bytes())
-      return fail(ErrorCode::usage, fmt::format("batch {} has {} bytes, more than a slab of {}; raise max_bytes in "
-                                                "[batches]",
+      return fail(ErrorCode::usage, fmt::format("batch {} has {} bytes, which exceeds the limit of {}; raise max_bytes in [batches]",
                                                 batch.header->index, batch.payload.size(), pool_.max_batch_bytes()));
     last_ = *batch.header;
     journal_bytes_ += block_total_bytes(last_.payload_bytes);
@@ -85,7 +84,7 @@ class Feed {
   bool at_end_;
 };
 
-/// The executors, on threads of their own or turned by the caller.
+/// Runs the executors on dedicated threads or on the calling thread.
 class ExecutorThreads {
  public:
   ExecutorThreads(Execution& execution, Clock& clock, bool own_threads) : execution_(execution) {
@@ -94,7 +93,7 @@ class ExecutorThreads {
       runners_.push_back(
           std::make_unique<Runner>(RunnerOptions{.name = fmt::format("executor-{}", i), .spin_ns = 20'000}, clock,
                                    nullptr, std::vector<Agent*>{&execution.agent(i)}));
-    Runner::introduce(runners_);
+    Runner::connect_peers(runners_);
     for (auto& runner : runners_) runner->start();
   }
 
@@ -102,15 +101,15 @@ class ExecutorThreads {
   ExecutorThreads(const ExecutorThreads&) = delete;
   ExecutorThreads& operator=(const ExecutorThreads&) = delete;
 
-  /// Lets the executors get on.
-  void turn(bool fed) {
+  /// Polls the executors, or wakes their threads.
+  void poll_once(bool fed) {
     if (runners_.empty())
       for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
     for (auto& runner : runners_) runner->notify();
     if (!runners_.empty() && !fed) std::this_thread::yield();
   }
 
-  /// All before any is destroyed: they notify each other.
+  /// Joins all runners before any is destroyed, because they notify each other.
   void stop() {
     for (auto& runner : runners_) runner->request_stop();
     for (auto& runner : runners_) runner->join();
@@ -138,7 +137,7 @@ Result<std::optional<Genesis>> read_genesis(Disk& disk, const std::string& direc
   if (!batch) return std::nullopt;
   const auto record = RecordCursor(batch->payload).next();
   if (!record || record->header->kind != RecordKind::genesis)
-    return fail(ErrorCode::corrupt, fmt::format("{}: the history does not begin with a genesis record", directory));
+    return fail(ErrorCode::corrupt, fmt::format("{}: the journal does not begin with a genesis record", directory));
   auto genesis = LOCKSTEP_TRY(decode_genesis(record->payload));
   return genesis;
 }
@@ -149,14 +148,14 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   Feed feed(reader, execution.pool(), options);
   ExecutorThreads executor_threads(execution, clock, options.own_threads);
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
-    const auto fed = LOCKSTEP_TRY(feed.turn());
-    executor_threads.turn(fed > 0);
+    const auto fed = LOCKSTEP_TRY(feed.poll_once());
+    executor_threads.poll_once(fed > 0);
     for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));
     const std::uint64_t next_seq = feed.last().first_seq + feed.last().record_count;
     if (options.on_progress && !options.on_progress(next_seq))
       return fail(ErrorCode::incomplete,
-                  fmt::format("told to stop before seq {} of the history was executed", next_seq));
+                  fmt::format("replay was interrupted before seq {}", next_seq));
   }
   executor_threads.stop();
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// What a replay takes of memory, and when it gives a batch's memory to another.
+/// Tests memory use and slab reuse during replay.
 
 #include <doctest/doctest.h>
 
@@ -28,7 +28,7 @@ OwnedBatch aligned(const BatchView& batch) {
   return owned;
 }
 
-/// A journal of the workload's first batches.
+/// Writes the first `batches` batches to a journal on `disk`.
 void write_journal(MemoryDisk& disk, MemoryJournal& history, std::size_t batches) {
   std::vector<BatchHeader> appended;
   const auto schema = workload().schema();
@@ -48,7 +48,7 @@ struct Replayed {
   std::uint64_t journal_bytes = 0;
 };
 
-/// Runs the first batches of a history out of a journal, on the caller's thread.
+/// Generates a random journal and replays it on the calling thread.
 Replayed replay(std::uint64_t seed, std::size_t batches) {
   MemoryDisk disk;
   {
@@ -70,7 +70,7 @@ Replayed replay(std::uint64_t seed, std::size_t batches) {
   return {run->final_state, heap_count().peak_bytes - before, run->journal_bytes};
 }
 
-TEST_CASE("T59: a replay of eight times as many batches takes no more memory") {
+TEST_CASE("T59: replay memory does not grow with journal length") {
   constexpr std::uint64_t slack_bytes = 128 << 10;
   const Replayed less = replay(1, 500);
   const Replayed more = replay(1, 4000);
@@ -78,15 +78,15 @@ TEST_CASE("T59: a replay of eight times as many batches takes no more memory") {
   CHECK(more.peak_bytes <= less.peak_bytes + slack_bytes);
 }
 
-/// Executors that are turned unevenly, fed from a pool of two slabs by hand.
-class Uneven {
+/// Polls executors in random order, with a pool of only two slabs.
+class UnevenScheduler {
  public:
-  Uneven(std::uint32_t executors, std::uint64_t seed)
+  UnevenScheduler(std::uint32_t executors, std::uint64_t seed)
       : random_(seed),
         execution_(workload(), workload_genesis(),
                    {.executors = executors, .slabs = slabs, .max_batch_bytes = 64U << 10U}) {}
 
-  /// Feeds a batch when its slab is free, and has whoever has passed a batch find nothing in its slab any more.
+  /// Feeds batches as slabs become free. Overwrites each slab once all executors have finished with it.
   void run(MemoryJournal& history) {
     for (std::size_t i = 0; i < history.size();) {
       if (pool().can_open(i + 1)) {
@@ -120,7 +120,7 @@ class Uneven {
     sealed_ = index;
   }
 
-  /// One executor takes a few turns while the others stand still.
+  /// Polls one random executor a few times.
   void poll_one() {
     const auto executor = static_cast<std::uint32_t>(random_() % execution_.executors());
     for (std::uint64_t iterations = 1 + random_() % 3; iterations > 0; --iterations)
@@ -143,20 +143,20 @@ class Uneven {
   Execution execution_;
   Checkpoint end_;
   std::uint64_t sealed_ = 0;
-  std::uint64_t poisoned_ = 0;  ///< batches up to here are gone from their slabs
+  std::uint64_t poisoned_ = 0;  ///< Last batch whose slab was overwritten.
   std::uint64_t held_back_ = 0;
 };
 
-TEST_CASE("T59: a batch stays in its slab until every executor has passed it, and none looks at it afterwards") {
+TEST_CASE("T59: a slab is kept until all executors finish its batch and is not read afterwards") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     Workload load(seed);
     for (int i = 0; i < 200; ++i) load.random_batch();
-    Uneven alone(1, seed);
+    UnevenScheduler alone(1, seed);
     alone.run(load.history());
     for (const std::uint32_t executors : {2U, 3U}) {
       CAPTURE(executors);
-      Uneven some(executors, seed + executors);
+      UnevenScheduler some(executors, seed + executors);
       some.run(load.history());
       CHECK(some.end() == alone.end());
       CHECK(some.held_back() > 100);

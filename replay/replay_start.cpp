@@ -20,7 +20,7 @@ Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, 
   auto choice = choose_snapshot(
       disk, directory, from == StartFrom::earliest ? SnapshotPreference::first_batch : SnapshotPreference::newest);
   if (!choice) return std::unexpected(choice.error());
-  for (const std::string& why : choice->passed_over) log(LogLevel::warning, "snapshot", "passed over: {}", why);
+  for (const std::string& why : choice->skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
   ReplayStart start;
   if (!choice->snapshot) {
     start.genesis = LOCKSTEP_TRY(read_genesis(disk, directory));

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ReplayStart: where executing a data directory's history begins: at its first batch, or with a snapshot and the
-/// batch behind it. A restart takes the newest snapshot, since it wants to be quick; a replay the first batch if the
-/// journal still has it, else the oldest snapshot, since it wants to see as much as there is.
+/// Chooses where replay starts. Startup uses the newest snapshot, for speed. Offline replay uses the first batch, or
+/// the oldest snapshot if the journal was pruned, for coverage.
 ///
-/// Blocking calls; one thread. Reads only.
+/// Blocking, read-only and single-threaded.
 
 #include <memory>
 #include <optional>
@@ -20,19 +19,18 @@
 namespace lockstep {
 
 struct ReplayStart {
-  std::optional<Genesis> genesis;  ///< nothing: there is no history yet
+  std::optional<Genesis> genesis;  ///< Unset if the journal is empty.
   std::optional<SnapshotReader> snapshot;
-  JournalPosition position;  ///< behind the snapshot; zeroes without one
+  JournalPosition position;  ///< The snapshot's position, or zero.
 
-  /// The executors at that position. `options.last_index` is set here.
+  /// Creates executors restored to `position`. Overrides `options.last_index`.
   [[nodiscard]] Result<std::unique_ptr<Execution>> execution(const Application& application, const Genesis& of,
                                                              Execution::Options options);
 };
 
 enum class StartFrom { newest_snapshot, earliest };
 
-/// For a directory that recover() has judged, or that is not to be changed. Damaged snapshots are logged and passed
-/// over.
+/// Logs and skips corrupt snapshots. Does not recover or modify the directory.
 [[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, StartFrom from);
 
 }  // namespace lockstep

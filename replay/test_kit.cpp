@@ -20,7 +20,7 @@ namespace {
 constexpr std::size_t ring_bytes = std::size_t{2} << 20U;
 constexpr std::uint32_t replay_executors = 3;
 constexpr std::uint64_t client_session = session_number(0, 0, 1);
-constexpr std::uint64_t shard_memory_bytes = 1ULL << 30U;  // of address space, several times 64
+constexpr std::uint64_t shard_memory_bytes = 1ULL << 30U;  // Small, since each run reserves address space for 64 shards.
 
 Genesis genesis_of(const Application& application, const TestKitOptions& options) {
   return {.application = application.digest(),
@@ -37,7 +37,7 @@ struct LinesToStderr final : LogSink {
   void write(std::string_view line) override { std::fwrite(line.data(), 1, line.size(), stderr); }
 };
 
-/// A frame that came back, in memory of its own.
+/// An owned copy of a reply frame.
 struct Received {
   explicit Received(std::span<const std::byte> bytes) : words(new std::uint64_t[bytes.size() / 8 + 1]) {
     std::memcpy(words.get(), bytes.data(), bytes.size());
@@ -54,7 +54,7 @@ const char* message_name(const Application& application, std::uint32_t message_t
       if (handler.message_type == message_type) return handler.message_name;
     }
   }
-  return "a message no actor receives";
+  return "an unknown message type";
 }
 
 std::string describe(const ReplyFrame& frame) {
@@ -67,17 +67,17 @@ std::string describe(const ReplyFrame& frame) {
       return "no reply";
     case Outcome::rejected:
     case Outcome::session:
-      break;  // of durable sessions only
+      break;  // Occurs only with durable sessions.
   }
-  return "nothing known";
+  return "an unexpected outcome";
 }
 
-/// Where two runs of one history part, found by running it twice more side by side.
-std::string first_difference(const Application& application, const MemoryJournal& history) {
-  InlineReplayer one(application, history.genesis(), {.executors = 1});
-  InlineReplayer other(application, history.genesis(), {.executors = replay_executors});
-  for (std::size_t i = 0; i < history.size(); ++i) {
-    const BatchView batch = history.batch(i);
+/// Replays the journal twice, batch by batch, and describes the first difference.
+std::string first_difference(const Application& application, const MemoryJournal& journal) {
+  InlineReplayer one(application, journal.genesis(), {.executors = 1});
+  InlineReplayer other(application, journal.genesis(), {.executors = replay_executors});
+  for (std::size_t i = 0; i < journal.size(); ++i) {
+    const BatchView batch = journal.batch(i);
     one.run(batch);
     other.run(batch);
     const Checkpoint a = one.end();
@@ -92,7 +92,7 @@ std::string first_difference(const Application& application, const MemoryJournal
     }
     return where;
   }
-  return "not when run twice more: something outside of the history takes part";
+  return "the difference did not recur in two further replays";
 }
 
 }  // namespace
@@ -103,9 +103,9 @@ struct TestKitCore::Core {
         clock(ns_of(options.start)),
         replies(ring_bytes),
         queries(ring_bytes),
-        history(genesis_of(app, options), app.schema_id(), ns_of(options.start)),
-        live(app, history.genesis(), {.replies = &replies, .queries = &queries, .log = &log}) {
-    run(history.batch(0));
+        journal(genesis_of(app, options), app.schema_id(), ns_of(options.start)),
+        live(app, journal.genesis(), {.replies = &replies, .queries = &queries, .log = &log}) {
+    run(journal.batch(0));
   }
 
   void run(const BatchView& batch) {
@@ -122,7 +122,7 @@ struct TestKitCore::Core {
     if (!handler) throw TestFailure(text);
     handler(text);
   }
-  /// The oldest reply, if it is as `expected` says.
+  /// Pops the oldest reply and fails the test unless it matches.
   template <class Matches>
   bool take(const std::string& expected, Matches&& matches) {
     if (received.empty()) {
@@ -136,14 +136,13 @@ struct TestKitCore::Core {
     return false;
   }
   void replay() const {
-    InlineReplayer again(application, history.genesis(), {.executors = replay_executors});
-    for (std::size_t i = 0; i < history.size(); ++i) again.run(history.batch(i));
+    InlineReplayer again(application, journal.genesis(), {.executors = replay_executors});
+    for (std::size_t i = 0; i < journal.size(); ++i) again.run(journal.batch(i));
     InlineReplayer& original = const_cast<InlineReplayer&>(live);
     if (again.end() == original.end() && again.checkpoints() == original.checkpoints()) return;
     const std::string text = fmt::format(
-        "lockstep test kit: the history gave other bits when it was run again; {}. Something that is not "
-        "state, message or Context takes part: a clock, an address, a global, unordered iteration",
-        first_difference(application, history));
+        "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for clocks, addresses, globals and unordered iteration",
+        first_difference(application, journal));
     if (handler) return handler(text);
     std::fputs((text + "\n").c_str(), stderr);
     std::abort();
@@ -154,7 +153,7 @@ struct TestKitCore::Core {
   ManualClock clock;
   ByteRing replies;
   ByteRing queries;
-  MemoryJournal history;
+  MemoryJournal journal;
   InlineReplayer live;
   std::deque<Received> received;
   std::optional<Received> taken;
@@ -168,15 +167,15 @@ TestKitCore::TestKitCore(const Application& application, const TestKitOptions& o
     : builder_(Genesis{}.message_bytes), core_(std::make_unique<Core>(application, options)) {}
 
 TestKitCore::~TestKitCore() {
-  // A test that has failed already has its message; another would hide it.
+  // Skip the replay during unwinding, so that it does not hide the original failure.
   if (std::uncaught_exceptions() == core_->exceptions) core_->replay();
 }
 
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
-  core_->history.add(
+  core_->journal.add(
       {.target = to, .message_type = message_type, .session = client_session, .request = ++core_->requests}, payload,
       core_->clock.real_ns());
-  if (!core_->together) core_->run(core_->history.seal(core_->clock.real_ns()));
+  if (!core_->together) core_->run(core_->journal.seal(core_->clock.real_ns()));
 }
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
@@ -186,23 +185,23 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
                          .actor_type = to.type,
                          .message_type = message_type,
                          .length = static_cast<std::uint32_t>(payload.size())};
-  const std::span<std::byte> room = core_->queries.claim(sizeof query + payload.size());
-  LOCKSTEP_ASSERT(!room.empty(), "the query ring holds one query and is read at once");
-  std::memcpy(room.data(), &query, sizeof query);
-  std::memcpy(room.data() + sizeof query, payload.data(), payload.size());
+  const std::span<std::byte> slot = core_->queries.claim(sizeof query + payload.size());
+  LOCKSTEP_ASSERT(!slot.empty(), "query must fit in the empty query ring");
+  std::memcpy(slot.data(), &query, sizeof query);
+  std::memcpy(slot.data() + sizeof query, payload.data(), payload.size());
   core_->queries.publish();
   core_->live.serve_queries();
   core_->collect();
 }
 
 void TestKitCore::open_batch() {
-  LOCKSTEP_ASSERT(!core_->together, "TestKit::together was called within itself");
+  LOCKSTEP_ASSERT(!core_->together, "TestKit::together must not be nested");
   core_->together = true;
 }
 
 void TestKitCore::close_batch() {
   core_->together = false;
-  core_->run(core_->history.seal(core_->clock.real_ns()));
+  core_->run(core_->journal.seal(core_->clock.real_ns()));
 }
 
 const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name) {
@@ -232,10 +231,10 @@ bool TestKitCore::expect_none() {
 
 void TestKitCore::advance(Duration by) {
   const std::int64_t until_ns = core_->clock.real_ns() + by.count();
-  // As the sequencer does: a tick when a timer is due or mail waits.
+  // Like the sequencer, emit a tick when a timer is due or deferred messages are pending.
   for (std::int64_t due_ns = core_->live.next_due_ns(); due_ns <= until_ns; due_ns = core_->live.next_due_ns()) {
     if (due_ns > core_->clock.real_ns()) core_->clock.advance(due_ns - core_->clock.real_ns());
-    core_->run(core_->history.seal(core_->clock.real_ns()));
+    core_->run(core_->journal.seal(core_->clock.real_ns()));
   }
   core_->clock.advance(until_ns - core_->clock.real_ns());
 }

@@ -38,8 +38,8 @@ struct Bank {
   }
 };
 
-/// Breaks the law on request: what the kit is there to catch.
-struct Outlaw {
+/// Behaves nondeterministically on request.
+struct Nondeterministic {
   static constexpr auto name = "outlaw";
   using Receives = lockstep::Receives<Do>;
 
@@ -52,7 +52,7 @@ struct Outlaw {
   }
 };
 
-TEST_CASE("a kit sends, expects, asks and lets time pass") {
+TEST_CASE("the test kit supports requests, traps, queries and timers") {
   TestKit<Bank> kit;
   const auto bank = ref<Bank>(7);
   kit.send<Deposit>(bank, 1U, 1'000'000);
@@ -70,7 +70,7 @@ TEST_CASE("a kit sends, expects, asks and lets time pass") {
   CHECK(kit.expect_none());
 }
 
-TEST_CASE("a kit's time starts where it is told to and stands still otherwise") {
+TEST_CASE("time starts at the configured value and changes only with advance()") {
   TestKit<Bank> kit({.start = Time(5s)});
   CHECK(kit.now() == Time(5s));
   kit.send<Do>(ref<Bank>(1), 9U, 0U, 0U, "");
@@ -83,7 +83,7 @@ TEST_CASE("a kit's time starts where it is told to and stands still otherwise") 
 TEST_CASE("messages sent together are one batch, in order") {
   TestKit<Bank> kit;
   kit.together([&] {
-    kit.send<Do>(ref<Bank>(1), 0U, 2U, 3U, "");  // reaches bank 2 in the next round
+    kit.send<Do>(ref<Bank>(1), 0U, 2U, 3U, "");  // Reaches bank 2 in the next round.
     kit.send<Deposit>(ref<Bank>(2), 3U, 10);
   });
   CHECK(kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 10); }));
@@ -91,7 +91,7 @@ TEST_CASE("messages sent together are one batch, in order") {
   CHECK(kit.expect_none());
 }
 
-TEST_CASE("an expectation that does not hold throws what came instead") {
+TEST_CASE("a failed expectation reports the actual reply") {
   TestKit<Bank> kit;
   kit.send<Deposit>(ref<Bank>(7), 1U, 10);
   CHECK_THROWS_WITH_AS(kit.expect_none(),
@@ -102,15 +102,15 @@ TEST_CASE("an expectation that does not hold throws what came instead") {
                        "lockstep test kit: expected lockstep.testing.Balance, but no reply is left", TestFailure);
 }
 
-TEST_CASE("an actor that uses what is not history is caught when its history runs again") {
+TEST_CASE("replay detects a nondeterministic actor") {
   for (const std::uint32_t op : {0U, 1U, 2U}) {
     CAPTURE(op);
     std::vector<std::string> failures;
     {
-      TestKit<Outlaw> kit;
+      TestKit<Nondeterministic> kit;
       kit.on_failure([&](const std::string& text) { failures.push_back(text); });
-      kit.send<Do>(ref<Outlaw>(1), 0U, 0U, 0U, "");
-      kit.send<Do>(ref<Outlaw>(1), op, 0U, 0U, "");
+      kit.send<Do>(ref<Nondeterministic>(1), 0U, 0U, 0U, "");
+      kit.send<Do>(ref<Nondeterministic>(1), op, 0U, 0U, "");
     }
     if (op == 0) {
       CHECK(failures.empty());

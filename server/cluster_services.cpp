@@ -21,16 +21,15 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// After which a snapshot is offered again to who may never have heard of it; one that fetches it passes that over.
+/// Interval for resending a snapshot offer. A follower that is already fetching the snapshot ignores the repeat.
 constexpr std::uint32_t install_timeout_ms = 1'000;
 
-/// From when on a certificate's end is warned of.
 constexpr std::int64_t expiry_warning_days = 30;
 
-/// getrandom(2) gives up to 256 bytes whole and, once the kernel is up, at once.
-void draw_random(std::span<std::uint8_t> into) {
+/// After boot, getrandom(2) returns up to 256 bytes without blocking or short reads.
+void fill_random(std::span<std::uint8_t> into) {
   const ssize_t drawn = ::getrandom(into.data(), into.size(), 0);
-  LOCKSTEP_ASSERT(drawn == static_cast<ssize_t>(into.size()), "the kernel has no random numbers to give");
+  LOCKSTEP_ASSERT(drawn == static_cast<ssize_t>(into.size()), "getrandom must fill the buffer");
 }
 
 Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& config) {
@@ -40,7 +39,7 @@ Result<std::optional<io::TlsCredentials>> load_credentials(const NodeConfig& con
   const std::int64_t days = (loaded.expiry_s() - SystemClock().real_ns() / 1'000'000'000) / 86'400;
   if (days < expiry_warning_days)
     log(LogLevel::warning, "cluster",
-        "{}: it, or who signed it, expires in {} days; have a new one, and start the members anew, one after another",
+        "{}: the certificate or its issuer expires in {} days; renew it and restart the members one at a time",
         config.cluster_certificate, days);
   return std::optional(std::move(loaded));
 }
@@ -82,7 +81,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   const consensus::Member* const self = consensus::find_member(members, config.cluster_node);
   if (self == nullptr)
     return fail(ErrorCode::usage,
-                fmt::format("[cluster] node is {}, which is none of the members", config.cluster_node));
+                fmt::format("[cluster] node {} is not listed in members", config.cluster_node));
   auto key = LOCKSTEP_TRY(read_cluster_key(config.cluster_key));
   auto credentials = LOCKSTEP_TRY(load_credentials(config));
   consensus::RaftOptions options;
@@ -90,16 +89,16 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   options.address = self->address;
   options.election_timeout_ms = config.election_ms;
   options.heartbeat_ms = config.heartbeat_ms;
-  // A follower has slabs for no more.
+  // A follower cannot buffer more batches than this.
   options.in_flight_entries = config.batch_slabs;
   options.install_timeout_ms = install_timeout_ms;
-  // Another at each start: two members whose first timeouts are equal would get into each other's way every time.
+  // Use a fresh seed on each start. Otherwise two members with equal timeouts would split the vote every time.
   std::array<std::uint8_t, sizeof options.seed> seed{};
-  draw_random(seed);
+  fill_random(seed);
   options.seed = std::bit_cast<std::uint32_t>(seed);
   auto engine = LOCKSTEP_TRY(consensus::make_raft_engine(options));
   std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(members)));
-  member->begin_ = config.cluster_begin;
+  member->bootstrap_ = config.cluster_bootstrap;
   member->join_ = config.cluster_join;
   member->cluster_id_ = cluster_id_of(config.cluster_name);
   member->key_ = std::move(key);
@@ -124,14 +123,11 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, c
   return check_log(directory);
 }
 
-/// Whether this node may go on by its log. One that was removed is told so by the others.
+/// Rejects an empty log unless bootstrap or join is set. A removed member passes, and learns of its removal from peers.
 Result<void> ClusterServices::check_log(const std::string& directory) const {
-  if (begin_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
+  if (bootstrap_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
   return fail(ErrorCode::usage,
-              fmt::format("{}: it is empty. For a new cluster set [cluster] begin = true on each of its first "
-                          "members; to come to one that runs, set join = true and add this node ('lockstep cluster "
-                          "add'). A member that has lost its disk must not go on as the one it was: it has "
-                          "forgotten how it voted",
+              fmt::format("{}: the data directory is empty; to create a cluster, set [cluster] bootstrap = true on each initial member; to join one, set join = true and run `lockstep cluster add`; a member that lost its disk must use a new ID, because its votes are lost",
                           directory));
 }
 
@@ -140,13 +136,12 @@ std::optional<std::int64_t> ClusterServices::certificate_expiry_s() const {
 }
 
 Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts) {
-  if (begins()) {
+  if (is_bootstrapping()) {
     const consensus::HardVote vote = stored_.state.vote;
     stored_.state = consensus::bootstrap_state(members_);
     if (vote.term > stored_.state.vote.term) stored_.state.vote = vote;
   }
-  // An empty log knows nobody: whoever leads dials, or is dialled, by the configuration. What such a node takes the
-  // others for does not matter to it.
+  // An empty log has no membership, so use the configured addresses to reach the leader. Peer roles do not matter yet.
   const MembershipHistory history(stored_.state);
   const consensus::Membership& newest = history.newest() == nullptr ? members_ : history.newest()->membership;
   std::vector<PeerAddress> peers = peer_addresses(history, self_).peers;
@@ -177,7 +172,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.key = key_;
   options.peers = std::move(peers);
   options.max_batch_bytes = config.max_batch_bytes;
-  options.draw_nonce = draw_random;
+  options.draw_nonce = fill_random;
   if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));
   const consensus::Member* own = consensus::find_member(newest, self_);
@@ -187,7 +182,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   return {};
 }
 
-/// Who the members are, what is left of the log says as well as it can; whoever leads knows it, and dials.
+/// The membership in a corrupt log may be outdated. The leader has the current one and connects to this node.
 Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
                                      const PeerHello& hello) {
   auto log = LOCKSTEP_TRY(read_corrupt_log(disk, recovered.directory, recovered.hard_state.value()));

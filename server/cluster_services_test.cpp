@@ -15,7 +15,7 @@
 using namespace lockstep;
 using namespace lockstep::cluster;
 
-TEST_CASE("members are read from one line") {
+TEST_CASE("parse_members accepts only valid member lists") {
   const auto members = parse_members("1=10.0.0.1:7100 2=10.0.0.2:7100  63=[::1]:7");
   REQUIRE(members);
   REQUIRE(members->size() == 3);
@@ -30,7 +30,7 @@ TEST_CASE("members are read from one line") {
   }
 }
 
-TEST_CASE("a member needs a number among the members, a name and a key") {
+TEST_CASE("cluster settings are validated") {
   const ScratchDirectory scratch;
   NodeConfig config;
   config.data = "/data";
@@ -43,7 +43,7 @@ TEST_CASE("a member needs a number among the members, a name and a key") {
   std::ofstream(config.cluster_key) << "sixteen bytes at least";
   ::chmod(config.cluster_key.c_str(), S_IRUSR | S_IWUSR);
   CHECK(validate(config));
-  CHECK(ClusterServices::make(config).error().message.find("none of the members") != std::string::npos);
+  CHECK(ClusterServices::make(config).error().message.find("not listed in members") != std::string::npos);
   config.cluster_node = 3;
   CHECK(ClusterServices::make(config));
   config.cluster_certificate = scratch.file("member.pem");
@@ -52,9 +52,9 @@ TEST_CASE("a member needs a number among the members, a name and a key") {
   CHECK(validate(config));
   CHECK(ClusterServices::make(config).error().message.find(config.cluster_authority) != std::string::npos);
   config.cluster_certificate = config.cluster_certificate_key = config.cluster_authority = "";
-  config.cluster_begin = config.cluster_join = true;
-  CHECK(validate(config).error().message.find("one of them at most") != std::string::npos);
-  config.cluster_begin = config.cluster_join = false;
+  config.cluster_bootstrap = config.cluster_join = true;
+  CHECK(validate(config).error().message.find("mutually exclusive") != std::string::npos);
+  config.cluster_bootstrap = config.cluster_join = false;
   config.durability = Durability::none;
   CHECK_FALSE(validate(config));
   config.durability = Durability::fsync;
@@ -62,7 +62,7 @@ TEST_CASE("a member needs a number among the members, a name and a key") {
   CHECK_FALSE(validate(config));
 }
 
-TEST_CASE("a member learns its log, its vote and what is committed from its journal") {
+TEST_CASE("a member restores its log, vote and commit index from the journal") {
   MemoryDisk disk;
   BatchMaker maker(1);
   std::deque<OwnedBatch> batches;

@@ -5,7 +5,7 @@
 
 using namespace lockstep;
 
-TEST_CASE("a dumped configuration reads back as itself") {
+TEST_CASE("a dumped configuration round-trips") {
   NodeConfig config;
   config.data = "/var/lib/x \"quoted\"";
   config.durability = Durability::write;
@@ -21,7 +21,7 @@ TEST_CASE("a dumped configuration reads back as itself") {
   CHECK(read.genesis.seed == 77);
 }
 
-TEST_CASE("a wrong configuration is refused with line, key and what it may be") {
+TEST_CASE("a configuration error reports the line, key and valid values") {
   const auto rejection = [](std::string_view text) {
     NodeConfig config;
     const auto parsed = parse_config(text, "node.toml", config);
@@ -38,7 +38,7 @@ TEST_CASE("a wrong configuration is refused with line, key and what it may be") 
   CHECK(rejection("[threads]\npin = 1\n").find("true or false") != std::string::npos);
 }
 
-TEST_CASE("a flag's value is taken as it is, or refused with the flag and what it may be") {
+TEST_CASE("flag values are taken literally, and errors name the flag") {
   NodeConfig config;
   CHECK(set_config("threads.executors", "7", "--executors", config).has_value());
   CHECK(config.executors == 7);
@@ -54,7 +54,7 @@ TEST_CASE("a flag's value is taken as it is, or refused with the flag and what i
   CHECK(config.executors == 7);
 }
 
-TEST_CASE("a configuration file that is not there, or is a directory, is named") {
+TEST_CASE("the error for an unreadable configuration file includes its path") {
   NodeConfig config;
   CHECK(load_config("/", config).error().message == "cannot read the configuration /: EISDIR (Is a directory)");
   const auto loaded = load_config("/nonexistent/node.toml", config);
@@ -62,7 +62,7 @@ TEST_CASE("a configuration file that is not there, or is a directory, is named")
   CHECK(loaded.error().message.find("/nonexistent/node.toml") != std::string::npos);
 }
 
-TEST_CASE("values that do not fit each other are refused by name") {
+TEST_CASE("validation errors name the invalid setting") {
   NodeConfig config;
   CHECK(validate(config).error().message.find("--data") != std::string::npos);
   config.data = "d";

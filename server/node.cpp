@@ -31,7 +31,7 @@ NodeLayout choose_layout(const NodeConfig& config) {
   return layout;
 }
 
-/// Records that a perimeter beside the first may be ahead of the sequencer.
+/// Minimum size of the ring from each additional perimeter to the sequencer.
 constexpr std::size_t record_ring_bytes = 4U << 20;
 
 std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
@@ -46,20 +46,20 @@ Result<void> Node::Parts::open() {
   if (is_member()) {
     member = LOCKSTEP_TRY(cluster::ClusterServices::make(config));
   }
-  DirectoriesMade directories(reactors[0]->disk(), config.data);
+  NewDirectoryGuard directories(reactors[0]->disk(), config.data);
   LOCKSTEP_TRY(install_snapshot());
   auto found = recover_journal();
   if (!found) return std::unexpected(found.error());
   auto recovered = LOCKSTEP_TRY(found->gaps.empty() ? std::move(found) : repair_without_peers(std::move(*found)));
   const bool created = recovered.created && directories.was_empty();
-  auto opened = recovered.gaps.empty() ? open_on(recovered) : open_repair(std::move(recovered));
-  // A first start that is refused leaves nothing; the hold on the directory is still there, so nobody else's goes.
+  auto opened = recovered.gaps.empty() ? open_recovered(recovered) : open_repair(std::move(recovered));
+  // Clean up after a failed first start. The directory lock is still held, so no other process has files here.
   if (!opened && created) clear_data_directory(reactors[0]->disk(), config.data);
   if (opened) directories.keep();
   return opened;
 }
 
-Result<void> Node::Parts::open_on(Recovered& recovered) {
+Result<void> Node::Parts::open_recovered(Recovered& recovered) {
   identity = recovered.hard_state.value();
   if (member != nullptr)
     LOCKSTEP_TRY(
@@ -76,7 +76,7 @@ Result<void> Node::Parts::open_on(Recovered& recovered) {
   for (const auto& [session, last_activity_ns] : execution->sessions())
     sequencer->add_session(session, last_activity_ns);
   if (halted_before && !is_member()) {
-    untouched.emplace(std::move(recovered));
+    locked_directory.emplace(std::move(recovered));
   } else
     LOCKSTEP_TRY(open_journal(std::move(recovered)));
   LOCKSTEP_TRY(open_perimeters());
@@ -84,7 +84,7 @@ Result<void> Node::Parts::open_on(Recovered& recovered) {
   return open_admin();
 }
 
-/// Ready to go on behind the history.
+/// Opens the journal for appending.
 Result<void> Node::Parts::open_journal(Recovered&& recovered) {
   JournalOptions options;
   options.segment_bytes = config.segment_bytes;
@@ -94,7 +94,7 @@ Result<void> Node::Parts::open_journal(Recovered&& recovered) {
   for (std::uint32_t i = 0; i < layout.executors; ++i) sequencer->add_due(execution->due(i));
   if (member != nullptr) return join_cluster();
   journal = std::make_unique<JournalAgent>(*writer, execution->pool(), config.durability, execution->snapshots());
-  if (history.end.index == 0) sequencer->append_genesis(encode(genesis), clock.real_ns());
+  if (replayed.end.index == 0) sequencer->append_genesis(encode(genesis), clock.real_ns());
   return {};
 }
 
@@ -102,7 +102,7 @@ Result<Recovered> Node::Parts::recover_journal() {
   std::vector<Finding> findings;
   RecoveryOptions recovery{.directory = config.data};
   if (member != nullptr) recovery = member->recovery_options(config);
-  recovery.consent = [this](bool has_gaps) { return look_before_settling(has_gaps); };
+  recovery.before_changes = [this](bool has_gaps) { return check_before_recovery(has_gaps); };
   auto recovered = recover(reactors[0]->disk(), recovery, &findings);
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   return recovered;
@@ -114,7 +114,7 @@ Result<void> Node::Parts::open_perimeters() {
     LOCKSTEP_TRY(listen(*perimeters.back(), config.listen, CodecKind::native, native));
     if (config.resp.empty()) continue;
     if (resp_application == nullptr)
-      return fail(ErrorCode::usage, "this program's actors do not speak to Redis clients; leave out --resp");
+      return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
     LOCKSTEP_TRY(listen(*perimeters.back(), config.resp, CodecKind::resp, resp));
   }
   return {};
@@ -144,7 +144,7 @@ void Node::Parts::make_perimeter(std::uint32_t index) {
   options.codec.reply_window = genesis.reply_window;
   options.codec.session_expiry_ms =
       static_cast<std::uint32_t>(std::min<std::int64_t>(genesis.session_expiry_ns / 1'000'000, UINT32_MAX));
-  // Answers to a route reach every member's perimeter: no two of a cluster may have one.
+  // Every member's perimeter sees every reply, so routes must be unique across the cluster.
   options.incarnation = identity.incarnation * (is_member() ? 64 : 1) + config.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = application.schema_id();
@@ -153,7 +153,7 @@ void Node::Parts::make_perimeter(std::uint32_t index) {
   for (std::uint32_t i = 0; i < layout.executors; ++i) perimeters.back()->add_replies(execution->replies(i, index));
 }
 
-/// The first perimeter binds what was asked for, the others the port it got.
+/// The first perimeter binds the configured address. The others share the port it obtained.
 Result<void> Node::Parts::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec,
                                  io::Endpoint& bound) {
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
@@ -207,12 +207,12 @@ void Node::Parts::make_runners() {
   for (std::uint32_t i = 0; layout.own_threads && i < layout.executors; ++i)
     runners.push_back(std::make_unique<Runner>(options(fmt::format("executor-{}", i)), clock, nullptr,
                                                std::vector<Agent*>{&execution->agent(i)}));
-  Runner::introduce(runners);
+  Runner::connect_peers(runners);
   if (layout.own_threads && snapshots != nullptr) make_snapshot_runner();
 }
 
-/// It wakes executors that wait for room, and the sequencer, which may have to see to a checkpoint; nobody wakes it, so
-/// that a snapshot costs the message path no system call.
+/// The snapshot thread wakes executors waiting for capacity, and the sequencer, which may need to force a checkpoint.
+/// No thread wakes it, so snapshots add no system calls to the message path.
 void Node::Parts::make_snapshot_runner() {
   auto runner = std::make_unique<Runner>(RunnerOptions{.name = "snapshots"}, clock, nullptr,
                                          std::vector<Agent*>{snapshots.get()});
@@ -222,17 +222,19 @@ void Node::Parts::make_snapshot_runner() {
   runners.push_back(std::move(runner));
 }
 
-/// On the perimeter's thread, which the disk's ring belongs to.
+/// Must run on the first perimeter's thread, which owns the disk's io_uring.
 void Node::Parts::close_journal() {
   if (writer == nullptr) return;
-  if (const auto closed = writer->close([this] { reactors[0]->turn(); }); !closed) close_error = closed.error();
+  if (const auto closed = writer->close([this] { reactors[0]->run_once(); }); !closed) close_error = closed.error();
 }
 
-/// Once no thread runs and the journal is closed: leaves the root of the very end, so that a replay has something to be
-/// compared with there. All that the journal was given is durable; without space, a cluster's member was not given what
-/// the others committed. What a halted node executed was made durable by recovery.
+/// Records the final state hash so that a replay can verify the end of the journal. Call after all threads have stopped
+/// and the journal is closed.
+///
+/// A member with a full disk may have executed batches that it has not stored. A halted node has no writer; recovery
+/// already made its batches durable.
 Result<void> Node::Parts::close_hash_log() {
-  if (fence || checkpoints->log_failed()) return {};  // a fenced member's log is evidence
+  if (fence || checkpoints->log_failed()) return {};  // A fenced member's hash log is kept for diagnosis.
   BatchPool& pool = execution->pool();
   const std::uint64_t last = pool.sealed();
   if (pool.executed_by_all() == last && last != hash_log->last_index()) {
@@ -248,7 +250,7 @@ void Node::Parts::wait_until_drained(std::int64_t deadline_ns) {
   const auto stopped = [&] { return std::ranges::all_of(perimeters, [](const auto& p) { return p->stopped(); }); };
   const auto drained = [&] {
     if (is_member())
-      return replicator() == nullptr || !replicator()->is_handing_over();  // what is not committed may never be
+      return replicator() == nullptr || !replicator()->is_transferring_leadership();  // Pending batches may never commit.
     const std::uint64_t sealed = pool.sealed();
     return pool.executed_by_all() == sealed && pool.written().read() == sealed;
   };
@@ -256,17 +258,17 @@ void Node::Parts::wait_until_drained(std::int64_t deadline_ns) {
     std::this_thread::sleep_for(std::chrono::milliseconds(1));
 }
 
-/// Once no thread runs, of a stop that ran out of time: a full disk, as a rule.
-void Node::Parts::tell_what_is_left() const {
+/// Logs work left over after a shutdown timeout, usually due to a full disk. Call after all threads have stopped.
+void Node::Parts::log_unfinished_work() const {
   const std::uint64_t unwritten = writer == nullptr ? 0 : log_pool().sealed() - writer->durable_index();
   std::uint64_t outstanding = 0;
   for (const auto& perimeter : perimeters) outstanding += perimeter->metrics().outstanding_total.value();
-  if (outstanding == 0 && (unwritten == 0 || is_member())) return;  // the other members send it what it lacks
+  if (outstanding == 0 && (unwritten == 0 || is_member())) return;  // A member gets missing batches from its peers.
   log(LogLevel::warning, "node",
-      "within shutdown_timeout_ms, {} requests were not answered and {} batches not written{}; {}", outstanding,
-      unwritten, lacks_space() ? ", for there is no space" : "",
-      is_member() ? "what the other members have of it may become history all the same"
-                  : "none of it was acknowledged, and what was written of it will be executed at the next start");
+      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding,
+      unwritten, lacks_space() ? " because the disk is full" : "",
+      is_member() ? "batches already replicated may still commit"
+                  : "none were acknowledged; any that reached the disk will execute on the next start");
 }
 
 Result<std::unique_ptr<Node>> Node::open(const Application& application, const resp::Application* resp,
@@ -286,13 +288,13 @@ Node::Node(std::unique_ptr<Parts> parts) : parts_(std::move(parts)) {}
 
 Node::~Node() {
   if (parts_->started) (void)stop();
-  parts_->admin.reset();   // its handlers read the other parts
-  parts_->writer.reset();  // what it has in flight lies in the pool's slabs
+  parts_->admin.reset();   // Its handlers read the other parts.
+  parts_->writer.reset();  // In-flight writes reference the pool's slabs.
 }
 
 int Node::turn() {
-  LOCKSTEP_ASSERT(!parts_->layout.own_threads, "a node is turned by its caller only when all agents share one thread");
-  return parts_->runners[0]->turn();
+  LOCKSTEP_ASSERT(!parts_->layout.own_threads, "manual polling requires the single-threaded layout");
+  return parts_->runners[0]->poll();
 }
 
 void Node::start() {
@@ -311,10 +313,10 @@ Result<void> Node::stop() {
   parts_->wait_until_drained(deadline_ns);
   for (auto& runner : parts_->runners) runner->request_stop();
   for (auto& runner : parts_->runners) runner->join();
-  if (parts_->actor_log != nullptr) (void)parts_->actor_log->close();  // it has reported its own error
+  if (parts_->actor_log != nullptr) (void)parts_->actor_log->close();  // Logs its own errors.
   if (parts_->failed()) return std::unexpected(parts_->failure());
   if (parts_->close_error) return std::unexpected(*parts_->close_error);
-  parts_->tell_what_is_left();
+  parts_->log_unfinished_work();
   return parts_->close_hash_log();
 }
 
@@ -353,12 +355,12 @@ cluster::MembershipChanger* Node::membership_changer() const {
 
 std::string Node::summary() const {
   if (parts_->repair() != nullptr)
-    return fmt::format("{}: its journal is damaged; it serves nobody until the other members have mended it",
+    return fmt::format("{}: the journal is corrupt; not serving clients until it is repaired from peers",
                        parts_->config.data);
-  const JournalPosition& end = parts_->history.end;
+  const JournalPosition& end = parts_->replayed.end;
   return fmt::format("{}: {} batches, seq {}, chain {}; {} executors {}, durability {}, {}", parts_->config.data,
                      end.index, end.seq, end.chain.short_hex(), parts_->layout.executors,
-                     parts_->layout.own_threads ? "on threads of their own" : "on the perimeter's thread",
+                     parts_->layout.own_threads ? "on dedicated threads" : "on the perimeter thread",
                      durability_name(parts_->config.durability), parts_->reactors[0]->backend());
 }
 

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Node: a whole lockstep node: recovered journal, executors brought up to its end, perimeter, sequencer, and the
-/// threads that run them. open() ends with the node ready and its ports bound; start() lets its threads go; stop()
-/// drains what is in flight and makes it durable.
+/// A complete node: journal, executors, perimeters, sequencer and their threads. The clock and I/O are injected, so the
+/// same code runs in simulation.
 ///
-/// Clock and I/O are handed in: nothing in here knows whether they are real.
-///
-/// open, start, turn, stop and the destructor belong to one thread; failed(), wants_reopening() and the admin
-/// pages are for any.
+/// One thread must open, start, poll, stop and destroy the node. failed(), wants_reopening() and the admin endpoints
+/// are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -31,19 +28,18 @@ namespace cluster {
 class MembershipChanger;
 }
 
-/// Makes one thread's I/O. Called in open(), once for each perimeter; the first also has the journal's disk.
+/// Called by open() once per perimeter. The first reactor also handles journal I/O.
 using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>()>;
 
-/// Called now and then while history is executed at the start: the last seq handed to the executors, and the last one
-/// there is. On the opening thread. False gives the start up: open() ends with ErrorCode::incomplete, and the directory
-/// is as after a crash at the start.
+/// Reports replay progress on the thread that calls open(). Returning false cancels startup: open() fails with
+/// ErrorCode::incomplete and leaves the directory as a crash would.
 using StartProgress = std::function<bool(std::uint64_t seq, std::uint64_t last_seq)>;
 
 class Node {
  public:
-  /// Recovers the data directory, executes its history, compares it with the roots recorded beside it
-  /// (ErrorCode::diverged when they differ), binds the ports. `resp` null: the actors do not speak to Redis clients.
-  /// What is passed by reference or pointer outlives the node.
+  /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the state
+  /// differs from the hash log. `resp` is null without Redis support. Reference and pointer arguments must outlive the
+  /// node.
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const resp::Application* resp,
                                                           const NodeConfig& config, Clock& clock,
                                                           const ReactorFactory& make_reactor,
@@ -52,23 +48,21 @@ class Node {
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  /// One turn of every agent on the calling thread, instead of start(): how a simulator runs a node, with its own clock
-  /// and reactor. Needs the layout "one". Returns how much was done.
+  /// Polls each agent once on the calling thread and returns the work count. Simulators use this instead of start().
+  /// Requires the layout "one".
   int turn();
 
   void start();
-  /// Stops accepting, answers what is in flight, closes connections, makes everything durable. Bounded by
-  /// shutdown_timeout_ms; past it what is unanswered stays so, and a line of the log says how much that is. An Error
-  /// when a write failed.
+  /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
+  /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed.
   [[nodiscard]] Result<void> stop();
 
-  /// A fault that ended the node's work (a failed write or sync); it acknowledges nothing any more and should be
-  /// stopped.
+  /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
   [[nodiscard]] bool failed() const;
   [[nodiscard]] const Error& failure() const;
 
-  /// The node's work has ended, without a fault: what it was given meanwhile is carried out by opening its directory
-  /// anew. Stop it, let go of it, and open another, in this process or the next.
+  /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
+  /// open a new Node on the same directory.
   [[nodiscard]] bool wants_reopening() const;
 
   [[nodiscard]] const io::Endpoint& native_endpoint() const;
@@ -77,15 +71,16 @@ class Node {
   /// Port 0 when there is no admin address.
   [[nodiscard]] io::Endpoint admin_endpoint() const;
 
-  /// Of a cluster's member: its state was found not to be the majority's. It stores and votes, and executes nothing.
+  /// Returns true if this member diverged from the majority. A fenced member stores the log and votes but does not
+  /// execute.
   [[nodiscard]] bool is_fenced() const;
-  /// How a cluster's member stands in it; nothing of a node that stands alone. Of one that only stores, what is applied
-  /// has passed it by.
+  /// Returns the Raft status, or nullopt on a standalone node. On a log-only member, the applied index advances
+  /// although nothing is executed.
   [[nodiscard]] std::optional<consensus::Status> consensus_status() const;
-  /// Where changes of the members are asked for; null where there is no consensus_status(). Any thread.
+  /// Returns null if consensus_status() is empty. Thread-safe.
   [[nodiscard]] cluster::MembershipChanger* membership_changer() const;
 
-  /// One line for a log: what was recovered and how the threads are laid out.
+  /// Returns a log line with the recovered position and the thread layout.
   [[nodiscard]] std::string summary() const;
 
  private:

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a Node does besides when it is a cluster's member.
+// Node startup and status code specific to cluster members.
 #include <fmt/format.h>
 
 #include <cstring>
@@ -14,15 +14,15 @@
 
 namespace lockstep {
 
-/// Of a member: what it decided to go on from instead of its journal.
+/// Completes a pending snapshot installation, which replaces the journal.
 Result<void> Node::Parts::install_snapshot() {
   if (member == nullptr) return {};
-  auto installed = LOCKSTEP_TRY(carry_out_install(reactors[0]->disk(), config.data));
-  if (installed) log(LogLevel::info, "cluster", "{}: the journal begins behind another member's snapshot", config.data);
+  auto installed = LOCKSTEP_TRY(apply_pending_install(reactors[0]->disk(), config.data));
+  if (installed) log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
   return {};
 }
 
-/// Behind the executed history: the rest of the log, which may still lose an election, into slabs.
+/// Loads the log entries after the known commit index into the batch pool.
 Result<void> Node::Parts::load_uncommitted() {
   auto reader = LOCKSTEP_TRY(JournalReader::open(reactors[0]->disk(), config.data, log_begin().index + 1));
   BatchPool& pool = log_pool();
@@ -33,8 +33,7 @@ Result<void> Node::Parts::load_uncommitted() {
     const std::span<const std::byte> payload = batch->payload;
     if (!pool.can_open(index) || payload.size() > pool.max_batch_bytes())
       return fail(ErrorCode::usage,
-                  fmt::format("{}: batch {}, not known to be committed, has no room; raise slabs or max_bytes in "
-                              "[batches]",
+                  fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
                               config.data, index));
     if (!payload.empty()) std::memcpy(pool.payload(index), payload.data(), payload.size());
     pad_for_journal({pool.payload(index), pool.max_batch_bytes()}, payload.size());
@@ -52,16 +51,16 @@ cluster::PeerHello Node::Parts::peer_hello() const {
   return hello;
 }
 
-/// In the place of the journal's agent: the writer is there, and history executed as far as it is committed, or may be.
+/// Creates the replicator, which replaces JournalAgent on a member. Call after replay, with the writer open.
 Result<void> Node::Parts::join_cluster() {
-  const bool begins = member->begins();
-  if (begins) {
+  const bool is_bootstrapping = member->is_bootstrapping();
+  if (is_bootstrapping) {
     sequencer->append_genesis(encode(genesis), 0);
-    const bool sealed = sequencer->seal_control(RecordKind::membership, cluster::encode(member->first_members()));
-    if (!sealed) return fail(ErrorCode::usage, "[batches] there is no room for the first batch");
+    const bool sealed = sequencer->seal_control(RecordKind::membership, cluster::encode(member->initial_members()));
+    if (!sealed) return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
   sequencer->set_stamping(false);
-  if (!begins) LOCKSTEP_TRY(load_uncommitted());
+  if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted());
   io::Network* peers = reactors[0]->peers();
   if (peers == nullptr) peers = &split.emplace(reactors[0]->network()).second();
   auto joined = member->join(config, {.network = *peers,
@@ -91,7 +90,7 @@ nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId
                          {"address", known.address},
                          {"role", member_role_names[static_cast<std::size_t>(known.role)]}};
     if (known.id != self) entry["connected"] = is_connected;
-    if (differs_at != 0) entry["differs_at"] = differs_at;
+    if (differs_at != 0) entry["diverged_at"] = differs_at;
     if (progress) {
       entry["durable_batch"] = progress->match_index;
       entry["catch_up"] = catch_up_names[static_cast<std::size_t>(progress->catch_up)];
@@ -106,7 +105,7 @@ nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId
 void Node::Parts::add_member_samples(std::vector<Sample>& all) const {
   const cluster::ReplicatorCounters& counters = replicator()->counters();
   consensus::Status status = replicator()->status();
-  if (log_only) status.applied_index = history.end.index;  // what its log is told to be applied has passed it by
+  if (log_only) status.applied_index = replayed.end.index;  // Report only executed batches.
   cluster::add_member_samples({.self = config.cluster_node,
                                .status = status,
                                .stamps = member->leadership().stamping.load(std::memory_order_relaxed),
@@ -126,18 +125,18 @@ std::string Node::Parts::cluster_status() const {
                       {"role", role_names[static_cast<std::size_t>(status.role)]},
                       {"term", status.term},
                       {"leader", status.leader},
-                      {"stamps", member->leadership().stamping.load(std::memory_order_relaxed)},
+                      {"accepts_requests", member->leadership().stamping.load(std::memory_order_relaxed)},
                       {"last_batch", status.last_index},
                       {"durable_batch", status.durable_index},
                       {"committed_batch", status.commit_index},
-                      {"applied_batch", log_only ? history.end.index : status.applied_index},
+                      {"applied_batch", log_only ? replayed.end.index : status.applied_index},
                       {"recovering", status.recovering},
                       {"installing", status.installing},
                       {"transferring_to", status.transferring_to},
-                      {"lacks_space", replicator()->lacks_space()},
+                      {"disk_full", replicator()->lacks_space()},
                       {"members", members_of(replicator()->members(), config.cluster_node)}};
   if (const auto fetching = replicator()->fetching())
-    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"of_bytes", fetching->of_bytes}};
+    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->of_bytes}};
   return json_text(page);
 }
 

@@ -16,30 +16,29 @@
 namespace lockstep {
 namespace {
 
-/// A process has 128 TiB of addresses on x86-64; the rest is for mail, tables and everybody else. Up to 1024 shards
-/// have the 64 GiB each that genesis gives them, more have to share.
+/// Half of the 128 TiB address space on x86-64. Up to 1024 shards get the default 64 GiB each; more shards get less.
 constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
 
-/// A default may stand for what was not asked for, and a seed of 0 asks for any: of neither is anything said.
-void warn_of_other_genesis(const GenesisOptions& asked, const Genesis& begun, const std::string& data) {
+/// Warns about configured values that differ from the journal's. Ignores defaults, which the user may not have set.
+void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& existing, const std::string& data) {
   const GenesisOptions defaults;
   std::string differing;
-  const auto hold = [&](const char* key, std::uint64_t wanted, std::uint64_t usual, std::uint64_t is) {
-    if (wanted == is || wanted == usual) return;
-    differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, is, wanted);
+  const auto compare_setting = [&](const char* key, std::uint64_t wanted, std::uint64_t default_value, std::uint64_t actual) {
+    if (wanted == actual || wanted == default_value) return;
+    differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
   };
-  hold("shards", asked.shards, defaults.shards, begun.shards);
-  hold("max_rounds", asked.max_rounds, defaults.max_rounds, begun.max_rounds);
-  hold("checkpoint_interval", asked.checkpoint_interval, defaults.checkpoint_interval, begun.checkpoint_interval);
-  hold("seed", asked.seed, defaults.seed, begun.cluster_seed);
+  compare_setting("shards", configured.shards, defaults.shards, existing.shards);
+  compare_setting("max_rounds", configured.max_rounds, defaults.max_rounds, existing.max_rounds);
+  compare_setting("checkpoint_interval", configured.checkpoint_interval, defaults.checkpoint_interval, existing.checkpoint_interval);
+  compare_setting("seed", configured.seed, defaults.seed, existing.cluster_seed);
   if (!differing.empty())
-    log(LogLevel::warning, "node", "{}: its journal was begun with another [genesis], which stays: {}", data,
+    log(LogLevel::warning, "node", "{}: ignoring [genesis] settings that differ from the existing journal: {}", data,
         differing);
 }
 
 }  // namespace
 
-/// Of a cluster's member it follows from the configuration alone: all begin with the same.
+/// Builds the genesis for a new journal. On a member it depends only on the configuration, so all members agree.
 Genesis Node::Parts::first_genesis() const {
   const GenesisOptions& options = config.genesis;
   Genesis first;
@@ -52,18 +51,18 @@ Genesis Node::Parts::first_genesis() const {
   if (options.seed == 0 && is_member()) {
     first.cluster_seed = cluster::cluster_id_of(config.cluster_name).low;
   } else if (options.seed == 0) {
-    std::random_device device;  // once, before the first record; from there on it is history
+    std::random_device device;  // The seed is journaled, so replay stays deterministic.
     first.cluster_seed = std::uint64_t{device()} << 32 | device();
   }
   return first;
 }
 
-/// Whatever refuses a start and can be seen beforehand: it then leaves the directory as it was.
-Result<void> Node::Parts::look_before_settling(bool has_gaps) {
+/// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
+Result<void> Node::Parts::check_before_recovery(bool has_gaps) {
   Disk& disk = reactors[0]->disk();
-  fence = LOCKSTEP_TRY(cluster::look_for_fence(disk, config.data));
+  fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
   if (has_gaps) {
-    look_at_corrupt();
+    load_genesis_for_repair();
   } else {
     auto found = LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot));
     replay_start.emplace(std::move(found));
@@ -71,68 +70,64 @@ Result<void> Node::Parts::look_before_settling(bool has_gaps) {
   }
   if (genesis.application != application.digest())
     return fail(ErrorCode::incompatible,
-                fmt::format("{}: written by other actors than this program has (application {:016x}, here {:016x}); "
-                            "serve it with the program that wrote it",
+                fmt::format("{}: written by a different application ({:016x}; this program is {:016x}); serve it with the program that wrote it",
                             config.data, genesis.application, application.digest()));
   if (has_gaps) return validate(genesis);
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, config.data));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (!is_member() && state.replica_id != 0)
     return fail(ErrorCode::incompatible,
-                fmt::format("{}: of member {} of a cluster, whose history all members decide together; serve it with "
-                            "that member's [cluster] section",
+                fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
                             config.data, state.replica_id));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
-  if (replay_start->genesis) warn_of_other_genesis(config.genesis, genesis, config.data);
+  if (replay_start->genesis) warn_on_genesis_mismatch(config.genesis, genesis, config.data);
   return validate(genesis);
 }
 
-/// Brings the executors to where the journal ends, and holds what they come to against what was recorded.
+/// Replays the journal and compares the resulting state hashes with the hash log.
 Result<void> Node::Parts::run_journal(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
-  LOCKSTEP_TRY(remove_half_made_snapshots(disk, config.data));
+  LOCKSTEP_TRY(remove_temporary_snapshots(disk, config.data));
   auto options = LOCKSTEP_TRY(execution_options(end));
-  if (fence) return stand_still(end, options);
+  if (fence) return open_fenced(end, options);
   execution = LOCKSTEP_TRY(replay_start->execution(application, genesis, std::move(options)));
   LOCKSTEP_TRY(open_hash_log(end.index));
   auto run = run_from(*replay_start, end.seq);
-  if (!run && fence) return fence_itself(end, run.error());
+  if (!run && fence) return fence_after_mismatch(end, run.error());
   if (!run) return std::unexpected(run.error());
-  history = *run;
+  replayed = *run;
   const std::uint64_t newest_snapshot = replay_start->position.index;
   replay_start.reset();
   if (halted_before) return {};
-  // What a member died of is committed, and comes again, if its own disk does not have it yet.
-  crash_markers->forget(is_member() ? history.end.seq : UINT64_MAX);
+  // A member keeps markers for later messages: they are committed, so the leader will resend them.
+  crash_markers->forget(is_member() ? replayed.end.seq : UINT64_MAX);
   make_snapshots(newest_snapshot);
   return open_actor_log();
 }
 
-/// Entries behind the journal's end do not say that they were durable: recovery would have refused.
+/// Truncates entries after `last_index`. None is marked durable, or recovery would have failed.
 Result<void> Node::Parts::open_hash_log(std::uint64_t last_index) {
   auto opened = LOCKSTEP_TRY(
       HashLog::open(reactors[0]->disk(), config.data, identity.cluster_id, identity.replica_id, last_index));
   hash_log = std::make_unique<HashLog>(std::move(opened));
   const std::string path = config.data + "/" + hash_log_name;
-  if (hash_log->remade())
+  if (hash_log->recreated())
     log(LogLevel::warning, "node",
-        "{}: it held nothing, not even a header, as a crash while it was made leaves it, and is made anew; what it may "
-        "have recorded is derived again from the journal",
+        "{}: recreated the file, which had no header (probably a crash during creation); hashes will be recomputed from the journal",
         path);
   if (hash_log->torn_bytes() != 0)
     log(LogLevel::warning, "node",
-        "{}: its last {} bytes were torn or damaged, and are cut; what they recorded is lost", path,
+        "{}: truncated {} torn or corrupt bytes; the hashes in them are lost", path,
         hash_log->torn_bytes());
-  if (hash_log->cut_index() != 0)
+  if (hash_log->truncated_index() != 0)
     log(LogLevel::warning, "node",
-        "{}: it had roots up to batch {}, recorded without waiting for the disk, and the journal ends at batch {}; "
-        "they are cut",
-        path, hash_log->cut_index(), last_index);
+        "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}",
+        path, hash_log->truncated_index(), last_index);
   const Cursor* const durable = config.durability == Durability::fsync ? &execution->pool().written() : nullptr;
   checkpoints = std::make_unique<CheckpointAgent>(execution->collector(), *hash_log, durable);
   return {};
 }
 
-/// For what is executed from here on: lines of the history that was just run again were written when it was new.
+/// Call after replay, so that replayed messages are not logged twice.
 Result<void> Node::Parts::open_actor_log() {
   if (config.actor_log.empty()) return {};
   actor_log = LOCKSTEP_TRY(ActorLog::open(config.actor_log, layout.executors, RecordLogOptions::WhenFull::drop));
@@ -144,7 +139,7 @@ Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64
   Disk& disk = reactors[0]->disk();
   auto content = LOCKSTEP_TRY(read_hash_log(disk, config.data));
   RecordedRoots roots(std::move(content));
-  // A member whose state differs from what was recorded is fenced by it.
+  // A mismatch with the hash log fences a member.
   const auto note = [&](const Checkpoint& at, Result<void> equal) {
     if (!equal && equal.error().code == ErrorCode::diverged && is_member()) fence = cluster::Fence{at.batch, {}};
     return equal;
@@ -165,7 +160,7 @@ Result<ReplayResult> Node::Parts::run_from(const ReplayStart& start, std::uint64
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
     LOCKSTEP_TRY(note(checkpoint, roots.compare(checkpoint)));
     checkpoints->remember(checkpoint);
-    // Recovery made durable what it found.
+    // Recovery has already synced these batches.
     return hash_log->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (progress) options.on_progress = [&](std::uint64_t seq) { return progress(seq, last_seq); };
@@ -183,17 +178,17 @@ void Node::Parts::make_snapshots(std::uint64_t newest_index) {
   options.genesis = encode(genesis);
   options.shards = genesis.shards;
   options.every_bytes = config.snapshot_every_bytes;
-  options.journaled_bytes = history.journal_bytes;
+  options.journaled_bytes = replayed.journal_bytes;
   options.newest_index = newest_index;
   options.keep = config.snapshots_kept;
   options.retention = {config.journal_kept_bytes, static_cast<std::int64_t>(config.journal_kept_hours) * hour_ns};
-  // A thread of its own blocks in the kernel while others work; the one thread has one disk.
+  // A dedicated thread can use blocking I/O. The single-threaded layout shares the reactor's disk.
   if (layout.own_threads) snapshot_disk = std::make_unique<PosixDisk>();
   Disk& disk = layout.own_threads ? *snapshot_disk : reactors[0]->disk();
   snapshots = std::make_unique<SnapshotAgent>(disk, *execution, *checkpoints, std::move(options));
 }
 
-/// Looks at what the last process died of, and at what an operator wants passed over.
+/// Loads crash markers and skip records, and decides whether to halt before a poison message.
 Result<Execution::Options> Node::Parts::execution_options(const JournalPosition& end) {
   Disk& disk = reactors[0]->disk();
   auto opened = LOCKSTEP_TRY(CrashMarkers::open(disk, config.data));
@@ -201,21 +196,18 @@ Result<Execution::Options> Node::Parts::execution_options(const JournalPosition&
   auto skips = LOCKSTEP_TRY(read_skips(disk, config.data));
 
   const auto poison = crash_markers->poison(skips);
-  // Of a member it may lie behind a snapshot that it was given, or before it: the others' disks have it.
+  // On a member, the message may be covered by an installed snapshot, or stored only on peers so far.
   const bool is_ahead = poison && poison->seq > replay_start->position.seq && (is_member() || poison->seq <= end.seq);
   if (is_ahead && !fence) {
     halted_before = poison;
     log(LogLevel::error, "node",
-        "{}: this program has died {} times executing seq {}: halting before the batch that holds it. Queries are "
-        "answered on the state before it, requests are refused. {}",
+        "{}: the program crashed {} times executing seq {}; halting before its batch. Queries read the earlier state and requests are rejected. {}",
         config.data, poison->count, poison->seq,
         is_member()
             ? fmt::format(
-                  "The member goes on storing and voting. Stop it, run 'lockstep cluster unfence --data {}', and "
-                  "serve the directory with a mended program",
+                  "This member still stores the log and votes. Stop it, run `lockstep cluster unfence --data {}` and restart with a fixed program",
                   config.data)
-            : fmt::format("Stop it, and either remove {0}/{1} and serve the directory with a mended program, or pass "
-                          "over the message: lockstep skip {2} --data {0}",
+            : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or skip the message: lockstep skip {2} --data {0}",
                           config.data, CrashMarkers::file_name, poison->seq));
   }
   if (config.handler_timeout_ms != 0)
@@ -227,7 +219,7 @@ Result<Execution::Options> Node::Parts::execution_options(const JournalPosition&
                             .max_batch_bytes = config.max_batch_bytes,
                             .skips = std::move(skips),
                             .crash_markers = crash_markers->slots(),
-                            .sweep = {.quota_bytes = config.snapshot_quota_bytes / layout.executors}};
+                            .capture = {.quota_bytes = config.snapshot_quota_bytes / layout.executors}};
 }
 
 }  // namespace lockstep

@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a Node does that is a cluster's member and may not execute, or not all: since its state was found to be wrong
-// (fenced), or since a message crashes its program (halted). Its log goes on: it stores, acknowledges and votes. What
-// is committed passes by; the engine may not lead; no snapshot is taken, and no segment goes.
+// Log-only mode, for a member whose state diverged (fenced) or whose program crashes on a message (halted). The member
+// stores and acknowledges entries and votes. It does not execute new batches, lead, take snapshots or prune segments.
 #include "base/log.hpp"
 #include "server/node_parts.hpp"
 
 namespace lockstep {
 
-/// Executors without a history, whom nobody gives any. The roots that were recorded are shown as they are, and not
-/// added to.
-Result<void> Node::Parts::stand_still(const JournalPosition& end, const Execution::Options& options) {
+/// Creates idle executors for a fenced member. The recorded hashes stay readable, but none are added.
+Result<void> Node::Parts::open_fenced(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(application, genesis, options));
   execution = std::make_unique<Execution>(application, genesis, options);
   LOCKSTEP_TRY(open_hash_log(end.index));
@@ -17,27 +15,25 @@ Result<void> Node::Parts::stand_still(const JournalPosition& end, const Executio
   for (const HashEntry& entry : recorded.entries) checkpoints->remember(checkpoint_of(entry));
   replay_start.reset();
   log(LogLevel::error, "cluster",
-      "{}: fenced: its state was not the majority's at batch {}. This member stores and votes, and executes nothing. "
-      "Find and mend the cause, stop it, run 'lockstep cluster unfence --data {}', and serve it again",
+      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
       config.data, fence->batch, config.data);
   return {};
 }
 
-/// Executed again, its history came to another state than was recorded: this program or this machine is not to be
-/// trusted with it. Evidence first.
-Result<void> Node::Parts::fence_itself(const JournalPosition& end, const Error& difference) {
+/// Handles a hash mismatch during replay: writes the divergence report, then repeats startup as a fenced member.
+Result<void> Node::Parts::fence_after_mismatch(const JournalPosition& end, const Error& difference) {
   log(LogLevel::error, "cluster", "{}: {}", config.data, difference.message);
-  auto left = cluster::leave_evidence(reactors[0]->disk(), config.data,
+  auto left = cluster::write_evidence(reactors[0]->disk(), config.data,
                                       cluster::first_line(*fence) + difference.message + "\n");
   if (!left) return left;
-  watchdog.reset();  // it looks at the breadcrumbs, which are opened anew
+  watchdog.reset();  // It reads the crash markers, which are about to be reopened.
   checkpoints.reset();
   hash_log.reset();
   execution.reset();
   return run_journal(end);
 }
 
-/// Behind what is known to be committed, however far execution is behind that.
+/// Creates a separate batch pool that starts after the commit index, regardless of how far execution got.
 Result<void> Node::Parts::begin_log_only() {
   const auto reader =
       LOCKSTEP_TRY(JournalReader::open(reactors[0]->disk(), config.data, member->stored().commit_index + 1));

@@ -1,10 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a Node is made of. Private to the files that make up Node: node.cpp builds it, runs it and takes it apart;
-/// node_history.cpp brings it to where its journal ends; node_cluster.cpp makes it a cluster's member, node_repair.cpp
-/// one that mends its journal first, node_log_only.cpp one that executes nothing more; node_status.cpp tells the world
-/// how it is.
+/// Private state of Node, shared by the node*.cpp files.
 
 #include <memory>
 #include <optional>
@@ -35,17 +32,17 @@
 
 namespace lockstep {
 
-/// How the agents are spread over threads.
+/// Assignment of agents to threads.
 struct NodeLayout {
   std::uint32_t executors = 1;
-  bool own_threads = true;  ///< a thread an executor, beside the one of perimeter, sequencer and journal
+  bool own_threads = true;  ///< Each executor has its own thread.
   std::int64_t spin_ns = 0;
 };
 
-/// Of a cluster's member that may not execute: what its log passes through, which goes on while execution stands still.
+/// The batch pool of a log-only member, whose log grows while execution is stopped.
 struct LogOnly {
   LogOnly(const JournalPosition& from, const BatchPool::Options& options) : committed(from), pool(options) {}
-  JournalPosition committed;  ///< as far as that was known at the start
+  JournalPosition committed;  ///< As known at startup.
   BatchPool pool;
 };
 
@@ -54,56 +51,56 @@ struct Node::Parts {
   const resp::Application* resp_application;
   NodeConfig config;
   Clock& clock;
-  StartProgress progress;  // of open(); may be empty
+  StartProgress progress;  // May be empty.
   NodeLayout layout;
 
-  std::vector<std::unique_ptr<io::Reactor>> reactors;  // one a perimeter; [0] also has the journal's disk
-  std::unique_ptr<JournalWriter> writer;               // null in a halted node that stands alone
-  std::optional<Recovered> untouched;                  // of such a node: the hold on its directory
+  std::vector<std::unique_ptr<io::Reactor>> reactors;  // One per perimeter; [0] also does journal I/O.
+  std::unique_ptr<JournalWriter> writer;               // Null on a halted standalone node.
+  std::optional<Recovered> locked_directory;                  // Holds the directory lock if there is no writer.
   std::optional<CrashMarkers> crash_markers;
   std::optional<CrashMarkers::Crashes> halted_before;
-  std::optional<cluster::Fence> fence;  // of a member whose state is wrong: nothing is executed, nothing answered
+  std::optional<cluster::Fence> fence;  // Set if this member's state diverged.
   std::unique_ptr<Watchdog> watchdog;
   std::unique_ptr<HashLog> hash_log;
   HardState identity;
   Genesis genesis;
-  std::optional<ReplayStart> replay_start;  // from the look at the directory until its history has been run
-  ReplayResult history;
-  std::unique_ptr<ActorLog> actor_log;  // null: cx.log() goes nowhere
+  std::optional<ReplayStart> replay_start;  // Set during startup only.
+  ReplayResult replayed;
+  std::unique_ptr<ActorLog> actor_log;  // Null if cx.log() output is discarded.
   std::unique_ptr<Execution> execution;
-  std::unique_ptr<LogOnly> log_only;  // null in a node that executes, and in one that stands alone
+  std::unique_ptr<LogOnly> log_only;  // Set only on a fenced or halted member.
   std::unique_ptr<Sequencer> sequencer;
-  std::unique_ptr<JournalAgent> journal;             // null in a halted node, and in a cluster's member
-  std::unique_ptr<cluster::ClusterServices> member;  // null in a node that stands alone
-  std::optional<io::NetworkSplit> split;             // of a member whose I/O has one network for clients and peers
+  std::unique_ptr<JournalAgent> journal;             // Null on a halted node or a cluster member.
+  std::unique_ptr<cluster::ClusterServices> member;  // Null on a standalone node.
+  std::optional<io::NetworkSplit> split;             // Set if clients and peers share one Network.
   std::unique_ptr<CheckpointAgent> checkpoints;
-  std::unique_ptr<Disk> snapshot_disk;             // of the snapshots' thread, if they have one
-  std::unique_ptr<SnapshotAgent> snapshots;        // null in a node that executes nothing more
-  std::vector<std::unique_ptr<ByteRing>> inbound;  // records of perimeters beside the first
+  std::unique_ptr<Disk> snapshot_disk;             // For the snapshot thread, if any.
+  std::unique_ptr<SnapshotAgent> snapshots;        // Null if fenced or halted.
+  std::vector<std::unique_ptr<ByteRing>> inbound;  // From additional perimeters to the sequencer.
   std::vector<std::unique_ptr<Perimeter>> perimeters;
   std::unique_ptr<AdminServer> admin;
   io::Endpoint native;
   io::Endpoint resp;
 
-  std::vector<std::unique_ptr<Runner>> runners;  // [0] is the perimeter's
+  std::vector<std::unique_ptr<Runner>> runners;  // [0] runs the first perimeter.
   bool started = false;
-  std::optional<Error> close_error;  // set by the perimeter's thread as it ends, read after join
+  std::optional<Error> close_error;  // Written by runners[0]; read after join.
 
   Parts(const Application& actors, const resp::Application* resp_commands, const NodeConfig& options, Clock& time)
       : application(actors), resp_application(resp_commands), config(options), clock(time) {}
 
   Result<void> open();
-  Result<void> open_on(Recovered& recovered);
+  Result<void> open_recovered(Recovered& recovered);
   Result<void> install_snapshot();
   Result<Recovered> recover_journal();
-  Result<void> look_before_settling(bool has_gaps);
-  void look_at_corrupt();
+  Result<void> check_before_recovery(bool has_gaps);
+  void load_genesis_for_repair();
   Result<Recovered> repair_without_peers(Recovered recovered);
   Result<void> open_repair(Recovered&& recovered);
   Result<void> stop_repair();
   Result<void> run_journal(const JournalPosition& end);
-  Result<void> stand_still(const JournalPosition& end, const Execution::Options& options);
-  Result<void> fence_itself(const JournalPosition& end, const Error& difference);
+  Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
+  Result<void> fence_after_mismatch(const JournalPosition& end, const Error& difference);
   Result<void> begin_log_only();
   Result<void> open_hash_log(std::uint64_t last_index);
   Result<ReplayResult> run_from(const ReplayStart& start, std::uint64_t last_seq);
@@ -127,13 +124,12 @@ struct Node::Parts {
   void close_journal();
   Result<void> close_hash_log();
   void wait_until_drained(std::int64_t deadline_ns);
-  void tell_what_is_left() const;
+  void log_unfinished_work() const;
 
-  /// What the journal writes: the executors' batches, or those of a member that only stores.
+  /// Returns the pool that feeds the journal.
   [[nodiscard]] BatchPool& log_pool() const { return log_only ? log_only->pool : execution->pool(); }
-  /// Behind which batch the log lies in slabs.
-  [[nodiscard]] const JournalPosition& log_begin() const { return log_only ? log_only->committed : history.end; }
-  /// Who asks for snapshots, as far as the log is concerned.
+  /// Returns the position after which log_pool() starts.
+  [[nodiscard]] const JournalPosition& log_begin() const { return log_only ? log_only->committed : replayed.end; }
   [[nodiscard]] SnapshotControl* snapshot_control() const { return log_only ? nullptr : execution->snapshots(); }
   [[nodiscard]] bool is_member() const { return config.cluster_node != 0; }
   [[nodiscard]] bool failed() const {
@@ -144,10 +140,10 @@ struct Node::Parts {
     if (repair() != nullptr) return repair()->failure();
     return replicator() != nullptr ? replicator()->failure() : journal->failure();
   }
-  /// Null in a node that stands alone, and in a member that mends its journal.
+  /// Returns null on a standalone node and during journal repair.
   [[nodiscard]] cluster::Replicator* replicator() const { return member == nullptr ? nullptr : member->replicator(); }
   [[nodiscard]] bool lacks_space() const;
-  /// Null but of a member that mends its journal, and has nothing else: no execution, no perimeter.
+  /// Returns non-null only during journal repair, when the node has no executors or perimeters.
   [[nodiscard]] cluster::JournalRepair* repair() const {
     return member == nullptr ? nullptr : member->journal_repair();
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A Node whose journal has lost batches, and that is a cluster's member: nothing of it runs but what has the other
-// members mend the journal. Then it is opened anew.
+// Repair mode, for a member whose journal has gaps. The node fetches the missing batches from peers and is then
+// reopened.
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
@@ -12,9 +12,8 @@
 
 namespace lockstep {
 
-/// What the history began with, for the peers to compare: its first batch has it, and each snapshot. Where none of them
-/// can be read, the configuration says it, from which it came.
-void Node::Parts::look_at_corrupt() {
+/// Finds the genesis for the peer handshake. Tries the first batch, then the snapshots, then the configuration.
+void Node::Parts::load_genesis_for_repair() {
   Disk& disk = reactors[0]->disk();
   genesis = first_genesis();
   if (const auto begun = read_genesis(disk, config.data); begun && *begun) {
@@ -31,11 +30,11 @@ void Node::Parts::look_at_corrupt() {
   }
 }
 
-/// Seals, marks and headers follow from what is beside them.
+/// Rebuilds corrupt seals, marks and headers from the adjacent blocks.
 Result<Recovered> Node::Parts::repair_without_peers(Recovered recovered) {
   if (std::ranges::all_of(recovered.gaps, &Gap::lacks_batches)) return recovered;
   {
-    const Recovered let_go = std::move(recovered);
+    const Recovered released = std::move(recovered);
   }
   const auto report = LOCKSTEP_TRY(repair_journal(reactors[0]->disk(), config.data, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", config.data, done);
@@ -60,27 +59,27 @@ Result<void> Node::Parts::stop_repair() {
 }
 
 std::vector<Sample> Node::Parts::repair_samples() const {
-  const cluster::RepairProgress mended = repair()->progress();
-  const std::uint64_t missing = mended.last < mended.first ? 0 : mended.last - mended.first + 1;
+  const cluster::RepairProgress repair_progress = repair()->progress();
+  const std::uint64_t missing = repair_progress.last < repair_progress.first ? 0 : repair_progress.last - repair_progress.first + 1;
   return {{Sample::Kind::gauge,
            "lockstep_repairing",
-           "Holes of a damaged journal that are being mended from the other members; meanwhile the node serves nobody.",
-           static_cast<double>(mended.gaps),
+           "Journal gaps being repaired from peers. The node serves no clients during repair.",
+           static_cast<double>(repair_progress.gaps),
            {}},
           {Sample::Kind::gauge,
            "lockstep_repair_missing_batches",
-           "Batches of the hole under way that are still to be fetched.",
-           static_cast<double>(missing - std::min(missing, mended.fetched)),
+           "Batches still to be fetched for the current gap.",
+           static_cast<double>(missing - std::min(missing, repair_progress.fetched)),
            {}}};
 }
 
 std::string Node::Parts::repair_status() const {
-  const cluster::RepairProgress mended = repair()->progress();
-  const nlohmann::json repairing{{"gaps", mended.gaps},
-                                 {"first_batch", mended.first},
-                                 {"last_batch", mended.last},
-                                 {"fetched_batches", mended.fetched},
-                                 {"doing", mended.doing}};
+  const cluster::RepairProgress repair_progress = repair()->progress();
+  const nlohmann::json repairing{{"gaps", repair_progress.gaps},
+                                 {"first_batch", repair_progress.first},
+                                 {"last_batch", repair_progress.last},
+                                 {"fetched_batches", repair_progress.fetched},
+                                 {"activity", repair_progress.doing}};
   nlohmann::json page{{"schema", "lockstep.status/1"},
                       {"data", config.data},
                       {"replica", identity.replica_id},
@@ -94,7 +93,7 @@ std::string Node::Parts::repair_status() const {
                         {"role", "repairing"},
                         {"term", identity.term},
                         {"leader", 0},
-                        {"stamps", false},
+                        {"accepts_requests", false},
                         {"repairing", repairing}}}};
   if (failed()) page["failure"] = failure().message;
   return json_text(page);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// A node with a thread for each agent, under clients of both protocols, readers of its pages and snapshots at once:
-/// what ThreadSanitizer looks at. What it leaves on disk must replay to the roots it recorded, on threads and without.
+/// Runs a multithreaded node under concurrent native, Redis, admin and snapshot load, mainly for ThreadSanitizer. The
+/// resulting journal must replay to the recorded hashes.
 
 #include <doctest/doctest.h>
 #include <fmt/format.h>
@@ -52,7 +52,7 @@ NodeConfig threaded_config(const std::string& data) {
   return config;
 }
 
-/// Transfers among accounts of all branches, so that executors send to each other. Returns how many were answered.
+/// Sends transfers across branches so that executors exchange messages. Returns the number of replies.
 std::uint64_t drive_bank(std::uint16_t port, std::uint64_t seed) {
   auto client = Client::connect({.port = port, .request_timeout = std::chrono::seconds(30)});
   if (!client) return 0;
@@ -72,7 +72,7 @@ std::uint64_t drive_bank(std::uint16_t port, std::uint64_t seed) {
   return replied;
 }
 
-/// Pipelines of SET and GET on databases of several shards. Returns how many were answered.
+/// Pipelines SET and GET across several shards. Returns the number of replies.
 std::uint64_t drive_store(std::uint16_t port) {
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::seconds(30);
   auto socket = client::ClientSocket::connect("127.0.0.1", port, deadline);
@@ -82,7 +82,7 @@ std::uint64_t drive_store(std::uint16_t port) {
     commands += fmt::format("SELECT {}\r\nSET key{} {:0>200}\r\nGET key{}\r\n", i % 16, i % 50, i, i % 50);
   std::uint64_t replied = 0;
   std::array<std::byte, 4096> buffer{};
-  // Answers are +OK, +OK and a bulk of two lines: four lines for three commands.
+  // Three commands produce four reply lines: +OK, +OK and a two-line bulk string.
   for (std::uint64_t lines = 0; lines < requests_each / 3 * 4;) {
     const auto written = socket->write(std::as_bytes(std::span(commands)));
     if (!written) return replied;
@@ -95,10 +95,10 @@ std::uint64_t drive_store(std::uint16_t port) {
   return replied;
 }
 
-/// Asks for the node's pages until `done`. Returns how often all were there.
+/// Polls the admin endpoints until `done`. Returns the number of rounds without errors.
 std::uint64_t read_pages(const io::Endpoint& admin, const std::atomic<bool>& done) {
   std::uint64_t rounds = 0;
-  while (!done.load(std::memory_order_acquire)) {  // pairs with the store behind the clients' end
+  while (!done.load(std::memory_order_acquire)) {  // Pairs with the store in serve().
     bool all = true;
     for (const char* page : {"/metrics", "/status", "/hash"}) all = admin_get(admin, page, 10'000).has_value() && all;
     rounds += all ? 1U : 0U;
@@ -123,7 +123,7 @@ void serve(const NodeConfig& config, Clock& clock) {
     const std::jthread third([&] { replied[2] = drive_store(resp); });
     const std::jthread fourth([&] { replied[3] = drive_store(resp); });
   }
-  done.store(true, std::memory_order_release);  // pairs with the load in read_pages
+  done.store(true, std::memory_order_release);  // Pairs with the load in read_pages().
   reader.join();
   for (const std::uint64_t count : replied) CHECK(count == requests_each);
   CHECK(rounds != 0);
@@ -156,7 +156,7 @@ Result<ReplayResult> replay(const std::string& data, std::uint32_t executors, bo
 
 }  // namespace
 
-TEST_CASE("a start that is told to stop executes no more of the history, and the next one does") {
+TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   const ScratchDirectory directory;
   SystemClock clock;
   NodeConfig config = threaded_config(directory.path());
@@ -179,14 +179,14 @@ TEST_CASE("a start that is told to stop executes no more of the history, and the
   CHECK(asked > 2);
 }
 
-TEST_CASE("a layout that takes more memory than there is is refused before it is taken, and leaves nothing") {
+TEST_CASE("a layout that exceeds host memory fails before allocating and leaves no directory") {
   const ScratchDirectory directory;
   SystemClock clock;
   NodeConfig config = threaded_config(directory.path() + "/made");
   config.executors = 64;
   config.perimeters = 64;
   config.batch_slabs = 1 << 20;
-  config.max_batch_bytes = 64 << 20;  // 64 TiB, and the rings
+  config.max_batch_bytes = 64 << 20;  // 64 TiB in total, plus the rings.
   const auto rejected = Node::open(bank_and_store(), &kv::resp_application, config, clock,
                                    [&] { return io::make_reactor(io::Backend::epoll, {.max_connections = 64}); });
   REQUIRE_FALSE(rejected);
@@ -195,11 +195,11 @@ TEST_CASE("a layout that takes more memory than there is is refused before it is
   CHECK_FALSE(std::filesystem::exists(config.data));
 }
 
-TEST_CASE("a node under load from both protocols and its own snapshots leaves a journal that replays to its roots") {
+TEST_CASE("a journal written under mixed load and snapshots replays to the recorded hashes") {
   const ScratchDirectory directory;
   SystemClock clock;
   serve(threaded_config(directory.path()), clock);
-  // A second life goes on from a snapshot, and compares what it executes with the roots of the first.
+  // The restart loads a snapshot and verifies its replay against the first run's hashes.
   serve(threaded_config(directory.path()), clock);
   for (const bool own_threads : {true, false}) {
     const auto run = replay(directory.path(), 3, own_threads, clock);

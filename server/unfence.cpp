@@ -23,7 +23,7 @@ bool has_file(Disk& disk, const std::string& directory, const std::string& name)
   return names && std::ranges::find(*names, name) != names->end();
 }
 
-/// One that an interrupted mending began is taken up again.
+/// Chooses the archive folder, reusing one left by an interrupted unfence.
 std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_t batch) {
   std::string folder = fmt::format("{}/{}-{}", directory, evidence_name, batch);
   for (int again = 2; has_file(disk, folder, evidence_name); ++again)
@@ -31,14 +31,14 @@ std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_
   return folder;
 }
 
-/// A start compares with what stands there, so it is to hold nothing that may be wrong. Made anew after a crash.
+/// Writes a new hash log with trusted entries only, since startup verifies against it. Safe to repeat after a crash.
 Result<void> begin_hash_log(Disk& disk, const std::string& directory, const HardState& state,
-                            const std::vector<HashEntry>& had, const Fence& fence) {
+                            const std::vector<HashEntry>& old_entries, const Fence& fence) {
   auto log = LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, UINT64_MAX));
   if (state.snapshot_index < fence.batch) {
-    for (const HashEntry& entry : had)
+    for (const HashEntry& entry : old_entries)
       if (entry.index <= state.snapshot_index) LOCKSTEP_TRY(log.append(entry));
-    // As if a start had gone on from there: checkpoints before it are not missed.
+    // A `resumed` entry allows earlier checkpoints to be absent.
     if (fence.majority) LOCKSTEP_TRY(log.append(hash_entry(*fence.majority, HashKind::resumed, false)));
   }
   return log.sync();
@@ -55,7 +55,7 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
   return {};
 }
 
-Result<void> put_away(Disk& disk, const std::string& directory, const std::string& folder, const HardState& state,
+Result<void> archive_diverged_state(Disk& disk, const std::string& directory, const std::string& folder, const HardState& state,
                       const Fence& fence) {
   const auto sync = [&]() -> Result<void> {
     LOCKSTEP_TRY(disk.sync_directory(folder));
@@ -67,41 +67,41 @@ Result<void> put_away(Disk& disk, const std::string& directory, const std::strin
     LOCKSTEP_TRY(move(hash_log_name));
   LOCKSTEP_TRY(move_snapshots(disk, directory, folder, state.snapshot_index));
   LOCKSTEP_TRY(sync());
-  std::vector<HashEntry> had;
+  std::vector<HashEntry> old_entries;
   if (has_file(disk, folder, hash_log_name))
-    if (auto content = read_hash_log(disk, folder)) had = std::move(content->entries);
-  LOCKSTEP_TRY(begin_hash_log(disk, directory, state, had, fence));
+    if (auto content = read_hash_log(disk, folder)) old_entries = std::move(content->entries);
+  LOCKSTEP_TRY(begin_hash_log(disk, directory, state, old_entries, fence));
   LOCKSTEP_TRY(move(evidence_name));
   return sync();
 }
 
 }  // namespace
 
-Result<Unfenced> mend(Disk& disk, const std::string& directory) {
+Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
-  LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.replica_id == 0)
     return fail(ErrorCode::usage,
-                fmt::format("{}: of a node that stands alone, whose state nobody else has", directory));
+                fmt::format("cannot unfence {}: it belongs to a standalone node", directory));
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
   const auto poison = crash_markers.poison();
   const bool differed = evidence.fence || evidence.is_undecided;
   if (!differed && !poison)
-    return fail(ErrorCode::usage, fmt::format("{}: there is nothing to mend: its member executes", directory));
-  Unfenced mended;
-  mended.from_snapshot = state.snapshot_index;
-  if (poison) mended.died_at = poison->seq;
+    return fail(ErrorCode::usage, fmt::format("{}: nothing to unfence: the member is neither fenced nor halted", directory));
+  Unfenced unfenced;
+  unfenced.from_snapshot = state.snapshot_index;
+  if (poison) unfenced.crashed_at = poison->seq;
   if (differed) {
     const Fence fence = evidence.fence.value_or(Fence{evidence.undecided_at, {}});
-    mended.differed_at = fence.batch;
-    mended.is_compared = fence.majority.has_value() && state.snapshot_index < fence.batch;
-    mended.evidence = choose_folder(disk, directory, fence.batch);
-    LOCKSTEP_TRY(put_away(disk, directory, mended.evidence, state, fence));
+    unfenced.diverged_at = fence.batch;
+    unfenced.is_compared = fence.majority.has_value() && state.snapshot_index < fence.batch;
+    unfenced.evidence = choose_folder(disk, directory, fence.batch);
+    LOCKSTEP_TRY(archive_diverged_state(disk, directory, unfenced.evidence, state, fence));
   }
   crash_markers.forget();
-  return mended;
+  return unfenced;
 }
 
 }  // namespace lockstep::cluster

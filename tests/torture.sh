@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# The long form of what the suite does to storage: campaigns over the simulated disk, seeds of a simulated node and
-# of simulated clusters, kills and power cuts under real ones, and rounds of faults of real clusters. A failure prints
-# the command that repeats it.
+# Long-running fault injection against simulated and real disks, nodes and clusters.
+# Each failure prints a reproduction command.
 # usage: torture.sh BUILD [--short]     called by ./dev torture
 set -uo pipefail
 build=$1 length=${2:---long}
@@ -22,33 +21,33 @@ attempt() {
   case $status in
     0) passed=$((passed + 1)); echo "  ok    $text, $((SECONDS - started)) s" ;;
     77) skipped=$((skipped + 1)); echo "  skip  $text" ;;
-    *) failed=$((failed + 1)); echo "  FAIL  $text; again: $*" ;;
+    *) failed=$((failed + 1)); echo "  FAIL  $text; reproduce with: $*" ;;
   esac
 }
 
 exit_with() { return "$1"; }
 
-attempt "campaigns over a simulated disk" "$here"/faults/torture.sh $form "$build"
-attempt "$seeds seeds of a simulated node" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal
+attempt "simulated disk faults" "$here"/faults/torture.sh $form "$build"
+attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal
 cluster=$build/tests/consensus_test
 if [[ -x $cluster ]]; then
-  attempt "$seeds seeds of five kinds of simulated clusters" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
-  attempt "seeds of simulated clusters of whole nodes, for $seconds s" "$here"/simulation/torture.sh "$build" $seconds
+  attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'
+  attempt "cluster simulation, $seconds s" "$here"/simulation/torture.sh "$build" $seconds
 else
-  attempt "seeds of simulated clusters (there is no libraft)" exit_with 77
+  attempt "cluster simulation (built without libraft)" exit_with 77
 fi
 for example in bank kv; do
   if [[ -x $cluster ]]; then
     attempt "$rounds rounds of kills, stops and partitions of three members, $example" \
       python3 "$here"/end_to_end/cluster_rounds.py --build "$build" --example $example --rounds $rounds
   else
-    attempt "rounds of three members, $example (there is no libraft)" exit_with 77
+    attempt "three-member fault injection, $example (built without libraft)" exit_with 77
   fi
 done
 kv=$build/examples/kv/kv
 adder=$build/tests/end_to_end/poison/poison
 attempt "kill -9 under load, $kills times" python3 "$here"/end_to_end/kv_crash_test.py "$kv" $kills
-attempt "a file system cut off under load, $cuts times" python3 "$here"/end_to_end/power_cut_test.py "$kv" $cuts
+attempt "file system power cut under load, $cuts times" python3 "$here"/end_to_end/power_cut_test.py "$kv" $cuts
 attempt "a full disk" python3 "$here"/end_to_end/full_disk_test.py "$adder"
 printf '\n%d passed, %d failed%s\n' $passed $failed "$([[ $skipped -eq 0 ]] || echo ", $skipped skipped")"
 [[ $failed -eq 0 ]]

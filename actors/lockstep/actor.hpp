@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What an actor's author includes: messages, Context and Query, addresses, the containers of state.
+/// The main SDK header. Includes everything needed to write an actor: messages, Context, Query, addresses and the state
+/// containers.
 ///
 ///     struct Counter {
 ///       static constexpr auto name = "counter";

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Address: who an actor is, the same on every replica and in every run: a type and a key within it. Never a pointer.
-/// Pure functions; any thread.
+/// An Address identifies an actor by type and key. It is the same on every replica and in every run.
 
 #include <compare>
 #include <cstdint>
@@ -10,8 +9,8 @@
 
 namespace lockstep {
 
-/// FNV-1a of a name: the stable id of an actor type or of a message type. Two names of one application that collide are
-/// refused at compile time. Source: http://www.isthe.com/chongo/tech/comp/fnv/.
+/// Returns the stable id of an actor or message type: the FNV-1a hash of its name. Colliding names cause a compile
+/// error. See http://www.isthe.com/chongo/tech/comp/fnv/.
 [[nodiscard]] constexpr std::uint32_t name_id(std::string_view name) {
   std::uint32_t hash = 2166136261U;
   for (const char c : name) hash = (hash ^ static_cast<std::uint8_t>(c)) * 16777619U;
@@ -19,7 +18,7 @@ namespace lockstep {
 }
 
 struct Address {
-  std::uint32_t type = 0;  ///< name_id of the actor type's name; 0 is nobody (the world outside)
+  std::uint32_t type = 0;  ///< name_id() of the actor type, or 0 for no actor (a client).
   std::uint32_t zero = 0;
   std::uint64_t key = 0;
 
@@ -28,7 +27,7 @@ struct Address {
 };
 static_assert(sizeof(Address) == 16);
 
-/// An address whose actor type is known, so that a send to it can be checked at compile time.
+/// A typed actor address. Sends to it are checked at compile time.
 template <class Actor>
 struct Ref {
   std::uint64_t key = 0;

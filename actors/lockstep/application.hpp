@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Application: the actor types a node runs, with what the runtime asks of them: which handler a message reaches, in
-/// O(1), and the schemas that explain the journal. Built once per program by application<A...>(), then constant; any
-/// thread.
+/// Application holds a program's actor types, an O(1) handler lookup table and the message schemas. application<A...>()
+/// builds it once. It is immutable and thread-safe.
 
 #include <array>
 #include <cstddef>
@@ -17,12 +16,12 @@ namespace lockstep {
 
 class Application {
  public:
-  /// `actors` and what they point to must outlive it. `schemas` are .bfbs buffers.
+  /// `actors` and the data they reference must outlive this object. `schemas` are .bfbs buffers.
   Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas);
 
-  /// Null when there is no such actor type.
+  /// Returns null if the actor type is unknown.
   [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const;
-  /// Null when there is no such actor type, or it does not receive this message.
+  /// Returns null if the actor type is unknown or does not receive this message.
   [[nodiscard]] const Handler* find(std::uint32_t actor_type, std::uint32_t message_type) const {
     std::uint32_t at = slot(actor_type, message_type);
     while (true) {
@@ -34,14 +33,14 @@ class Application {
   }
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
-  /// Whether any actor type sends: otherwise executors need not meet between batches.
+  /// Returns true if any actor type sends actor messages. Otherwise executors need no barrier between batches.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
-  /// What travels in the journal so that it explains itself: each schema's .bfbs behind a 16-byte header of its length
-  /// (u64 little-endian) and 8 zeroes, padded with zeroes to 16.
+  /// Returns the schemas as stored in the journal. Each .bfbs follows a 16-byte header (little-endian u64 length, 8
+  /// zero bytes) and is zero-padded to a multiple of 16 bytes.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
-  /// XXH3-64 of schema(), 0 of none; BatchHeader::schema_id.
+  /// Returns the XXH3-64 of schema(), or 0 if it is empty. Stored in BatchHeader::schema_id.
   [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }
-  /// Digest of everything that state depends on beside the handlers' code: names, messages, layouts, capacities.
+  /// Returns a hash of the actor names, message types, state layouts and arena capacities. It excludes handler code.
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
 
  private:
@@ -84,20 +83,20 @@ void add_schema(std::vector<std::span<const std::byte>>& schemas) {
 
 }  // namespace detail
 
-/// The application made of these actor types. A type's `using Schema = ns::RootBinarySchema;` (flatc --bfbs-gen-embed)
-/// names the schema of its messages; without one, tools show its messages as bytes.
+/// Returns the Application for the given actor types. An actor declares its message schema with `using Schema =
+/// ns::RootBinarySchema;` (flatc --bfbs-gen-embed). Without a schema, tools print its messages as raw bytes.
 template <class... As>
 [[nodiscard]] const Application& application() {
-  static_assert(sizeof...(As) != 0, "lockstep: an application has at least one actor type");
+  static_assert(sizeof...(As) != 0, "lockstep: an application needs at least one actor type");
   static_assert(detail::distinct_actors<As...>(),
-                "lockstep: two actor types have the same name, or names with the same id; rename one of them");
+                "lockstep: two actor types have the same name or name hash; rename one of them");
   static constexpr ActorType actors[] = {actor_type<As>...};
-  static const Application made = [] {
+  static const Application result = [] {
     std::vector<std::span<const std::byte>> schemas;
     (detail::add_schema<As>(schemas), ...);
     return Application(actors, schemas);
   }();
-  return made;
+  return result;
 }
 
 }  // namespace lockstep

@@ -39,7 +39,7 @@ struct Counter {
   void on(const Bump& m, Context& cx) { cx.reply<Count>(total += m.amount()); }
 };
 
-TEST_CASE("an application finds the handler of each message of each actor type") {
+TEST_CASE("find returns the handler for each actor type and message") {
   const Application& app = application<Ledger, Counter>();
   const Handler* const deposit = app.find(name_id("ledger"), message_id<Deposit>);
   REQUIRE(deposit != nullptr);
@@ -53,7 +53,7 @@ TEST_CASE("an application finds the handler of each message of each actor type")
   CHECK(app.find(name_id("nobody"), message_id<Bump>) == nullptr);
 }
 
-TEST_CASE("an actor type's description says what the runtime needs") {
+TEST_CASE("ActorType reflects the actor's declarations") {
   const ActorType& ledger = *application<Ledger, Counter>().actor(name_id("ledger"));
   CHECK(ledger.name == std::string_view("ledger"));
   CHECK(ledger.root_bytes == sizeof(Ledger));
@@ -69,28 +69,28 @@ TEST_CASE("an actor type's description says what the runtime needs") {
   CHECK(reinterpret_cast<const Counter*>(root)->total == 1);
 }
 
-TEST_CASE("whether an application sends is known without running it") {
+TEST_CASE("has_sends is true only if an actor type declares Sends") {
   CHECK(application<Ledger, Counter>().has_sends());
   CHECK_FALSE(application<Counter>().has_sends());
 }
 
-TEST_CASE("an application carries each schema once") {
+TEST_CASE("a schema shared by two actor types is stored once") {
   const Application& app = application<Ledger, Counter>();
   CHECK(app.schema().size() == 16 + (OrderBinarySchema::size() + 15) / 16 * 16);
   CHECK(app.schema_id() == xxh3_64(app.schema()));
   CHECK(app.digest() != application<Counter>().digest());
 }
 
-struct Unexplained {
+struct Schemaless {
   static constexpr auto name = "unexplained";
   using Receives = lockstep::Receives<GetBalance>;
   void on(const GetBalance&, Query&) const {}
 };
 
-TEST_CASE("an application that gives no schema has no schema id") {
-  const Application& app = application<Unexplained>();
+TEST_CASE("an application without a schema has schema id 0") {
+  const Application& app = application<Schemaless>();
   CHECK(app.schema().empty());
-  CHECK(app.schema_id() == 0);  // what the journal writes where it has none
+  CHECK(app.schema_id() == 0);
 }
 
 }  // namespace

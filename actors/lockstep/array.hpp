@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Array: a fixed array, in place, whose index is checked. It lies in its owner, so it announces no writes of its own;
-/// a default-constructed one holds default values. An aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
+/// Array is a fixed-size, bounds-checked array with value-initialised elements. It is stored inline, so the enclosing
+/// object's undo record covers its writes. It is an aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
 
 #include "lockstep/detail/elements.hpp"
 
@@ -10,13 +10,13 @@ namespace lockstep {
 
 template <class T, std::size_t N>
 struct Array {
-  static_assert(N > 0, "lockstep: an Array holds at least one element");
+  static_assert(N > 0, "lockstep: an Array needs at least one element");
   using value_type = T;
 
   T items[N] = {};
 
   [[nodiscard]] static constexpr std::size_t size() { return N; }
-  /// Throws std::out_of_range, which traps the handler.
+  /// Throws std::out_of_range, which traps the handler, if `index` is out of range.
   [[nodiscard]] constexpr T& operator[](std::size_t index) { return items[checked(index)]; }
   [[nodiscard]] constexpr const T& operator[](std::size_t index) const { return items[checked(index)]; }
   [[nodiscard]] constexpr T* begin() { return items; }

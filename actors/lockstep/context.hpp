@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Context: all that a handler may see and do beside its own state. What it shows is stamped or derived from history,
-/// so it is the same on every replica and in every replay; it has no wall clock, no node, no role, no back-pressure.
-/// What it does are effects: they cannot fail in the handler, and happen after it, or not at all if it traps.
+/// Context is a handler's only interface to the world outside its actor. Every value it returns derives from the
+/// journal, so it is the same on every replica and in every replay. Replies, sends and timers are called effects. They
+/// are applied after the handler returns and discarded if it traps.
 ///
-/// Belongs to one handler's run, on its executor's thread; never to be kept.
+/// A Context is valid only during one handler call, on the executor's thread. Do not store it.
 
 #include <fmt/format.h>
 
@@ -25,18 +25,18 @@
 
 namespace lockstep {
 
-/// Stamped time: nanoseconds since the Unix epoch.
+/// A journal timestamp, in nanoseconds since the Unix epoch.
 using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
-/// What the executor sets up for one handler.
+/// The executor's inputs to one handler call.
 struct Invocation {
-  EffectHeader effect;                      ///< what every effect of this handler begins with: a reply
-  Address sender;                           ///< nobody for a client's message, the actor itself for a timer
-  std::uint64_t cluster_seed = 0;           ///< keys random()
-  std::span<const std::uint32_t> may_send;  ///< message ids of the actor type's Sends
+  EffectHeader effect;                      ///< Initial header of each effect; its kind is `reply`.
+  Address sender;                           ///< Type 0 for a client; the actor itself for a timer.
+  std::uint64_t cluster_seed = 0;           ///< Seed for random().
+  std::span<const std::uint32_t> may_send;  ///< Message ids in the actor type's Sends.
   const char* actor_name = "";
-  LogSink* log = nullptr;  ///< where log() goes; null: nowhere
+  LogSink* log = nullptr;  ///< Destination of log(), or null to discard.
 };
 
 namespace detail {
@@ -59,16 +59,16 @@ class Context {
   Context(const Context&) = delete;
   Context& operator=(const Context&) = delete;
 
-  /// The stamp of what caused this handler; never before the actor's last.
+  /// Returns the timestamp of the request or timer that led to this call. It never decreases for a given actor.
   [[nodiscard]] Time now() const { return Time(Duration(header_.last_now_ns)); }
-  /// Sequence number of the cause.
+  /// Returns the sequence number of the journal record that led to this call.
   [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
   [[nodiscard]] Address self() const { return header_.self; }
-  /// The actor that sent the message; nobody (type 0) for a client's, self for a timer's.
+  /// Returns the sending actor, an address of type 0 for a client request, or self() for a timer.
   [[nodiscard]] Address sender() const { return invocation_.sender; }
 
-  /// 64 random bits, from the cluster's seed, the actor, its invocation and the draw: other actors' draws, and handlers
-  /// added elsewhere, do not shift them.
+  /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, its invocation
+  /// count and the number of earlier draws in this call. Other actors cannot affect them.
   [[nodiscard]] std::uint64_t random() {
     struct Key {
       Address actor;
@@ -77,26 +77,26 @@ class Context {
     };
     return xxh3_64(object_bytes(Key{header_.self, header_.invocations, draws_++}), invocation_.cluster_seed);
   }
-  /// Uniform in [0, bound); bound must not be 0.
+  /// Returns a uniform random number in [0, bound). `bound` must not be 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
-    LOCKSTEP_ASSERT(bound != 0, "random_below(0) has no value to give");
-    const std::uint64_t uneven = (UINT64_MAX % bound + 1) % bound;  // 2^64 mod bound: the values that would favour some
+    LOCKSTEP_ASSERT(bound != 0, "random_below() requires a nonzero bound");
+    const std::uint64_t threshold = (UINT64_MAX % bound + 1) % bound;  // Rejecting 2^64 mod bound values avoids bias.
     std::uint64_t value = random();
-    while (value < uneven) value = random();
+    while (value < threshold) value = random();
     return value % bound;
   }
 
-  /// Answers the client whose request this handler follows from, directly or through other actors. Goes nowhere when
-  /// the cause is a timer. The first reply to a request is its answer, whichever actor it comes from; others go
-  /// nowhere.
+  /// Replies to the client whose request led to this call, directly or through other actors. Pass one argument per
+  /// field of M, in schema order. Only the first reply to a request is delivered, from whichever actor. The reply is
+  /// discarded if a timer led to this call.
   template <Message M, class... Args>
   void reply(const Args&... fields) {
     EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
     effect.counter = header_.sends;
-    header_.sends += 1;  // the executor announced the header's write
+    header_.sends += 1;  // The executor has already saved the header for undo.
   }
 
-  /// Sends to an actor, which handles it in the next round of this batch. The sender's type must list M in its Sends.
+  /// Sends an M to an actor, which handles it in the next round. Traps unless the sender's type lists M in Sends.
   template <Message M, class To, class... Args>
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
@@ -105,12 +105,12 @@ class Context {
       effect.kind = EffectKind::send;
       effect.set_target(to.address());
       effect.counter = header_.sends;
-      header_.sends += 1;  // the executor announced the header's write
+      header_.sends += 1;  // The executor has already saved the header for undo.
     }
   }
 
-  /// Delivers an M to this actor when stamped time reaches `deadline`; at the next batch if it has already. Timers of
-  /// one deadline fire in the order (actor, id).
+  /// Sets a timer that delivers an M to this actor when journal time reaches `deadline`. A past deadline fires in the
+  /// next batch. Timers with equal deadlines fire in (actor, id) order.
   template <Message M, class... Args>
   TimerId at(Time deadline, const Args&... fields) {
     const std::int64_t deadline_ns = deadline.time_since_epoch().count();
@@ -118,15 +118,16 @@ class Context {
   }
   template <Message M, class... Args>
   TimerId after(Duration delay, const Args&... fields) {
-    return at<M>(later(delay), fields...);
+    return at<M>(deadline_after(delay), fields...);
   }
-  /// Whether there was such a timer of this actor.
+  /// Cancels a timer of this actor. Returns false if the timer is not pending.
   bool cancel(TimerId id) { return ActorTimers(arena_, header_).cancel(id); }
 
-  /// A line in the file that the node's `[log] actor_file` or a replay's --log names, with seq and actor in front; else
-  /// nothing is even formatted. It observes, and is no part of history: when the disk is slow lines are left out, when
-  /// history is run again at a start there are none, and a handler that traps leaves its lines behind, with one more
-  /// that says so. At most max_log_line_bytes, the rest is cut. `args` are evaluated in any case.
+  /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
+  /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
+  ///
+  /// Logging is best effort and is not journaled. Lines are dropped if the disk is slow, and none are written during
+  /// startup replay. If the handler traps, its lines are kept and an extra line reports the trap.
   template <class... Args>
   void log(fmt::format_string<Args...> format, Args&&... args) const {
     if (invocation_.log == nullptr) return;
@@ -142,11 +143,11 @@ class Context {
     }
     return false;
   }
-  /// now() + delay, at most the end of time.
-  [[nodiscard]] Time later(Duration delay) const {
+  /// Returns now() + delay, saturating at the maximum Time.
+  [[nodiscard]] Time deadline_after(Duration delay) const {
     const std::int64_t now_ns = header_.last_now_ns;
-    const std::int64_t room_ns = INT64_MAX - now_ns;
-    return Time(Duration(delay.count() > room_ns ? INT64_MAX : now_ns + delay.count()));
+    const std::int64_t max_delay_ns = INT64_MAX - now_ns;
+    return Time(Duration(delay.count() > max_delay_ns ? INT64_MAX : now_ns + delay.count()));
   }
   TimerId set_timer(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload);
 

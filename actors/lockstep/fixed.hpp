@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Fixed<D>: a decimal number of D digits behind the point, held as an int64 count of the smallest unit: money, prices
-/// and rates without floating point. Range: +-9.2e18 units, so +-92 billion at D = 8. Each operation is exact or rounds
-/// by the rule it names; an overflow throws std::overflow_error and a division by zero std::domain_error, which traps
-/// the handler. Pure functions, no allocation but in to_string(); any thread.
+/// Fixed<D> is a fixed-point number with D decimal places, for money, prices and rates. It stores an int64 count of
+/// 10^-D units, so the range is about +-92 billion for D = 8. Each operation is exact or takes a rounding mode.
+/// Overflow throws std::overflow_error and division by zero throws std::domain_error; both trap the handler. Only
+/// to_string() allocates.
 ///
 ///     using Money = lockstep::Fixed<2>;
-///     const auto price = Money::parse("19.99");                     // nothing on bad input
-///     Money total = *price * 3;                                     // exact
-///     Money tax = total.times(Fixed<4>::of_units(725), lockstep::Rounding::half_even);   // 7.25 %
+///     const auto price = Money::parse("19.99");  // nullopt if invalid.
+///     Money total = *price * 3;                  // Exact.
+///     Money tax = total.times(Fixed<4>::of_units(725), lockstep::Rounding::half_even);  // 7.25%.
 
 #include <charconv>
 #include <compare>
@@ -23,13 +23,12 @@
 
 namespace lockstep {
 
-/// What becomes of digits that do not fit.
 enum class Rounding : std::uint8_t {
-  half_even,    ///< to the nearest; a half to the even neighbour (bankers' rounding)
-  half_away,    ///< to the nearest; a half away from zero (commercial rounding)
-  toward_zero,  ///< cut off
-  floor,        ///< towards minus infinity
-  ceiling,      ///< towards plus infinity
+  half_even,    ///< To nearest, ties to even (banker's rounding).
+  half_away,    ///< To nearest, ties away from zero.
+  toward_zero,  ///< Truncate.
+  floor,        ///< Towards negative infinity.
+  ceiling,      ///< Towards positive infinity.
 };
 
 namespace detail {
@@ -51,10 +50,10 @@ __extension__ using Int128 = __int128;
   return static_cast<std::int64_t>(value);
 }
 
-/// numerator / denominator, rounded. The denominator is not zero.
+/// Returns the rounded quotient. `denominator` must not be zero.
 [[nodiscard]] constexpr Int128 divide(Int128 numerator, Int128 denominator, Rounding rounding) {
   if (denominator < 0) numerator = -numerator, denominator = -denominator;
-  const Int128 quotient = numerator / denominator;  // toward zero
+  const Int128 quotient = numerator / denominator;
   const Int128 rest = numerator % denominator;
   if (rest == 0) return quotient;
   const Int128 away = numerator < 0 ? -1 : 1;
@@ -78,28 +77,28 @@ __extension__ using Int128 = __int128;
 
 template <unsigned Digits>
 class Fixed {
-  static_assert(Digits <= 18, "lockstep: a Fixed has at most 18 digits behind the point");
+  static_assert(Digits <= 18, "lockstep: Fixed supports at most 18 decimal places");
 
  public:
   static constexpr unsigned digits = Digits;
-  static constexpr std::int64_t one = detail::power_of_ten(Digits);  ///< units of 1
+  static constexpr std::int64_t one = detail::power_of_ten(Digits);  ///< Number of units in 1.0.
 
   constexpr Fixed() = default;
   [[nodiscard]] static constexpr Fixed of_units(std::int64_t units) { return Fixed(units); }
   [[nodiscard]] static constexpr Fixed of(std::int64_t whole) {
     return Fixed(detail::narrow(detail::Int128{whole} * one));
   }
-  /// From another number of digits.
+  /// Converts from another precision.
   template <unsigned Other>
   [[nodiscard]] static constexpr Fixed of(Fixed<Other> other, Rounding rounding) {
     return Fixed(detail::narrow(detail::divide(detail::Int128{other.units()} * one, Fixed<Other>::one, rounding)));
   }
-  /// "-12.5": an optional sign, digits, and at most `Digits` of them behind a point. Nothing on anything else, more
-  /// digits (even zeroes) and overflow included: nothing is rounded in silence.
+  /// Parses text such as "-12.5". Never rounds. Returns nullopt on invalid syntax, on overflow, or if there are more
+  /// than `Digits` decimal places (even zeros).
   [[nodiscard]] static constexpr std::optional<Fixed> parse(std::string_view text);
 
   [[nodiscard]] constexpr std::int64_t units() const { return units_; }
-  /// Rounded to a whole number.
+  /// Returns the value rounded to an integer.
   [[nodiscard]] constexpr std::int64_t whole(Rounding rounding) const {
     return static_cast<std::int64_t>(detail::divide(units_, one, rounding));
   }
@@ -115,7 +114,7 @@ class Fixed {
     return Fixed(difference);
   }
   friend constexpr Fixed operator-(Fixed a) { return Fixed() - a; }
-  /// By a whole number: exact.
+  /// Multiplies exactly by an integer.
   friend constexpr Fixed operator*(Fixed a, std::int64_t times) {
     std::int64_t product = 0;
     if (__builtin_mul_overflow(a.units_, times, &product)) detail::throw_overflow();
@@ -126,7 +125,7 @@ class Fixed {
   constexpr Fixed& operator-=(Fixed b) { return *this = *this - b; }
   constexpr Fixed& operator*=(std::int64_t times) { return *this = *this * times; }
 
-  /// The product, and the quotient, in this type's digits.
+  /// times() and divided_by() round the exact result to `Digits` decimal places.
   template <unsigned Other>
   [[nodiscard]] constexpr Fixed times(Fixed<Other> factor, Rounding rounding) const {
     return Fixed(detail::narrow(detail::divide(detail::Int128{units_} * factor.units(), Fixed<Other>::one, rounding)));
@@ -140,9 +139,9 @@ class Fixed {
     return divided_by(Fixed<0>::of_units(divisor), rounding);
   }
 
-  /// Enough for every value: sign, 20 digits, point.
+  /// Buffer size for format(): enough for a sign, 20 digits and a decimal point.
   static constexpr std::size_t text_bytes = 24;
-  /// "-12.50", always with all digits, into `text`, whose front the result is.
+  /// Writes the value with all decimal places ("-12.50") and returns a view into `text`.
   std::string_view format(char (&text)[text_bytes]) const;
   [[nodiscard]] std::string to_string() const {
     char text[text_bytes];
@@ -166,7 +165,7 @@ constexpr std::optional<Fixed<Digits>> Fixed<Digits>::parse(std::string_view tex
   std::int64_t units = 0;
   unsigned after_point = 0;
   bool point = false;
-  const auto append = [&units](int digit) {  // kept negative: INT64_MIN has no positive
+  const auto append = [&units](int digit) {  // Accumulates negatively so that INT64_MIN fits.
     return !__builtin_mul_overflow(units, 10, &units) && !__builtin_sub_overflow(units, digit, &units);
   };
   for (const char c : text) {

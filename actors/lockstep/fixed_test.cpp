@@ -10,7 +10,7 @@ using lockstep::Rounding;
 using Money = Fixed<2>;
 
 TEST_SUITE("fixed") {
-  TEST_CASE("text is parsed and formatted exactly, and nothing is rounded in silence") {
+  TEST_CASE("parsing and formatting are exact and invalid text is rejected") {
     CHECK(Money::parse("12.5")->units() == 1250);
     CHECK(Money::parse("-0.01")->units() == -1);
     CHECK(Money::parse("+7")->units() == 700);
@@ -28,7 +28,7 @@ TEST_SUITE("fixed") {
     CHECK(Fixed<0>::of_units(42).to_string() == "42");
   }
 
-  TEST_CASE("what was formatted is parsed to the same number") {
+  TEST_CASE("to_string and parse round-trip") {
     std::mt19937_64 random(12);
     for (int i = 0; i < 10'000; ++i) {
       const auto units = static_cast<std::int64_t>(random() >> (random() % 64)) * (random() % 2 == 0 ? 1 : -1);
@@ -42,20 +42,20 @@ TEST_SUITE("fixed") {
     total += Money::of(1);
     CHECK(total.to_string() == "60.97");
     CHECK((-total).to_string() == "-60.97");
-    const Money most = Money::of_units(INT64_MAX), least = Money::of_units(INT64_MIN);
-    CHECK_THROWS_AS(most + Money::of_units(1), std::overflow_error);
-    CHECK_THROWS_AS(least - Money::of_units(1), std::overflow_error);
-    CHECK_THROWS_AS(most * 2, std::overflow_error);
-    CHECK_THROWS_AS(-least, std::overflow_error);
+    const Money largest = Money::of_units(INT64_MAX), smallest = Money::of_units(INT64_MIN);
+    CHECK_THROWS_AS(largest + Money::of_units(1), std::overflow_error);
+    CHECK_THROWS_AS(smallest - Money::of_units(1), std::overflow_error);
+    CHECK_THROWS_AS(largest * 2, std::overflow_error);
+    CHECK_THROWS_AS(-smallest, std::overflow_error);
     CHECK_THROWS_AS(static_cast<void>(Money::of(INT64_MAX)), std::overflow_error);
-    CHECK_THROWS_AS(static_cast<void>(most.times(Fixed<4>::of(2), Rounding::floor)), std::overflow_error);
-    CHECK_THROWS_AS(static_cast<void>(most.divided_by(0, Rounding::floor)), std::domain_error);
-    CHECK_THROWS_AS(static_cast<void>(least.divided_by(-1, Rounding::floor)), std::overflow_error);
+    CHECK_THROWS_AS(static_cast<void>(largest.times(Fixed<4>::of(2), Rounding::floor)), std::overflow_error);
+    CHECK_THROWS_AS(static_cast<void>(largest.divided_by(0, Rounding::floor)), std::domain_error);
+    CHECK_THROWS_AS(static_cast<void>(smallest.divided_by(-1, Rounding::floor)), std::overflow_error);
   }
 
-  TEST_CASE("each rounding rule, on halves and beside them, of either sign") {
+  TEST_CASE("each rounding mode handles ties and near ties of both signs") {
     struct Row {
-      std::int64_t numerator;  // in tenths
+      std::int64_t numerator;  // In tenths.
       std::int64_t half_even, half_away, toward_zero, floor, ceiling;
     };
     for (const Row& row :

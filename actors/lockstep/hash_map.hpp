@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// HashMap: an unordered map in the arena: open addressing with linear probing, one control byte a slot (0: free, else
-/// 0x80 and seven bits of the hash), at most 3/4 full; erasing shifts the entries behind it back, so there are no
-/// tombstones. Keys and values as Map's. Not copyable (`clone()` is explicit), movable in O(1); a default-constructed
-/// one is all zero bytes.
+/// HashMap is an unordered map for actor state, with the same key and value types as Map. Use it only inside a handler.
+/// It is move-only; call clone() to copy it. Inserts and erases invalidate references.
 ///
 ///     lockstep::HashMap<lockstep::String, lockstep::Vector<std::uint64_t>> sessions;
 ///     sessions["alice"].push_back(7);
 ///
-/// It cannot be iterated, on purpose: the order would follow from the hash function and the growth policy, and effects
-/// that follow from it would tie every journal to them. Keep a Map, or a Vector of keys beside it, where order matters.
+/// Iteration is deliberately unsupported: it would make replay depend on the hash function and growth policy. To
+/// iterate, use Map or keep a Vector of keys.
 ///
-/// Growing moves all entries at once: a handler that meets it takes long (some 20 ns an entry). reserve() beforehand,
-/// or Map, avoids that. Inserts and erases invalidate references. Inside a handler only.
+/// Growth rehashes all entries in one handler call, at about 20 ns per entry. Use reserve() or Map to avoid the pause.
 ///
-///     block | control[capacity + 8] | slots[capacity] |      control's last 8 bytes repeat its first: a probe reads
-///                                                            8 bytes at once from any place
+/// The table uses linear probing, backward-shift deletion and a maximum load of 3/4. Each slot has a control byte: 0 if
+/// free, otherwise 0x80 plus seven hash bits. The first 8 control bytes are repeated at the end, so a probe can load 8
+/// bytes at any position.
+///
+///     | control[capacity + 8] | slots[capacity] |
 
 #include <bit>
 #include <tuple>
@@ -30,7 +30,7 @@ class alignas(8) HashMap {
   using Traits = detail::KeyTraits<K>;
 
  public:
-  using Key = detail::KeyArg<K>;  ///< how keys are passed: a value, const K&, or std::string_view
+  using Key = detail::KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
 
   HashMap() = default;
   HashMap(HashMap&& other) noexcept { swap(other); }
@@ -48,7 +48,7 @@ class alignas(8) HashMap {
     clear();
   }
 
-  /// Equal in what it holds; its bytes are those of a map into which these entries were inserted anew.
+  /// Returns a deep copy. Entries are reinserted, so the byte layout may differ.
   [[nodiscard]] HashMap clone() const {
     HashMap copy;
     copy.reserve(size_);
@@ -59,19 +59,19 @@ class alignas(8) HashMap {
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
 
-  /// The value of `key`; a default value is inserted if there is none.
+  /// Returns the value for `key`, inserting a default value if it is absent.
   V& operator[](Key key) { return *find_or_insert(key).first; }
-  /// False, and nothing changes, if the key is there.
+  /// Inserts an entry. Returns false and changes nothing if `key` exists.
   bool insert(Key key, V value) {
     const auto [slot, is_new] = find_or_insert(key);
     if (is_new) *slot = std::move(value);
     return is_new;
   }
 
-  /// Null if there is none.
+  /// Returns the value for `key`, or null. Saves the value for undo, so prefer peek() for reading.
   [[nodiscard]] V* find(Key key) {
     V* const value = lookup(key);
-    if (value != nullptr) detail::announce(value, 1);
+    if (value != nullptr) detail::record_write(value, 1);
     return value;
   }
   [[nodiscard]] const V* find(Key key) const { return lookup(key); }
@@ -82,13 +82,13 @@ class alignas(8) HashMap {
     return value != nullptr ? *value : fallback;
   }
 
-  /// False if there was none.
+  /// Removes `key`. Returns false if it was absent.
   bool erase(Key key) {
     if (table_.is_null()) return false;
     const auto [gap, found] = probe(Traits::hash(key), key);
     if (!found) return false;
     Slot* const slots = slots_at();
-    detail::announce(slots + gap, 1);
+    detail::record_write(slots + gap, 1);
     detail::destroy(slots + gap, 1);
     detail::zero(slots + gap, 1);
     set_control(gap, 0);
@@ -96,11 +96,11 @@ class alignas(8) HashMap {
     shift_back(gap);
     return true;
   }
-  /// Makes room for so many entries without growing.
+  /// Ensures that the map can hold `entries` without rehashing.
   void reserve(std::size_t entries) {
     if (entries > capacity() / 4 * 3) rebuild(capacity_for(entries));
   }
-  /// Gives all memory back.
+  /// Removes all entries and frees their memory.
   void clear() noexcept {
     if (table_.is_null()) return;
     if constexpr (!std::is_trivially_destructible_v<Slot>) {
@@ -126,7 +126,7 @@ class alignas(8) HashMap {
     K key;
     V value;
   };
-  static constexpr std::uint32_t group = 8;  // control bytes read at once, and the least capacity
+  static constexpr std::uint32_t group = 8;  // Control bytes per load; also the minimum capacity.
   static constexpr std::uint64_t high_bits = 0x8080808080808080ULL;
   static constexpr std::uint64_t low_bits = 0x0101010101010101ULL;
 
@@ -146,16 +146,15 @@ class alignas(8) HashMap {
 
   void set_control(std::uint64_t slot, std::uint8_t value) {
     std::uint8_t* const bytes = control();
-    detail::announce(bytes + slot, 1);
+    detail::record_write(bytes + slot, 1);
     bytes[slot] = value;
     if (slot < group) {
-      detail::announce(bytes + capacity() + slot, 1);
+      detail::record_write(bytes + capacity() + slot, 1);
       bytes[capacity() + slot] = value;
     }
   }
 
-  /// The slot of `key`, or the free slot where it would go. Goes slot by slot from hash & mask; reading eight at once
-  /// is only faster.
+  /// Returns {slot, true} if `key` exists, otherwise {insertion slot, false}. Probes linearly, eight slots at a time.
   [[nodiscard]] std::pair<std::uint64_t, bool> probe(std::uint64_t hash, Key key) const {
     const std::uint8_t* const bytes = control();
     const Slot* const slots = slots_at();
@@ -179,7 +178,7 @@ class alignas(8) HashMap {
     return found ? &slots_at()[slot].value : nullptr;
   }
 
-  /// The announced value of `key`, and whether it was inserted (a default value).
+  /// Returns the value for `key`, ready for writing, and whether it was inserted.
   std::pair<V*, bool> find_or_insert(Key key) {
     const std::uint64_t hash = Traits::hash(key);
     std::uint64_t slot = 0;
@@ -188,7 +187,7 @@ class alignas(8) HashMap {
       std::tie(slot, found) = probe(hash, key);
       if (found) {
         V* const value = &slots_at()[slot].value;
-        detail::announce(value, 1);
+        detail::record_write(value, 1);
         return {value, false};
       }
     }
@@ -198,7 +197,7 @@ class alignas(8) HashMap {
       slot = probe(hash, Traits::view(fresh)).first;
     }
     Slot* const at = slots_at() + slot;
-    detail::announce(at, 1);
+    detail::record_write(at, 1);
     set_control(slot, tag(hash));
     ::new (static_cast<void*>(&at->key)) K(std::move(fresh));
     V* const value = ::new (static_cast<void*>(&at->value)) V();
@@ -213,7 +212,7 @@ class alignas(8) HashMap {
     const std::uint8_t* const old_control = old_capacity == 0 ? nullptr : control();
     Slot* const old_slots = old_capacity == 0 ? nullptr : slots_at();
     const Link table = detail::allocate_block(table_bytes(new_capacity));
-    detail::announce(detail::block_at<std::byte>(table), table_bytes(new_capacity));
+    detail::record_write(detail::block_at<std::byte>(table), table_bytes(new_capacity));
     table_ = table;
     log2_capacity_ = static_cast<std::uint32_t>(std::countr_zero(new_capacity));
     std::uint8_t* const bytes = control();
@@ -229,15 +228,15 @@ class alignas(8) HashMap {
     if (old_capacity != 0) detail::free_block(old_table, table_bytes(old_capacity));
   }
 
-  /// Closes the gap that an erased entry leaves in its run: moves back each entry that the gap parts from its place.
+  /// Fills the gap left by an erase, moving back each entry whose probe sequence crosses it.
   void shift_back(std::uint64_t gap) {
     const std::uint8_t* const bytes = control();
     Slot* const slots = slots_at();
     for (std::uint64_t at = (gap + 1) & mask(); bytes[at] != 0; at = (at + 1) & mask()) {
       const std::uint64_t home = Traits::hash(Traits::view(slots[at].key)) & mask();
       if (((at - home) & mask()) < ((at - gap) & mask())) continue;
-      detail::announce(slots + gap, 1);
-      detail::announce(slots + at, 1);
+      detail::record_write(slots + gap, 1);
+      detail::record_write(slots + at, 1);
       detail::relocate(slots + gap, slots + at, 1);
       detail::zero(slots + at, 1);
       set_control(gap, bytes[at]);

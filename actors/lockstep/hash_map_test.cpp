@@ -22,7 +22,7 @@ using lockstep::testing::TwinState;
 namespace {
 
 struct Numbers {
-  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // slots have padding, which must stay zero
+  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // Slot padding must stay zero.
   HashMap<std::uint64_t, std::uint32_t> map;
   static std::uint64_t key(std::uint64_t n) { return n << 32; }
   static std::uint32_t value(std::uint64_t n) { return static_cast<std::uint32_t>(n); }
@@ -80,12 +80,12 @@ void run_on_model(typename State::Model& model, const Op& op) {
 }
 
 template <class State>
-void run_random_history(std::uint64_t seed, int steps, std::uint64_t keys) {
+void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   std::mt19937_64 random(seed);
   TwinState<State> twins;
   typename State::Model model;
   for (int step = 0; step < steps; ++step) {
-    const std::uint32_t often = step / 100 % 2 == 0 ? 0 : 2;  // fill, then drain, in turns
+    const std::uint32_t often = step / 100 % 2 == 0 ? 0 : 2;  // Alternate between filling and draining.
     std::vector<Op> ops(random() % 20 + 1);
     for (Op& op : ops) {
       const auto kind = static_cast<std::uint32_t>(random() % 10);
@@ -120,14 +120,14 @@ void run_random_history(std::uint64_t seed, int steps, std::uint64_t keys) {
 }  // namespace
 
 TEST_SUITE("hash_map") {
-  TEST_CASE("a random history of integer keys agrees with std::unordered_map, through undo and relocation") {
-    run_random_history<Numbers>(7, 1000, 500);
+  TEST_CASE("random operations on integer keys match std::unordered_map across undo and relocation") {
+    run_random_operations<Numbers>(7, 1000, 500);
   }
-  TEST_CASE("a random history of string keys agrees with std::unordered_map, through undo and relocation") {
-    run_random_history<Strings>(8, 600, 300);
+  TEST_CASE("random operations on string keys match std::unordered_map across undo and relocation") {
+    run_random_operations<Strings>(8, 600, 300);
   }
 
-  TEST_CASE("two hundred thousand entries go in, are found, and go out again") {
+  TEST_CASE("200,000 entries can be inserted, found and erased") {
     StandaloneArena fixture(std::uint64_t{1} << 25, std::size_t{1} << 24);
     HashMap<std::uint64_t, std::uint64_t> map;
     constexpr std::uint64_t n = 200'000;
@@ -141,7 +141,7 @@ TEST_SUITE("hash_map") {
     CHECK(allocated_bytes(fixture) == 0);
   }
 
-  TEST_CASE("an emptied table holds no trace of what was in it") {
+  TEST_CASE("erasing all entries restores the bytes of the empty table") {
     StandaloneArena fixture;
     HashMap<std::uint64_t, std::uint64_t> map;
     map.reserve(200);
@@ -152,7 +152,7 @@ TEST_SUITE("hash_map") {
     CHECK(fixture.has_image(before));
   }
 
-  TEST_CASE("hashes of regular keys spread over low and high bits alike") {
+  TEST_CASE("patterned keys hash evenly in both low and high bits") {
     using Traits = lockstep::detail::KeyTraits<std::uint64_t>;
     for (const unsigned shift : {0U, 8U, 20U, 32U, 44U, 52U}) {
       std::array<int, 256> low{};
@@ -167,12 +167,12 @@ TEST_SUITE("hash_map") {
     }
   }
 
-  TEST_CASE("the hash is the same in every build: it decides where entries lie in an image") {
+  TEST_CASE("key hashes match their golden values") {
     CHECK(lockstep::detail::KeyTraits<std::uint64_t>::hash(1) == 1249036477177077854ULL);
     CHECK(lockstep::detail::KeyTraits<String>::hash("lockstep") == 3397684732174618860ULL);
   }
 
-  TEST_CASE("values that own memory move and go with their entries") {
+  TEST_CASE("values that own memory are moved and freed with their entries") {
     StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LoadCommand: how a program says what its `bench` subcommand sends. The program gives lockstep::run a function that
-/// is asked for request 0, 1, 2, …, each once, and says for each which message goes to which actor:
+/// LoadCommand describes one request of the `bench` subcommand. The load generator calls Program::load once for each
+/// request index (0, 1, 2, ...), and that function chooses the message and the target actor:
 ///
 ///     void load(std::uint64_t index, lockstep::LoadCommand& command) {
 ///       command.ask<Deposit>(lockstep::ref<Branch>(index % 16), index, std::int64_t{1});
 ///     }
 ///
-/// It should be a function of the index, so that two runs send the same. Called on the load generator's threads.
+/// The function runs on the load generator's threads. For repeatable runs, it should depend only on `index`.
 
 #include <cstdint>
 #include <span>
@@ -24,11 +24,11 @@ class LoadCommand {
  public:
   explicit LoadCommand(MessageBuilder& builder) : builder_(builder) {}
 
-  /// Sends `M`, made from one value a field; as a query when the actor answers it as one. Once per request.
+  /// Sends an `M` built from one argument per field, as a query if its handler is a query. Call once per request.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to its Receives, or ask with another");
+                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a different message");
     to_ = to.address();
     message_type_ = message_id<M>;
     is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };

@@ -1,19 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Map: an ordered map in the arena, a B+tree: O(log n) for everything, iteration in key order. Keys are integers,
-/// enums, Fixed, small aggregates with operator<=>, or String (looked up by std::string_view); values are any state.
-/// Not copyable (`clone()` is explicit), movable in O(1); a default-constructed one is all zero bytes.
+/// Map is an ordered map for actor state: a B+tree with O(log n) operations and fewer than 2^32 entries. Keys are
+/// integers, enums, Fixed, small aggregates with operator<=>, or String (looked up by std::string_view). Values may be
+/// any valid state type. Use it only inside a handler. It is move-only; call clone() to copy it.
 ///
 ///     lockstep::Map<std::uint64_t, std::int64_t> accounts;
 ///     accounts[7] += 100;
-///     if (const auto* balance = accounts.peek(8)) ...                 // reads, announces nothing
+///     if (const auto* balance = accounts.peek(8)) ...
 ///     for (auto& [id, balance] : accounts) balance += interest(balance);
 ///     for (auto& [id, balance] : std::as_const(accounts)) sum += balance;
 ///
-/// In a handler that is not const, find(), operator[] and a walk announce a write of what they give out: read by
-/// peek(), get() and std::as_const. Inserts and erases invalidate references and iterators. Below 2^32 entries. Inside
-/// a handler only.
+/// Non-const find(), operator[] and iteration save the values for undo, which uses the handler's write budget. Use
+/// peek(), get() or std::as_const to read. Inserts and erases invalidate references and iterators.
 
 #include <tuple>
 
@@ -28,7 +27,7 @@ class alignas(8) Map {
   using Node = detail::MapNode;
 
  public:
-  using Key = detail::KeyArg<K>;  ///< how keys are passed: a value, const K&, or std::string_view
+  using Key = detail::KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
   using iterator = MapIterator<K, V>;
   using const_iterator = MapIterator<K, const V>;
 
@@ -57,19 +56,19 @@ class alignas(8) Map {
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
 
-  /// The value of `key`; a default value is inserted if there is none.
+  /// Returns the value for `key`, inserting a default value if it is absent.
   V& operator[](Key key) { return *find_or_insert(key).first; }
-  /// False, and nothing changes, if the key is there.
+  /// Inserts an entry. Returns false and changes nothing if `key` exists.
   bool insert(Key key, V value) {
     const auto [slot, is_new] = find_or_insert(key);
     if (is_new) *slot = std::move(value);
     return is_new;
   }
 
-  /// Null if there is none.
+  /// Returns the value for `key`, or null if it is absent.
   [[nodiscard]] V* find(Key key) {
     V* const value = lookup(key);
-    if (value != nullptr) detail::announce(value, 1);
+    if (value != nullptr) detail::record_write(value, 1);
     return value;
   }
   [[nodiscard]] const V* find(Key key) const { return lookup(key); }
@@ -80,30 +79,30 @@ class alignas(8) Map {
     return value != nullptr ? *value : fallback;
   }
 
-  /// False if there was none. `key` may lie in the entry.
+  /// Removes `key`, which may point into the erased entry. Returns false if it was absent.
   bool erase(Key key) {
     if (root_.is_null()) return false;
     Path path;
     Node* const leaf = descend(key, path);
     const std::uint32_t index = Layout::template rank<false>(Layout::keys(leaf), leaf->count, key);
     if (!is_at(leaf, index, key)) return false;
-    announce_from(leaf, index, leaf->count);
+    record_slot_writes(leaf, index, leaf->count);
     detail::destroy(Layout::keys(leaf) + index, 1);
     detail::destroy(Layout::values(leaf) + index, 1);
     Layout::close_gap(Layout::keys(leaf), leaf->count, index);
     Layout::close_gap(Layout::values(leaf), leaf->count, index);
     --leaf->count;
     --size_;
-    if (leaf->count < Layout::leaf_least) rebalance(path, leaf);
+    if (leaf->count < Layout::leaf_min_count) rebalance(path, leaf);
     return true;
   }
-  /// Returns where the next entry then is.
+  /// Removes an entry and returns an iterator to the next one.
   iterator erase(iterator at) {
     const K key = Traits::make(Traits::view(at->key()));
     erase(Traits::view(key));
     return lower_bound(Traits::view(key));
   }
-  /// Erases the entries for which `predicate(key, value)` is true; returns how many.
+  /// Removes the entries for which `predicate(key, value)` is true. Returns the number removed.
   template <class Predicate>
   std::size_t erase_if(Predicate&& predicate) {
     const std::size_t before = size_;
@@ -118,7 +117,7 @@ class alignas(8) Map {
     }
     return before - size_;
   }
-  /// Gives all memory back.
+  /// Removes all entries and frees their memory.
   void clear() noexcept {
     if (root_.is_null()) return;
     free_tree(root_);
@@ -130,7 +129,7 @@ class alignas(8) Map {
   [[nodiscard]] iterator end() { return after_last<V>(); }
   [[nodiscard]] const_iterator begin() const { return first<const V>(); }
   [[nodiscard]] const_iterator end() const { return after_last<const V>(); }
-  /// The first entry whose key is not less than `key`; upper_bound: that is greater.
+  /// lower_bound() returns the first entry with a key >= `key`, and upper_bound() the first with a key > `key`.
   [[nodiscard]] iterator lower_bound(Key key) { return bound<V, false>(key); }
   [[nodiscard]] const_iterator lower_bound(Key key) const { return bound<const V, false>(key); }
   [[nodiscard]] iterator upper_bound(Key key) { return bound<V, true>(key); }
@@ -145,13 +144,13 @@ class alignas(8) Map {
   }
 
  private:
-  struct Path {  // inner nodes from the root down, and which child was taken
+  struct Path {  // The inner nodes from the root to a leaf, with the child index taken at each.
     static constexpr std::uint32_t max_depth = 32;
     Node* nodes[max_depth];
     std::uint32_t taken[max_depth];
     std::uint32_t depth = 0;
   };
-  struct Separator {  // a key in transit between nodes
+  struct Separator {  // Temporary storage for a key moving between nodes.
     alignas(K) std::byte bytes[sizeof(K)] = {};
     [[nodiscard]] K* key() { return reinterpret_cast<K*>(bytes); }
   };
@@ -160,11 +159,11 @@ class alignas(8) Map {
   [[nodiscard]] static bool is_at(Node* leaf, std::uint32_t index, Key key) {
     return index < leaf->count && Traits::equal(Traits::view(Layout::keys(leaf)[index]), key);
   }
-  /// Announces a leaf's count and the places [index, end).
-  static void announce_from(Node* leaf, std::uint32_t index, std::uint32_t end) {
-    detail::announce(leaf, 1);
-    detail::announce(Layout::keys(leaf) + index, end - index);
-    detail::announce(Layout::values(leaf) + index, end - index);
+  /// Saves a leaf's header and slots [index, end) for undo.
+  static void record_slot_writes(Node* leaf, std::uint32_t index, std::uint32_t end) {
+    detail::record_write(leaf, 1);
+    detail::record_write(Layout::keys(leaf) + index, end - index);
+    detail::record_write(Layout::values(leaf) + index, end - index);
   }
 
   [[nodiscard]] Node* leaf_of(Key key) const {
@@ -176,7 +175,7 @@ class alignas(8) Map {
   }
   [[nodiscard]] Node* descend(Key key, Path& path) const {
     Node* node = node_at(root_);
-    LOCKSTEP_ASSERT(node->level <= Path::max_depth, "a map of less than 2^32 entries is not as high");
+    LOCKSTEP_ASSERT(node->level <= Path::max_depth, "tree height must not exceed max_depth");
     while (node->level != 0) {
       const std::uint32_t child = Layout::template rank<true>(Layout::keys(node), node->count - 1, key);
       path.nodes[path.depth] = node;
@@ -208,19 +207,19 @@ class alignas(8) Map {
     return {leaf, Layout::template rank<or_equal>(Layout::keys(leaf), leaf->count, key)};
   }
 
-  /// The announced value of `key`, and whether it was inserted (a default value).
+  /// Returns the value for `key`, ready for writing, and whether it was inserted.
   std::pair<V*, bool> find_or_insert(Key key) {
     if (root_.is_null()) root_ = first_ = last_ = Layout::make(0);
     Node* leaf = leaf_of(key);
     std::uint32_t index = Layout::template rank<false>(Layout::keys(leaf), leaf->count, key);
     if (is_at(leaf, index, key)) {
       V* const value = Layout::values(leaf) + index;
-      detail::announce(value, 1);
+      detail::record_write(value, 1);
       return {value, false};
     }
     K fresh = Traits::make(key);
     if (leaf->count == Layout::leaf_capacity) std::tie(leaf, index) = split_leaf(key, index);
-    announce_from(leaf, index, leaf->count + 1);
+    record_slot_writes(leaf, index, leaf->count + 1);
     Layout::open_gap(Layout::keys(leaf), leaf->count, index);
     Layout::open_gap(Layout::values(leaf), leaf->count, index);
     ::new (static_cast<void*>(Layout::keys(leaf) + index)) K(std::move(fresh));
@@ -230,8 +229,8 @@ class alignas(8) Map {
     return {value, true};
   }
 
-  /// Splits the full leaf where `key` would go to `index`; returns where it goes then. The last leaf is left full when
-  /// the key goes behind it: keys that only grow fill their leaves.
+  /// Splits the full leaf in which `key` belongs at `index` and returns the new insertion point. An append to the last
+  /// leaf leaves it full, so ascending keys pack densely.
   [[gnu::noinline]] std::pair<Node*, std::uint32_t> split_leaf(Key key, std::uint32_t index) {
     Path path;
     Node* const left = descend(key, path);
@@ -242,7 +241,7 @@ class alignas(8) Map {
     ::new (static_cast<void*>(separator.key())) K(Traits::make(at_end ? key : Traits::view(Layout::keys(left)[kept])));
     const Link right_link = Layout::make(0);
     Node* const right = node_at(right_link);
-    Layout::announce_node(left);
+    Layout::record_node_write(left);
     Layout::split_leaf(left, right, kept);
     right->prev = left_link;
     right->next = left->next;
@@ -250,7 +249,7 @@ class alignas(8) Map {
     if (right->next.is_null()) {
       last_ = right_link;
     } else {
-      detail::announce(node_at(right->next), 1);
+      detail::record_write(node_at(right->next), 1);
       node_at(right->next)->prev = right_link;
     }
     add_child(path, separator, right_link);
@@ -258,23 +257,23 @@ class alignas(8) Map {
     return {left, index};
   }
 
-  /// Hangs `right`, whose keys are not below the separator, into the inner nodes behind the child taken.
+  /// Inserts `right` after the child on `path`, splitting parents as needed. Its keys must be >= `separator`.
   void add_child(Path& path, Separator separator, Link right) {
     while (path.depth != 0) {
       --path.depth;
       Node* const parent = path.nodes[path.depth];
-      const std::uint32_t behind = path.taken[path.depth];
-      Layout::announce_node(parent);
-      if (parent->count < Layout::inner_capacity) return put_child(parent, behind, separator, right);
-      const bool at_end = behind + 1 == parent->count;
+      const std::uint32_t after_child = path.taken[path.depth];
+      Layout::record_node_write(parent);
+      if (parent->count < Layout::inner_capacity) return put_child(parent, after_child, separator, right);
+      const bool at_end = after_child + 1 == parent->count;
       const std::uint32_t kept = at_end ? parent->count - 1 : parent->count / 2;
       const Link upper = Layout::make(parent->level);
       Separator between;
       Layout::split_inner(parent, node_at(upper), kept, between.key());
-      if (behind < kept) {
-        put_child(parent, behind, separator, right);
+      if (after_child < kept) {
+        put_child(parent, after_child, separator, right);
       } else {
-        put_child(node_at(upper), behind - kept, separator, right);
+        put_child(node_at(upper), after_child - kept, separator, right);
       }
       separator = between;
       right = upper;
@@ -286,33 +285,33 @@ class alignas(8) Map {
     Layout::children(root)[0] = old_root;
     put_child(root, 0, separator, right);
   }
-  static void put_child(Node* parent, std::uint32_t behind, Separator& separator, Link right) {
-    Layout::open_gap(Layout::keys(parent), parent->count - 1, behind);
-    Layout::open_gap(Layout::children(parent), parent->count, behind + 1);
-    detail::relocate(Layout::keys(parent) + behind, separator.key(), 1);
-    Layout::children(parent)[behind + 1] = right;
+  static void put_child(Node* parent, std::uint32_t after_child, Separator& separator, Link right) {
+    Layout::open_gap(Layout::keys(parent), parent->count - 1, after_child);
+    Layout::open_gap(Layout::children(parent), parent->count, after_child + 1);
+    detail::relocate(Layout::keys(parent) + after_child, separator.key(), 1);
+    Layout::children(parent)[after_child + 1] = right;
     ++parent->count;
   }
 
-  /// Merges or evens out nodes with too few entries, from a leaf upwards.
+  /// Merges or redistributes underfull nodes, from a leaf upwards.
   [[gnu::noinline]] void rebalance(Path& path, Node* node) {
-    while (path.depth != 0 && node->count < Layout::least(node)) {
+    while (path.depth != 0 && node->count < Layout::min_count(node)) {
       --path.depth;
       Node* const parent = path.nodes[path.depth];
       const std::uint32_t child = path.taken[path.depth];
       const std::uint32_t left_child = child + 1 < parent->count ? child : child - 1;
       Node* const left = node_at(Layout::children(parent)[left_child]);
       Node* const right = node_at(Layout::children(parent)[left_child + 1]);
-      Layout::announce_node(parent);
-      Layout::announce_node(left);
-      Layout::announce_node(right);
-      if (left->count + right->count > Layout::capacity(left)) return even_out(left, right, parent, left_child);
+      Layout::record_node_write(parent);
+      Layout::record_node_write(left);
+      Layout::record_node_write(right);
+      if (left->count + right->count > Layout::capacity(left)) return redistribute(left, right, parent, left_child);
       merge(left, right, parent, left_child);
       node = parent;
     }
     if (path.depth == 0) shrink_root();
   }
-  static void even_out(Node* left, Node* right, Node* parent, std::uint32_t left_child) {
+  static void redistribute(Node* left, Node* right, Node* parent, std::uint32_t left_child) {
     K* const separator = Layout::keys(parent) + left_child;
     const std::uint32_t half = (left->count + right->count) / 2;
     if (left->count < half) {
@@ -334,7 +333,7 @@ class alignas(8) Map {
       if (left->next.is_null()) {
         last_ = left_link;
       } else {
-        detail::announce(node_at(left->next), 1);
+        detail::record_write(node_at(left->next), 1);
         node_at(left->next)->prev = left_link;
       }
     }
@@ -373,7 +372,7 @@ class alignas(8) Map {
   }
 
   Link root_;
-  Link first_;  // leaves
+  Link first_;  // First and last leaf.
   Link last_;
   std::uint32_t size_ = 0;
 };

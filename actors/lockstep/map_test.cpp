@@ -36,19 +36,19 @@ struct Numbers {
   static std::uint64_t key(std::uint64_t n) { return n; }
   static std::int64_t value(std::uint64_t n) { return static_cast<std::int64_t>(n); }
 };
-struct Strings {  // keys in and out of line, values that own memory
+struct Strings {  // Covers inline and allocated string keys.
   using Model = std::map<std::string, std::string>;
   Map<String, String> map;
   static std::string key(std::uint64_t n) { return std::to_string(n * 7919) + std::string(n % 3 * 10, 'k'); }
   static String value(std::uint64_t n) { return String(std::to_string(n)); }
 };
-struct Levels {  // few entries a leaf
+struct Levels {  // Few entries per leaf.
   using Model = std::map<Price, Wide>;
   Map<Price, Wide> map;
   static Price key(std::uint64_t n) { return {-static_cast<std::int64_t>(n / 4), n}; }
   static Wide value(std::uint64_t n) { return {{n, n + 1}}; }
 };
-struct Sides {  // 8-bit keys: many to a leaf
+struct Sides {  // Many entries per leaf.
   using Model = std::map<std::uint8_t, bool>;
   Map<std::uint8_t, bool> map;
   static std::uint8_t key(std::uint64_t n) { return static_cast<std::uint8_t>(n); }
@@ -121,12 +121,12 @@ void check_equal(const State& state, const typename State::Model& model, std::ui
 }
 
 template <class State>
-void run_random_history(std::uint64_t seed, int steps, std::uint64_t keys) {
+void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   std::mt19937_64 random(seed);
   TwinState<State> twins;
   typename State::Model model;
   for (int step = 0; step < steps; ++step) {
-    const bool growing = step / 100 % 2 == 0;  // fill, then drain, in turns
+    const bool growing = step / 100 % 2 == 0;  // Alternate between filling and draining.
     std::vector<Op> ops(random() % 20 + 1);
     for (Op& op : ops) {
       const std::uint64_t kind = random() % 10;
@@ -151,20 +151,20 @@ void run_random_history(std::uint64_t seed, int steps, std::uint64_t keys) {
 }  // namespace
 
 TEST_SUITE("map") {
-  TEST_CASE("a random history of integer keys agrees with std::map, through undo and relocation") {
-    run_random_history<Numbers>(3, 600, 2000);
+  TEST_CASE("random operations on integer keys match std::map across undo and relocation") {
+    run_random_operations<Numbers>(3, 600, 2000);
   }
-  TEST_CASE("a random history of string keys agrees with std::map, through undo and relocation") {
-    run_random_history<Strings>(4, 600, 1000);
+  TEST_CASE("random operations on string keys match std::map across undo and relocation") {
+    run_random_operations<Strings>(4, 600, 1000);
   }
-  TEST_CASE("a random history of aggregate keys and wide values agrees with std::map") {
-    run_random_history<Levels>(5, 600, 500);
+  TEST_CASE("random operations on aggregate keys and large values match std::map") {
+    run_random_operations<Levels>(5, 600, 500);
   }
-  TEST_CASE("a random history of small keys agrees with std::map") {
-    run_random_history<Sides>(6, 600, 256);
+  TEST_CASE("random operations on 8-bit keys match std::map") {
+    run_random_operations<Sides>(6, 600, 256);
   }
 
-  TEST_CASE("a million entries in random order go in, are found, and go out again") {
+  TEST_CASE("a million random keys can be inserted, found and erased") {
     StandaloneArena fixture(std::uint64_t{1} << 26, std::size_t{1} << 24);
     Map<std::uint64_t, std::uint64_t> map;
     constexpr std::uint64_t n = 1'000'000;
@@ -184,14 +184,14 @@ TEST_SUITE("map") {
     CHECK(allocated_bytes(fixture) == 0);
   }
 
-  TEST_CASE("keys that only grow fill their leaves") {
+  TEST_CASE("ascending inserts fill leaves completely") {
     StandaloneArena fixture(std::uint64_t{1} << 24, std::size_t{1} << 26);
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100'000; ++i) map[i] = i;
-    CHECK(allocated_bytes(fixture) < 100'000 * 19);  // 16 bytes an entry, and little else
+    CHECK(allocated_bytes(fixture) < 100'000 * 19);  // 16 bytes per entry plus overhead.
   }
 
-  TEST_CASE("a walk over a map that is not const may change values") {
+  TEST_CASE("writes through a mutable iterator can be undone") {
     StandaloneArena fixture;
     Map<std::uint32_t, std::uint32_t> map;
     for (std::uint32_t i = 0; i < 1000; ++i) map[i] = i;
@@ -203,7 +203,7 @@ TEST_SUITE("map") {
     CHECK(fixture.has_image(before));
   }
 
-  TEST_CASE("peek, get, contains and a const walk write nothing") {
+  TEST_CASE("peek, get, contains and const iteration use no write budget") {
     StandaloneArena fixture;
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100; ++i) map[i] = i;
@@ -217,7 +217,7 @@ TEST_SUITE("map") {
     CHECK(fixture.barrier().used_bytes() == 0);
   }
 
-  TEST_CASE("maps of maps and of vectors are cloned with all they hold") {
+  TEST_CASE("clone deep-copies nested containers") {
     StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {

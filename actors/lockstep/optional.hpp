@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Optional: a value or none, in place, with no byte left undefined: an empty one is all zero bytes. It lies in its
-/// owner, so it announces no writes of its own. Not copyable (`clone()` is explicit). What it holds may own arena
-/// memory: use it inside a handler only.
+/// Optional is an optional value for actor state. It has no undefined bytes and is all zero when empty. The value is
+/// stored inline, so the enclosing object's undo record covers its writes. Use it only inside a handler. It is
+/// move-only; call clone() to copy it.
 
 #include "lockstep/detail/elements.hpp"
 
@@ -40,7 +40,7 @@ class Optional {
   [[nodiscard]] bool has_value() const { return engaged_[0] != 0; }
   explicit operator bool() const { return has_value(); }
 
-  /// Throws std::out_of_range when there is none, which traps the handler.
+  /// Throws std::out_of_range, which traps the handler, if there is no value.
   [[nodiscard]] T& operator*() { return *checked(); }
   [[nodiscard]] const T& operator*() const { return *const_cast<Optional*>(this)->checked(); }
   [[nodiscard]] T* operator->() { return checked(); }
@@ -51,9 +51,9 @@ class Optional {
   T& emplace(Args&&... args) {
     T value(std::forward<Args>(args)...);
     reset();
-    T* const made = ::new (static_cast<void*>(storage_)) T(std::move(value));
+    T* const result = ::new (static_cast<void*>(storage_)) T(std::move(value));
     engaged_[0] = 1;
-    return *made;
+    return *result;
   }
   void reset() noexcept {
     if (!has_value()) return;
@@ -80,7 +80,7 @@ class Optional {
   }
 
   alignas(T) std::byte storage_[sizeof(T)] = {};
-  std::uint8_t engaged_[alignof(T)] = {};  // as wide as T is aligned: no padding
+  std::uint8_t engaged_[alignof(T)] = {};  // Sized to avoid padding.
 };
 static_assert(sizeof(Optional<std::uint64_t>) == 16 && sizeof(Optional<std::uint8_t>) == 2);
 

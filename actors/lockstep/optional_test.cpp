@@ -34,7 +34,7 @@ std::string name_of(std::uint64_t value) {
 }  // namespace
 
 TEST_SUITE("optional and array") {
-  TEST_CASE("a random history agrees with std::optional, through undo and relocation") {
+  TEST_CASE("random operations match std::optional across undo and relocation") {
     std::mt19937_64 random(11);
     TwinState<Slots> twins;
     std::array<std::optional<std::string>, 4> names;
@@ -73,7 +73,7 @@ TEST_SUITE("optional and array") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("an emptied optional is zero bytes, and gives back what it held") {
+  TEST_CASE("reset zeroes an optional and frees its value") {
     StandaloneArena fixture;
     Optional<String> text(String("a string of more than twelve bytes"));
     const auto copy = text.clone();

@@ -1,22 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Pool: objects that refer to each other by Handle instead of by pointer. A handle is an index and a generation, so a
-/// handle of an erased object is told from that of its slot's next tenant (until the slot was reused 2^31 times).
-/// Objects never move while they live: references stay valid over inserts. Freed slots are reused last in, first out.
-/// Not copyable (`clone()` is explicit and keeps handles valid), movable in O(1); a default-constructed one is all zero
-/// bytes.
+/// Pool stores objects that refer to each other by Handle instead of by pointer. A handle includes a generation, so
+/// stale handles are detected until a slot has been reused 2^31 times. Objects never move, so inserts keep references
+/// valid. Use it only inside a handler. It is move-only; clone() returns a copy that accepts the same handles.
 ///
 ///     struct Order { lockstep::Handle<Order> next; std::int64_t price = 0; };
 ///     lockstep::Pool<Order> orders;
 ///     const auto id = orders.insert({.price = 100});
-///     if (Order* order = orders.find(id)) order->price += 1;       // null when it was erased
+///     if (Order* order = orders.find(id)) order->price += 1;
 ///
-///     directory | chunk of 8 | chunk of 16 | chunk of 32 | ...     links; the i-th is made when the others are full
-///     slot      | generation | next free | object                  generation is odd while the slot is in use
+/// Non-const find() and operator[] save the object for undo, which uses the handler's write budget. Use peek() to read.
 ///
-/// In a handler that is not const, find() and operator[] announce a write of the object: read by peek(). Inside a
-/// handler only.
+///     directory | chunk of 8 | chunk of 16 | chunk of 32 | ...     Chunks are allocated on demand.
+///     slot      | generation | next free | object                  Odd generation means in use. Reuse is LIFO.
 
 #include <bit>
 
@@ -24,7 +21,7 @@
 
 namespace lockstep {
 
-/// Names an object of a Pool<T>; a default-constructed one names none. T may be incomplete.
+/// Identifies an object in a Pool<T>. A default-constructed handle is null. T may be incomplete.
 template <class T>
 struct Handle {
   std::uint32_t index = 0;
@@ -78,7 +75,7 @@ class alignas(8) Pool {
     Slot* to = nullptr;
     if (free_ != 0) {
       to = slot(index);
-      detail::announce(to, 1);
+      detail::record_write(to, 1);
       free_ = to->next_free;
       to->next_free = 0;
     } else {
@@ -91,11 +88,11 @@ class alignas(8) Pool {
     return {index, to->generation};
   }
 
-  /// Null when the handle names no object, or one that was erased.
+  /// Returns the object, or null if the handle is null or stale.
   [[nodiscard]] T* find(Handle<T> handle) {
     Slot* const at = lookup(handle);
     if (at == nullptr) return nullptr;
-    detail::announce(&at->object(), 1);
+    detail::record_write(&at->object(), 1);
     return &at->object();
   }
   [[nodiscard]] const T* find(Handle<T> handle) const { return peek(handle); }
@@ -108,11 +105,11 @@ class alignas(8) Pool {
   [[nodiscard]] T& operator[](Handle<T> handle) { return *checked(find(handle), handle); }
   [[nodiscard]] const T& operator[](Handle<T> handle) const { return *checked(peek(handle), handle); }
 
-  /// False when the handle is stale.
+  /// Removes the object. Returns false if the handle is null or stale.
   bool erase(Handle<T> handle) {
     Slot* const at = lookup(handle);
     if (at == nullptr) return false;
-    detail::announce(at, 1);
+    detail::record_write(at, 1);
     detail::destroy(&at->object(), 1);
     std::memset(at->bytes, 0, sizeof at->bytes);
     at->generation += 1;
@@ -122,14 +119,14 @@ class alignas(8) Pool {
     return true;
   }
 
-  /// Calls `visit(handle, object)` for each object in order of index, which follows from the history of inserts and
-  /// erases. On a Pool that is not const it announces a write of each. `visit` may not insert or erase.
+  /// Calls `visit(handle, object)` for each object in slot order, which is deterministic. The non-const overload saves
+  /// every object for undo. `visit` must not insert or erase.
   template <class Visit>
   void for_each(Visit&& visit) {
     for (std::uint32_t index = 0; index < high_; ++index) {
       Slot* const at = slot(index);
       if (!at->in_use()) continue;
-      detail::announce(&at->object(), 1);
+      detail::record_write(&at->object(), 1);
       visit(Handle<T>{index, at->generation}, at->object());
     }
   }
@@ -141,7 +138,7 @@ class alignas(8) Pool {
     }
   }
 
-  /// Gives all memory back; handles given out before stay stale.
+  /// Removes all objects and frees their memory. Existing handles become stale.
   void clear() noexcept {
     std::uint32_t newest = base_generation_;
     for (std::uint32_t index = 0; index < high_; ++index) newest = std::max(newest, slot(index)->generation);
@@ -152,7 +149,7 @@ class alignas(8) Pool {
  private:
   struct Slot {
     std::uint32_t generation;
-    std::uint32_t next_free;  // index + 1 of the next free slot, 0 at the end
+    std::uint32_t next_free;  // Index + 1 of the next free slot, or 0.
     alignas(T) std::byte bytes[sizeof(T)];
 
     [[nodiscard]] bool in_use() const { return generation % 2 != 0; }
@@ -186,23 +183,23 @@ class alignas(8) Pool {
   }
   [[noreturn, gnu::cold, gnu::noinline]] static void throw_stale(Handle<T> handle) {
     throw std::out_of_range("lockstep::Pool: no object has index " + std::to_string(handle.index) + " and generation " +
-                            std::to_string(handle.generation) + "; it was erased, or never was");
+                            std::to_string(handle.generation) + "; the handle is stale or invalid");
   }
 
-  /// A new slot, announced, behind the others.
+  /// Appends a slot that is ready for writing.
   Slot* append_slot() {
     const std::uint32_t chunk = chunk_of(high_);
     if (directory_.is_null()) directory_ = detail::allocate_block(max_chunks * sizeof(Link));
     if (chunk == max_chunks) throw TrapError{TrapKind::arena_exhausted};
     if (directory()[chunk].is_null()) {
       const Link link = detail::allocate_block(chunk_bytes(chunk));
-      detail::announce(directory() + chunk, 1);
+      detail::record_write(directory() + chunk, 1);
       directory()[chunk] = link;
     }
-    Slot* const made = slot(high_);
-    detail::announce(made, 1);
+    Slot* const result = slot(high_);
+    detail::record_write(result, 1);
     ++high_;
-    return made;
+    return result;
   }
   void free_all() noexcept {
     if (directory_.is_null()) return;
@@ -227,10 +224,10 @@ class alignas(8) Pool {
   }
 
   Link directory_;
-  std::uint32_t high_ = 0;  // slots ever used
-  std::uint32_t free_ = 0;  // index + 1 of the first free slot
+  std::uint32_t high_ = 0;  // Number of slots ever used.
+  std::uint32_t free_ = 0;  // Index + 1 of the first free slot, or 0.
   std::uint32_t size_ = 0;
-  std::uint32_t base_generation_ = 0;  // of slots not yet used; even
+  std::uint32_t base_generation_ = 0;  // Initial generation of new slots; always even.
   [[maybe_unused]] std::uint32_t zero_ = 0;
 };
 static_assert(sizeof(Pool<std::uint64_t>) == 24);

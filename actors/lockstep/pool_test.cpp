@@ -37,11 +37,11 @@ using Model = std::map<std::pair<std::uint32_t, std::uint32_t>, ModelOrder>;
 }  // namespace
 
 TEST_SUITE("pool") {
-  TEST_CASE("a random history agrees with std::map, stale handles included, through undo and relocation") {
+  TEST_CASE("random operations, including on stale handles, match a model across undo and relocation") {
     std::mt19937_64 random(10);
     TwinState<Book> twins;
     Model model;
-    std::vector<Handle<Order>> all;  // ever given out and not undone
+    std::vector<Handle<Order>> all;  // Every handle issued in a committed step.
     for (int step = 0; step < 1000; ++step) {
       const std::uint64_t seed = random();
       const bool keep = random() % 4 != 0;
@@ -92,7 +92,7 @@ TEST_SUITE("pool") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("a handle of an erased object does not name its slot's next tenant") {
+  TEST_CASE("a stale handle stays invalid after its slot is reused") {
     StandaloneArena fixture;
     Pool<std::uint64_t> pool;
     const auto first = pool.insert(1);
@@ -120,7 +120,7 @@ TEST_SUITE("pool") {
     CHECK(pool[Handle<std::uint64_t>{0, 1}] == 8);
   }
 
-  TEST_CASE("objects are visited in order of index, and may be changed on the way") {
+  TEST_CASE("for_each visits every object and its writes can be undone") {
     StandaloneArena fixture;
     Pool<std::uint64_t> pool;
     for (std::uint64_t i = 0; i < 100; ++i) pool.insert(i);

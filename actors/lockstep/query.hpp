@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Query: what a read-only handler, `void on(const M&, Query&) const`, may see and do. It runs on the executed state
-/// between batches, is no part of history, and changes nothing. Belongs to one run, on its executor's thread.
+/// Query is the context of a read-only handler, `void on(const M&, Query&) const`. Queries run between batches and are
+/// not journaled. A Query is valid only during the call, on the executor's thread.
 
 #include "lockstep/context.hpp"
 
@@ -15,7 +15,7 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// The last stamp of the batches executed so far.
+  /// Returns the latest timestamp of the executed batches.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
 

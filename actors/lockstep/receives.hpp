@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Receives, Sends: what an actor type says about its traffic. `using Receives = lockstep::Receives<Deposit,
-/// Withdraw>;` lists every message it has a handler for; `using Sends = lockstep::Sends<Credit>;` every message it
-/// sends to actors (replies and timers need no entry). An actor type without `Sends` sends nothing: an application of
-/// such types runs without a barrier between cores. Compile time only.
+/// Receives and Sends declare an actor type's messages:
+///
+///     using Receives = lockstep::Receives<Deposit, Withdraw>;  // Every message with a handler.
+///     using Sends = lockstep::Sends<Credit>;                   // Every message sent to an actor.
+///
+/// Sends is optional, and replies and timers need no entry in it. If no actor type sends, executors run without a
+/// barrier between them.
 
 #include <algorithm>
 #include <array>
@@ -35,12 +38,10 @@ struct MessageList {
   static constexpr bool contains = (std::same_as<M, Ms> || ...);
 
   static_assert((Message<Ms> && ...),
-                "lockstep: a type in Receives or Sends is no message; list tables or structs that flatc generated with "
-                "lockstep's options (--cpp-std c++17 --gen-name-strings)");
+                "lockstep: a type in Receives or Sends is not a message; list tables or structs that flatc generated with lockstep's options (--cpp-std c++17 --gen-name-strings)");
   static_assert(
       distinct<Ms...>(),
-      "lockstep: a message is listed twice, or the names of two messages have the same id; list each once, or "
-      "rename one of them in its schema");
+      "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, or rename one of them in its schema");
 };
 
 }  // namespace detail

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RESP: how an application speaks to Redis clients. A node given a resp::Application serves RESP2
-/// (https://redis.io/docs/latest/develop/reference/protocol-spec/) beside native frames: each command becomes one
-/// message to one actor, and the actor's reply becomes the command's answer. Answers leave in the order of the
-/// commands, as RESP clients expect; the codec sees to that. PING, ECHO, SELECT, COMMAND, CLIENT, CONFIG GET, INFO,
-/// HELLO 2 and QUIT are answered by the codec for every application.
+/// Support for Redis clients. A node with a resp::Application serves RESP2
+/// (https://redis.io/docs/latest/develop/reference/protocol-spec/) in addition to the native protocol. translate()
+/// converts each command to one actor message, and render() converts the actor's reply to RESP. Replies are sent in
+/// command order. PING, ECHO, SELECT, COMMAND, CLIENT, CONFIG GET, INFO, HELLO 2 and QUIT are built in.
 ///
 ///     void translate(resp::Command& command) {
 ///       if (command.name() == "GET" && command.has_arguments(1))
@@ -15,7 +14,7 @@
 ///       if (const auto* bulk = reply.as<Bulk>()) out.bulk(bulk->value()->string_view());
 ///     }
 ///
-/// Both run on the perimeter's thread, once per command: they must not block, and decide nothing that the actor should.
+/// Both functions run on the perimeter thread. They must not block and should leave application logic to the actor.
 
 #include <charconv>
 #include <cstdint>
@@ -37,9 +36,9 @@ class Writer {
  public:
   explicit Writer(std::string& output) : output_(output) {}
 
-  /// One line; must hold no CR or LF.
+  /// Writes a simple string, which must not contain CR or LF.
   void simple(std::string_view text) { line('+', text); }
-  /// "ERR ..." or another code in capitals, then a sentence; one line.
+  /// Writes a one-line error. `text` starts with an upper-case code such as "ERR".
   void error(std::string_view text) { line('-', text); }
   void integer(std::int64_t value) { number(':', value); }
   void bulk(std::string_view bytes) {
@@ -47,7 +46,7 @@ class Writer {
     output_.append(bytes).append("\r\n", 2);
   }
   void nil() { output_.append("$-1\r\n", 5); }
-  /// `count` values follow.
+  /// Starts an array. The caller must then write `count` values.
   void array(std::size_t count) { number('*', static_cast<std::int64_t>(count)); }
 
  private:
@@ -65,38 +64,38 @@ class Writer {
   std::string& output_;
 };
 
-/// One command of a client, and what becomes of it: a message to an actor, an answer on the spot, or (when translate()
-/// does neither) an answer by the codec. Lives for one call of translate().
+/// A client command, valid during one call to translate(). Call ask() to forward it to an actor, or reply() to reply
+/// immediately. Otherwise the codec handles it as a built-in or unknown command.
 class Command {
  public:
-  /// `arguments` has the name first; `name` is the same in capitals.
+  /// `arguments[0]` is the command name as sent. `name` is its upper-case form.
   Command(std::string_view name, std::span<const std::string_view> arguments, std::uint32_t database,
           MessageBuilder& builder, std::string& reply)
       : name_(name), arguments_(arguments.subspan(1)), database_(database), builder_(builder), reply_(reply) {}
   Command(const Command&) = delete;
   Command& operator=(const Command&) = delete;
 
-  /// In capitals.
+  /// Returns the command name in upper case.
   [[nodiscard]] std::string_view name() const { return name_; }
-  /// Without the name. Any bytes; valid while the command is.
+  /// Returns the binary-safe arguments, excluding the name. They are valid for the lifetime of the Command.
   [[nodiscard]] std::span<const std::string_view> arguments() const { return arguments_; }
   [[nodiscard]] std::string_view argument(std::size_t index) const {
     LOCKSTEP_ASSERT(index < arguments_.size(),
-                    "translate() read an argument that the client did not send; ask "
-                    "has_arguments() first");
+                    "argument index is out of range; call has_arguments() first");
     return arguments_[index];
   }
-  /// The client's SELECT; 0 at first.
+  /// Returns the database chosen with SELECT, initially 0.
   [[nodiscard]] std::uint32_t database() const { return database_; }
 
-  /// Whether there are between `least` and `most` arguments; if not, the usual error is the answer.
-  [[nodiscard]] bool has_arguments(std::size_t least, std::size_t most) {
-    if (arguments_.size() >= least && arguments_.size() <= most) return true;
+  /// Returns true if the argument count is in [min_count, max_count]. Otherwise replies with the standard Redis error.
+  [[nodiscard]] bool has_arguments(std::size_t min_count, std::size_t max_count) {
+    if (arguments_.size() >= min_count && arguments_.size() <= max_count) return true;
     fail_arguments();
     return false;
   }
   [[nodiscard]] bool has_arguments(std::size_t count) { return has_arguments(count, count); }
-  /// An argument as a whole number; if it is none, or missing, the usual error is the answer.
+  /// Parses an integer argument. If it is missing or invalid, replies with the standard Redis error and returns
+  /// nullopt.
   [[nodiscard]] std::optional<std::int64_t> integer(std::size_t index) {
     if (index >= arguments_.size()) {
       fail_arguments();
@@ -110,11 +109,11 @@ class Command {
     return std::nullopt;
   }
 
-  /// Sends `M`, made from one value a field; the actor's reply is given to render(). Once per command.
+  /// Sends an `M` built from one argument per field. render() receives the reply. Call at most once per command.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to its Receives, or ask with another");
+                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a different message");
     static_assert(
         !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },
         "lockstep: a RESP command cannot be a query, since it would not see the commands sent before it; "
@@ -125,7 +124,7 @@ class Command {
     asked_ = true;
   }
 
-  /// Answers on the spot with what is written to it.
+  /// Returns a writer for replying immediately, without involving an actor.
   [[nodiscard]] Writer reply() {
     replied_ = true;
     return Writer(reply_);
@@ -136,12 +135,12 @@ class Command {
     reply().error(text += "' command");
   }
 
-  /// A number that render() is given with the reply: which of several shapes the answer has.
+  /// Sets a tag that render() receives as Reply::shape, for choosing among reply formats.
   void set_shape(std::uint32_t shape) { shape_ = shape; }
 
-  // What came of it, for the codec.
-  [[nodiscard]] bool is_asked() const { return asked_ && !replied_; }
-  [[nodiscard]] bool has_been_replied_to() const { return replied_; }
+  // Accessors for the codec.
+  [[nodiscard]] bool is_forwarded() const { return asked_ && !replied_; }
+  [[nodiscard]] bool has_reply() const { return replied_; }
   [[nodiscard]] const Address& to() const { return to_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
   [[nodiscard]] std::span<const std::byte> payload() const { return payload_; }
@@ -161,13 +160,13 @@ class Command {
   bool replied_ = false;
 };
 
-/// What an actor replied to a command.
+/// An actor's reply to a command.
 struct Reply {
-  std::uint32_t shape = 0;  ///< of the command
+  std::uint32_t shape = 0;  ///< The value passed to Command::set_shape().
   std::uint32_t message_type = 0;
   const std::byte* payload = nullptr;
 
-  /// The reply as an `M`; nullptr when it is another message.
+  /// Returns the reply as an `M`, or null if it has another type.
   template <Message M>
   [[nodiscard]] const M* as() const {
     return message_type == message_id<M> ? &decode<M>(payload) : nullptr;
@@ -178,7 +177,7 @@ struct Application {
   void (*translate)(Command& command) = nullptr;
   /// Must write exactly one value.
   void (*render)(const Reply& reply, Writer& out) = nullptr;
-  std::uint32_t databases = 16;  ///< that SELECT accepts
+  std::uint32_t databases = 16;  ///< Number of databases available to SELECT.
 };
 
 }  // namespace lockstep::resp

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Ring: a growable queue in the arena, a circular array: O(1) at both ends, indexed from the front. Not copyable
-/// (`clone()` is explicit), movable in O(1); a default-constructed one is all zero bytes.
+/// Ring is a double-ended queue for actor state: a growable circular array with amortised O(1) operations at both ends.
+/// Use it only inside a handler. It is move-only; call clone() to copy it.
 ///
 ///     lockstep::Ring<Order> queue;
 ///     queue.push_back(order);
 ///     while (!queue.empty() && queue.front().expired(now)) queue.pop_front();
 ///
-/// In a handler that is not const, operator[], front() and back() announce a write of the element: use peek() to read.
-/// Growing invalidates references. Inside a handler only.
+/// Non-const operator[], front() and back() save the element for undo, which uses the handler's write budget. Use
+/// peek() to read. Growth invalidates references.
 
 #include <bit>
 
@@ -46,13 +46,13 @@ class alignas(8) Ring {
 
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
-  /// How many it can hold before it grows, by doubling; 0 at first.
+  /// Returns the capacity, which is initially 0 and grows by doubling.
   [[nodiscard]] std::uint32_t capacity() const { return data_.is_null() ? 0 : std::uint32_t{1} << log2_capacity_; }
 
-  /// Index 0 is the front. Throws std::out_of_range, which traps the handler.
+  /// Index 0 is the front. An invalid index throws std::out_of_range, which traps the handler.
   [[nodiscard]] T& operator[](std::size_t index) {
     T* const element = slot(checked(index));
-    detail::announce(element, 1);
+    detail::record_write(element, 1);
     return *element;
   }
   [[nodiscard]] const T& operator[](std::size_t index) const { return peek(index); }
@@ -68,7 +68,7 @@ class alignas(8) Ring {
   }
   void push_front(T value) {
     if (size_ == capacity()) grow();
-    T* const to = slot(capacity() - 1);  // the place before the front
+    T* const to = slot(capacity() - 1);  // The slot before the front.
     head_ = (head_ - 1) & (capacity() - 1);
     construct(to, std::move(value));
   }
@@ -78,7 +78,7 @@ class alignas(8) Ring {
   }
   void pop_back() { remove(slot(checked(std::size_t{size_} - 1))); }
 
-  /// Gives all memory back.
+  /// Removes all elements and frees their memory.
   void clear() noexcept {
     if (data_.is_null()) return;
     if constexpr (!std::is_trivially_destructible_v<T>) {
@@ -108,24 +108,24 @@ class alignas(8) Ring {
     return index;
   }
   void construct(T* at, T&& value) {
-    detail::announce(at, 1);
+    detail::record_write(at, 1);
     ::new (static_cast<void*>(at)) T(std::move(value));
     ++size_;
   }
   void remove(T* at) {
-    detail::announce(at, 1);
+    detail::record_write(at, 1);
     detail::destroy(at, 1);
     detail::zero(at, 1);
     --size_;
   }
-  /// To twice the capacity, with the front at place 0.
+  /// Doubles the capacity and moves the front to slot 0.
   [[gnu::noinline]] void grow() {
     constexpr std::uint64_t first = std::bit_ceil(sizeof(T) < 64 ? 64 / sizeof(T) : 1);
     const std::uint64_t larger = data_.is_null() ? first : std::uint64_t{capacity()} * 2;
     const Link link = detail::allocate_block(larger * sizeof(T));
     T* const to = detail::block_at<T>(link);
     if (size_ != 0) {
-      detail::announce(to, size_);
+      detail::record_write(to, size_);
       const std::uint32_t until_wrap = std::min(size_, capacity() - head_);
       detail::relocate(to, slot(0), until_wrap);
       detail::relocate(to + until_wrap, detail::block_at<T>(data_), size_ - until_wrap);

@@ -90,7 +90,7 @@ void run_on_model(Model& model, const Op& op) {
 }  // namespace
 
 TEST_SUITE("ring") {
-  TEST_CASE("a random history agrees with std::deque, through undo and relocation") {
+  TEST_CASE("random operations match std::deque across undo and relocation") {
     std::mt19937_64 random(9);
     TwinState<Queues> twins;
     Model model;
@@ -117,7 +117,7 @@ TEST_SUITE("ring") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("a queue of steady length never grows") {
+  TEST_CASE("a queue of constant length does not reallocate") {
     StandaloneArena fixture;
     Ring<std::uint64_t> ring;
     for (std::uint64_t i = 0; i < 8; ++i) ring.push_back(i);
@@ -131,7 +131,7 @@ TEST_SUITE("ring") {
     CHECK(lockstep::testing::allocated_bytes(fixture) == before);
   }
 
-  TEST_CASE("taking from an empty ring throws, and so traps") {
+  TEST_CASE("accessing an empty ring or an invalid index throws") {
     StandaloneArena fixture;
     Ring<int> ring;
     CHECK_THROWS_AS(ring.pop_front(), std::out_of_range);

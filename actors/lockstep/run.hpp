@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// run: makes a program of actor types. `int main(int argc, char** argv) { return lockstep::run<Bank>(argc, argv); }`
-/// has all of lockstep's subcommands, `bench` if it has a load; `--help` tells of each. It may have more of its own.
+/// run() is the entry point of a lockstep program. It provides all the standard subcommands; `--help` lists them.
+///
+///     int main(int argc, char** argv) { return lockstep::run<Bank>(argc, argv); }
 
 #include <cstdint>
 #include <span>
@@ -13,21 +14,21 @@
 
 namespace lockstep {
 
-/// A subcommand of the program's own, in `--help` beside lockstep's.
+/// An application-defined subcommand.
 struct ProgramCommand {
   const char* name = nullptr;
-  const char* meaning = nullptr;                ///< one line
-  int (*run)(int argc, char** argv) = nullptr;  ///< is handed what follows the program's name; its exit code
+  const char* description = nullptr;                ///< One line for `--help`.
+  int (*run)(int argc, char** argv) = nullptr;  ///< Takes the arguments after the program name; returns the exit code.
 };
 
-/// What a program has beside its actors. What it points to must outlive run().
+/// Optional program features. The referenced objects must outlive run().
 struct Program {
-  const resp::Application* resp = nullptr;  ///< how its actors speak to Redis clients; null: they do not
-  void (*load)(std::uint64_t index, LoadCommand& command) = nullptr;  ///< what `bench` sends; null: no such subcommand
+  const resp::Application* resp = nullptr;  ///< Enables the Redis protocol if set.
+  void (*load)(std::uint64_t index, LoadCommand& command) = nullptr;  ///< Enables `bench` and generates its requests.
   std::span<const ProgramCommand> commands = {};
 };
 
-/// Parses the command line and runs what it names. Returns the exit code.
+/// Parses the command line, runs the subcommand and returns its exit code.
 [[nodiscard]] int run_program(const Application& application, const Program& program, int argc, char** argv);
 
 template <class... Actors>

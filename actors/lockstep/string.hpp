@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// String: bytes in the arena, read as std::string_view. Up to 12 bytes lie in the object itself (which of the two it
-/// is follows from the size alone); longer ones in a block. Not copyable (`clone()` is explicit), movable in O(1); a
-/// default-constructed one is all zero bytes. Knows nothing of encodings; compares byte by byte, as unsigned.
+/// String is a byte string for actor state, up to 4 GiB long. Strings of at most 12 bytes are always stored inline. It
+/// has no encoding and compares as unsigned bytes. Use it only inside a handler. It is move-only; call clone() to copy
+/// it. Any modification invalidates its views.
 ///
 ///     lockstep::String name;
 ///     name.assign(message.name()->string_view());
 ///     if (name.view().starts_with("eu-")) ...
-///
-/// What changes a string invalidates its views. At most 4 GiB. Inside a handler only.
 
 #include <compare>
 #include <string_view>
@@ -41,7 +39,7 @@ class alignas(8) String {
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] bool empty() const { return size_ == 0; }
 
-  /// `text` may be a part of this string.
+  /// Replaces the contents. `text` may point into this string.
   void assign(std::string_view text) {
     if (text.size() > capacity()) return replace(text, {});
     if (size_ > inline_bytes && text.size() <= inline_bytes) return shrink_to_inline(text);
@@ -63,11 +61,11 @@ class alignas(8) String {
     return *this;
   }
   void push_back(char c) { append({&c, 1}); }
-  /// Cuts to the first `size` bytes, if there are more.
+  /// Shortens the string to at most `size` bytes.
   void truncate(std::size_t size) {
     if (size < size_) assign(view().substr(0, size));
   }
-  /// Gives all memory back.
+  /// Empties the string and frees its memory.
   void clear() noexcept {
     free_block();
     std::memset(bytes_, 0, sizeof bytes_);
@@ -81,7 +79,7 @@ class alignas(8) String {
 
  private:
   static constexpr std::size_t inline_bytes = 12;
-  struct Block {  // what bytes_ holds when size_ > inline_bytes
+  struct Block {  // Stored in bytes_ when size_ > inline_bytes.
     Link link;
     std::uint32_t capacity_bytes;
     std::uint32_t zero;
@@ -105,13 +103,13 @@ class alignas(8) String {
   void write(std::size_t at, std::string_view text) {
     if (text.empty()) return;
     char* const to = chars() + at;
-    detail::announce(to, text.size());
+    detail::record_write(to, text.size());
     std::memmove(to, text.data(), text.size());
   }
-  /// The representation does not change.
+  /// Sets the size and zeroes any removed bytes. Must not switch between inline and block storage.
   void set_size(std::size_t size) {
     if (size < size_) {
-      detail::announce(chars() + size, size_ - size);
+      detail::record_write(chars() + size, size_ - size);
       detail::zero(chars() + size, size_ - size);
     }
     size_ = static_cast<std::uint32_t>(size);
@@ -124,13 +122,13 @@ class alignas(8) String {
     std::memcpy(bytes_, bytes, sizeof bytes);
     size_ = size;
   }
-  /// Moves to a new block that begins with these two.
+  /// Replaces the contents with `head` + `tail` in a new block.
   void replace(std::string_view head, std::string_view tail) {
     const std::size_t size = head.size() + tail.size();
     const Block fresh = {{}, detail::fitting_capacity<char>(size + (tail.empty() ? 0 : size / 2)), 0};
     const Link link = detail::allocate_block(fresh.capacity_bytes);
     char* const to = detail::block_at<char>(link);
-    detail::announce(to, size);
+    detail::record_write(to, size);
     head.copy(to, head.size());
     tail.copy(to + head.size(), tail.size());
     free_block();

@@ -47,7 +47,7 @@ void run(Target& text, const Op& op) {
 }  // namespace
 
 TEST_SUITE("string") {
-  TEST_CASE("a random history agrees with std::string, through undo and relocation") {
+  TEST_CASE("random operations match std::string across undo and relocation") {
     std::mt19937_64 random(2);
     TwinState<Text> twins;
     std::string model;
@@ -64,7 +64,7 @@ TEST_SUITE("string") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("up to twelve bytes take no block, and shrinking to them gives the block back") {
+  TEST_CASE("strings of up to 12 bytes are stored inline, even after shrinking") {
     StandaloneArena fixture;
     String text("twelve bytes");
     CHECK(allocated_bytes(fixture) == 0);
@@ -75,7 +75,7 @@ TEST_SUITE("string") {
     CHECK(text == "twelve bytes");
   }
 
-  TEST_CASE("equal short strings are equal bytes, whatever they held before") {
+  TEST_CASE("equal inline strings have identical bytes regardless of earlier contents") {
     StandaloneArena fixture;
     String fresh("abc");
     String used("something much longer than that");
@@ -84,7 +84,7 @@ TEST_SUITE("string") {
     CHECK(std::memcmp(&fresh, &used, sizeof(String)) == 0);
   }
 
-  TEST_CASE("a part of a string may be assigned and appended to itself") {
+  TEST_CASE("assign and append accept a view of the same string") {
     StandaloneArena fixture;
     String text("0123456789abcdef");
     text.append(text.view().substr(10));
@@ -96,7 +96,7 @@ TEST_SUITE("string") {
     CHECK(text == "89ab");
   }
 
-  TEST_CASE("strings are ordered by bytes as unsigned, the shorter first") {
+  TEST_CASE("strings compare lexicographically as unsigned bytes") {
     StandaloneArena fixture;
     CHECK(String("a") < String("b"));
     CHECK(String("a") < String("aa"));
@@ -105,7 +105,7 @@ TEST_SUITE("string") {
     CHECK(String("abc") > "abb");
   }
 
-  TEST_CASE("moving hands the block over") {
+  TEST_CASE("moving a string transfers its block") {
     StandaloneArena fixture;
     String from("a string of more than twelve bytes");
     String to = std::move(from);

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TestKit: an application under test, on the production executor and a clock that moves when told to. It needs no
-/// sockets, no disk and no test framework.
+/// TestKit runs actors on the production executor with a manual clock. It needs no sockets, disk or test framework.
 ///
 ///     lockstep::TestKit<Bank> kit;
 ///     const auto bank = lockstep::ref<Bank>(7);
@@ -10,11 +9,11 @@
 ///     kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 100); });
 ///     kit.advance(48h);
 ///
-/// It keeps the history it makes, and in its destructor runs it again, at other addresses and on three executors;
-/// state, effects and chain must come out the same bits. So every test of an actor is also a test of its determinism.
+/// Every test also checks determinism. The destructor replays all input at different addresses on three executors and
+/// compares the state, effects and chain hashes.
 ///
-/// What is not as expected goes to on_failure(); by default expectations throw TestFailure, and a replay that differs
-/// prints what differs first and aborts. One thread.
+/// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
+/// overrides both. Not thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -37,11 +36,11 @@ class TestFailure : public std::logic_error {
 };
 
 struct TestKitOptions {
-  std::uint64_t seed = 1;                                                     ///< of Context::random
-  Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< the first stamp
+  std::uint64_t seed = 1;                                                     ///< Seed for Context::random().
+  Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
 };
 
-/// TestKit without the list of actor types.
+/// The non-template base of TestKit.
 class TestKitCore {
  public:
   TestKitCore(const Application& application, const TestKitOptions& options);
@@ -49,14 +48,14 @@ class TestKitCore {
   TestKitCore(const TestKitCore&) = delete;
   TestKitCore& operator=(const TestKitCore&) = delete;
 
-  /// Stamps a client's message and runs it, with all that follows from it, to the end.
+  /// Sends a client request and runs it to completion, including any resulting actor messages.
   template <Message M, class A, class... Args>
   void send(Ref<A> to, const Args&... fields) {
     if constexpr (detail::check_received<A, M>())
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
-  /// Puts what `sends` sends into one batch instead of one each.
+  /// Calls `sends` and executes all the requests it sends as one batch.
   template <class Sends>
   void together(Sends&& sends) {
     open_batch();
@@ -64,14 +63,14 @@ class TestKitCore {
     close_batch();
   }
 
-  /// Runs a query on the state as it is.
+  /// Runs a query on the current state.
   template <Message M, class A, class... Args>
   void query(Ref<A> to, const Args&... fields) {
     if constexpr (detail::check_received<A, M>())
       query_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
-  /// Takes the oldest reply that was not taken yet: it must be an M. Returns whether it was.
+  /// Consumes the oldest pending reply, which must be an M, and passes it to `check`. Returns true if it was an M.
   template <Message M, class Check>
   bool expect(Check&& check) {
     const std::byte* const payload = take_reply(message_id<M>, M::GetFullyQualifiedName());
@@ -83,19 +82,19 @@ class TestKitCore {
   bool expect() {
     return expect<M>([](const M&) {});
   }
-  /// As expect, for a trap of this kind; no_reply for a request that came to nothing.
+  /// Like expect(), for a request that trapped with `kind` or that completed without a reply, respectively.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
-  /// No reply is left.
+  /// Expects that no replies are pending.
   bool expect_none();
 
-  /// Moves the clock, stopping at every timer that falls due on the way.
+  /// Advances the clock and fires each due timer at its deadline.
   void advance(Duration by);
   [[nodiscard]] Time now() const;
-  /// Root of the state.
+  /// Returns the root hash of the state.
   [[nodiscard]] Digest hash() const;
 
-  /// Called with one line instead of throwing or aborting.
+  /// Reports failures to `handler`, as one line of text, instead of throwing or aborting.
   void on_failure(std::function<void(const std::string&)> handler);
 
  private:

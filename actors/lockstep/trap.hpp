@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Trap: how a handler ends when it may not go on. Its writes and effects are undone, and the outcome becomes part of
-/// the history, so every kind below depends on logical counters only, never on what the host has left.
+/// A trap aborts a handler, rolls back its writes and discards its effects. Every replica must reach the same outcome,
+/// so traps depend only on logical limits and never on host resources.
 
 #include <cstdint>
 #include <string_view>
@@ -11,48 +11,48 @@ namespace lockstep {
 
 enum class TrapKind : std::uint16_t {
   none = 0,
-  exception = 1,         ///< the handler threw
-  arena_exhausted = 2,   ///< the actor's arena is at its declared capacity
-  too_many_effects = 3,  ///< more sends, replies or timers than one handler may make
-  effect_bytes = 4,      ///< more bytes of effects than one handler may make
-  shard_budget = 5,      ///< the shard's effects of one batch are used up
-  write_budget = 6,      ///< more old bytes to keep for undo than one handler may overwrite
-  no_handler = 7,        ///< no such actor type, or it does not receive this message
-  undeclared_send = 8,   ///< the actor sends a message its `Sends` does not list
-  no_actor = 9,          ///< a query to an actor that does not exist; never in the history
-  skipped = 10,          ///< an operator had the message passed over
+  exception = 1,         ///< The handler threw an exception.
+  arena_exhausted = 2,   ///< The actor's arena is full.
+  too_many_effects = 3,  ///< Too many sends, replies or timers in one handler call.
+  effect_bytes = 4,      ///< One message, or the handler's effects in total, exceeded a size limit.
+  shard_budget = 5,      ///< The shard reached its effect limit for this batch.
+  write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
+  no_handler = 7,        ///< The actor type is unknown or does not receive this message.
+  undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends`.
+  no_actor = 9,          ///< The target actor does not exist. Queries only.
+  skipped = 10,          ///< An operator skipped the message.
 };
 
-/// What became of the handler, for people.
+/// Returns a human-readable reason for a trap.
 [[nodiscard]] constexpr std::string_view trap_text(TrapKind kind) {
   switch (kind) {
     case TrapKind::none:
       return "no trap";
     case TrapKind::exception:
-      return "it threw an exception";
+      return "uncaught exception";
     case TrapKind::arena_exhausted:
-      return "its arena is exhausted";
+      return "actor arena is full";
     case TrapKind::too_many_effects:
-      return "it made too many effects";
+      return "too many effects";
     case TrapKind::effect_bytes:
-      return "its effects are too large";
+      return "effect size limit exceeded";
     case TrapKind::shard_budget:
-      return "its shard's effects of this batch are used up";
+      return "shard effect budget exhausted for this batch";
     case TrapKind::write_budget:
-      return "it overwrote more than can be kept for undo";
+      return "write budget exceeded";
     case TrapKind::no_handler:
-      return "no actor handles the message";
+      return "no handler for this message";
     case TrapKind::undeclared_send:
-      return "it sent a message that its Sends does not list";
+      return "message type is not listed in Sends";
     case TrapKind::no_actor:
-      return "there is no such actor";
+      return "no such actor";
     case TrapKind::skipped:
-      return "an operator had the message passed over";
+      return "message skipped by an operator";
   }
-  return "an unknown trap";
+  return "unknown trap";
 }
 
-/// What the SDK throws to trap; a handler may not catch it and go on (the executor sees that it was raised).
+/// Thrown by the SDK to trap a handler. Handlers must not catch it; the executor checks for raised traps regardless.
 struct TrapError {
   TrapKind kind;
 };

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Vector: a growable array in the arena. Not copyable (`clone()` is explicit), movable in O(1); a default-constructed
-/// one is all zero bytes and owns nothing.
+/// Vector is a growable, bounds-checked array for actor state. Use it only inside a handler. It is move-only; call
+/// clone() to copy it.
 ///
 ///     lockstep::Vector<Order> orders;
 ///     orders.push_back({.id = 7, .price = 100});
-///     orders[0].price += 1;                                 // checked; announced to the write barrier
-///     for (const Order& order : orders.view()) sum += order.price;   // reading: announces nothing
+///     orders[0].price += 1;
+///     for (const Order& order : orders.view()) sum += order.price;
 ///
-/// In a handler that is not const, operator[] and begin() announce a write of what they give out, so use peek() and
-/// view() to read. What grows or erases invalidates references, iterators and views. Inside a handler only.
+/// Non-const operator[] and begin() save the elements for undo, which uses the handler's write budget. Use peek() or
+/// view() to read. Growing or erasing invalidates references, iterators and views.
 
 #include <algorithm>
 #include <initializer_list>
@@ -52,10 +52,10 @@ class alignas(8) Vector {
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t capacity() const { return capacity_; }
 
-  /// Throws std::out_of_range, which traps the handler.
+  /// Throws std::out_of_range, which traps the handler, if `index` is out of range.
   [[nodiscard]] T& operator[](std::size_t index) {
     T* const element = data() + checked(index);
-    detail::announce(element, 1);
+    detail::record_write(element, 1);
     return *element;
   }
   [[nodiscard]] const T& operator[](std::size_t index) const { return peek(index); }
@@ -64,9 +64,9 @@ class alignas(8) Vector {
   [[nodiscard]] const T& back() const { return peek(size_ - 1); }
 
   [[nodiscard]] std::span<const T> view() const { return {data(), size_}; }
-  /// Announces a write of all elements.
+  /// Saves all elements for undo. Use view() for read-only iteration.
   [[nodiscard]] T* begin() {
-    if (size_ != 0) detail::announce(data(), size_);
+    if (size_ != 0) detail::record_write(data(), size_);
     return data();
   }
   [[nodiscard]] T* end() { return data() + size_; }
@@ -80,40 +80,40 @@ class alignas(8) Vector {
   }
   void pop_back() { erase(std::size_t{size_} - 1); }
 
-  /// Before the element at `index`, or at the end when `index` is the size.
+  /// Inserts `value` before `index`, or appends it if `index` equals size().
   void insert(std::size_t index, T value) {
     if (index > size_) detail::throw_out_of_range("Vector", index, size_);
     if (size_ == capacity_) reserve_for(std::uint64_t{size_} + 1);
     T* const slot = data() + index;
-    detail::announce(slot, size_ - index + 1);
+    detail::record_write(slot, size_ - index + 1);
     detail::relocate(slot + 1, slot, size_ - index);
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;
   }
-  /// Keeps the order of the rest.
+  /// Removes elements and preserves the order of the rest.
   void erase(std::size_t index) { erase(index, 1); }
   void erase(std::size_t index, std::size_t count) {
     if (count > size_ || index > size_ - count) detail::throw_out_of_range("Vector", index, size_);
     if (count == 0) return;
     T* const first = data() + index;
-    detail::announce(first, size_ - index);
+    detail::record_write(first, size_ - index);
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
     detail::zero(data() + size_, count);
   }
 
-  /// New elements are default values.
+  /// Resizes the vector. New elements are value-initialised.
   void resize(std::size_t size) {
     if (size <= size_) return erase(size, size_ - size);
     reserve(size);
-    detail::announce(data() + size_, size - size_);
+    detail::record_write(data() + size_, size - size_);
     for (; size_ < size; ++size_) ::new (static_cast<void*>(data() + size_)) T();
   }
   void reserve(std::size_t capacity) {
     if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));
   }
-  /// Gives all memory back.
+  /// Removes all elements and frees their memory.
   void clear() noexcept {
     if (data_.is_null()) return;
     detail::destroy(data(), size_);
@@ -148,7 +148,7 @@ class alignas(8) Vector {
     if (size_ == capacity_) [[unlikely]]
       reserve_for(std::uint64_t{size_} + 1);
     T* const slot = data() + size_;
-    detail::announce(slot, 1);
+    detail::record_write(slot, 1);
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;
     return *slot;
@@ -158,7 +158,7 @@ class alignas(8) Vector {
     const Link link = detail::allocate_block(std::uint64_t{capacity} * sizeof(T));
     if (size_ != 0) {
       T* const to = detail::block_at<T>(link);
-      detail::announce(to, size_);
+      detail::record_write(to, size_);
       detail::relocate(to, data(), size_);
     }
     if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity_} * sizeof(T));

@@ -20,7 +20,7 @@ using lockstep::testing::TwinState;
 namespace {
 
 struct Row {
-  std::uint64_t id = 7;  // a default value that is not zero
+  std::uint64_t id = 7;  // Tests a nonzero default.
   String name;
   bool operator==(const Row&) const = default;
 };
@@ -136,7 +136,7 @@ void check_equal(const Table& table, const Model& model) {
 }  // namespace
 
 TEST_SUITE("vector") {
-  TEST_CASE("a random history agrees with std::vector, through undo and relocation") {
+  TEST_CASE("random operations match std::vector across undo and relocation") {
     std::mt19937_64 random(1);
     TwinState<Table> twins;
     Model model;
@@ -156,20 +156,20 @@ TEST_SUITE("vector") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("an index past the size throws, and so traps") {
+  TEST_CASE("an out-of-range index throws") {
     StandaloneArena fixture;
     Vector<int> vector;
     CHECK_THROWS_AS(static_cast<void>(vector[0]), std::out_of_range);
     CHECK_THROWS_AS(vector.pop_back(), std::out_of_range);
     vector.push_back(1);
     CHECK(vector[0] == 1);
-    CHECK_THROWS_WITH_AS(static_cast<void>(vector.peek(1)), "lockstep::Vector: index 1 is not below its size, 1",
+    CHECK_THROWS_WITH_AS(static_cast<void>(vector.peek(1)), "lockstep::Vector: index 1 is out of range for size 1",
                          std::out_of_range);
     CHECK_THROWS_AS(vector.insert(2, 1), std::out_of_range);
     CHECK_THROWS_AS(vector.erase(0, 2), std::out_of_range);
   }
 
-  TEST_CASE("an element may be pushed into its own vector while it grows") {
+  TEST_CASE("emplace_back accepts a view of an existing element during reallocation") {
     StandaloneArena fixture;
     Vector<String> vector;
     vector.emplace_back("a string of more than twelve bytes");
@@ -177,7 +177,7 @@ TEST_SUITE("vector") {
     CHECK(vector.back() == "a string of more than twelve bytes");
   }
 
-  TEST_CASE("temporaries and moved-from vectors give their memory back") {
+  TEST_CASE("temporary and moved-from vectors do not leak memory") {
     StandaloneArena fixture;
     const auto start = allocated_bytes(fixture);
     {

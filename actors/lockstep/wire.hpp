@@ -1,38 +1,37 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Wire: what a client and a node say to each other over TCP. Every frame is a 32-byte little-endian header and
-/// `length` bytes behind it. A connection starts with hello, answered by hello_ok or by an error and the end. After
-/// that requests may be sent without waiting; replies carry their request's number and come in any order.
+/// The client protocol over TCP. A frame is a 32-byte little-endian header followed by `length` payload bytes. The
+/// client first sends hello. The node replies with hello_ok, or sends an error and closes the connection. Requests may
+/// then be pipelined. Replies carry the request number and can arrive in any order.
 ///
-/// A session outlives its connections: a hello that names it and its secret goes on with it, on this node or on one
-/// that was started again, and all that the session sends is answered there. A request runs once, however often it is
-/// sent: send it again under its number, with the same bytes, when its answer did not come. A number is used for one
-/// request only, and never again once it lies below what a request acknowledged (its number less its ack distance). A
-/// session ends by goodbye, or when it sends no request for session_expiry_ms. A client that only asks queries needs no
-/// session, and then nothing of it is written to the history.
+/// A session survives reconnects and node restarts. A hello with the session's id and secret resumes it, and its
+/// replies then use the new connection. Requests are deduplicated: to retry, resend the same number and bytes. Never
+/// use a number for a different request or after acknowledging it. Each request acknowledges all numbers below `request
+/// - ack_distance`. A session ends on goodbye, or after session_expiry_ms without a request.
+///
+/// Queries need no session and are never journaled. A query observes every acknowledged write. With flag_stale, it
+/// reads the state that the contacted member has applied.
 ///
 ///      0        4      5       6              8         16             20           24    32
 ///     +--------+------+-------+--------------+---------+--------------+------------+-----+---------
 ///     | length | kind | flags | ack distance | request | message type | actor type | key | payload
 ///     +--------+------+-------+--------------+---------+--------------+------------+-----+---------
 ///
-///     kind      from    payload                  request  types, key
-///     hello     client  Hello                    0        0
-///     hello_ok  node    HelloOk                  0        0
-///     request   client  message (FlatBuffers)    >= 1     of the message and of the actor it is for
-///     query     client  message (FlatBuffers)    >= 1     the same; answered from committed state, never journaled:
-///                                                        from all that was ever answered, or with flag_stale from
-///                                                        what the member that is asked has executed
-///     reply     node    message (FlatBuffers)    its      message type of the reply
-///     error     node    ErrorBody, text          its or 0 0
-///     goodbye   both    none                     0        0; client: answer what is open, then end the session; node:
-///                                                        it closes the connection, the session stays
+///     kind      from    payload                request      types, key
+///     hello     client  Hello                  0            0
+///     hello_ok  node    HelloOk                0            0
+///     request   client  message (FlatBuffers)  >= 1         message type and target actor
+///     query     client  message (FlatBuffers)  >= 1         message type and target actor
+///     reply     node    message (FlatBuffers)  echoed       message type
+///     error     node    ErrorBody, text        echoed or 0  0
+///     goodbye   both    none                   0            0
 ///
-/// Hello, HelloOk and ErrorBody may grow at their ends: a reader takes what it knows and passes over the rest. A
-/// payload is copied to a multiple of 16 before anyone reads it, so frames need no padding.
+/// After a client's goodbye, the node sends the outstanding replies and ends the session. A node's goodbye closes only
+/// the connection.
 ///
-/// Layout only; any thread.
+/// Later versions may append fields to Hello, HelloOk and ErrorBody; readers ignore unknown fields. Frames need no
+/// padding, because receivers copy payloads to 16-byte aligned memory.
 
 #include <bit>
 #include <cstddef>
@@ -40,7 +39,7 @@
 
 namespace lockstep::wire {
 
-static_assert(std::endian::native == std::endian::little, "frames are read as they lie");
+static_assert(std::endian::native == std::endian::little, "the wire format requires a little-endian host");
 
 enum class FrameKind : std::uint8_t {
   hello = 1,
@@ -53,13 +52,13 @@ enum class FrameKind : std::uint8_t {
 };
 
 struct FrameHeader {
-  std::uint32_t length = 0;  ///< bytes behind the header
+  std::uint32_t length = 0;  ///< Payload size in bytes.
   FrameKind kind{};
-  std::uint8_t flags = 0;  ///< of a query: flag_stale; all others must be 0
-  /// Of a request: how far below its own number answers may still be wanted, so that what lies below can be forgotten;
-  /// 0 says that all earlier ones are done with. Must be 0 in every other kind.
+  std::uint8_t flags = 0;  ///< Must be 0, except for flag_stale on a query.
+  /// Lets the node discard cached replies numbered below `request - ack_distance`. A value of 0 acknowledges all
+  /// earlier requests. Must be 0 in frames other than requests.
   std::uint16_t ack_distance = 0;
-  std::uint64_t request = 0;  ///< chosen by the client, growing; one session never uses a number twice
+  std::uint64_t request = 0;  ///< Chosen by the client; increasing and unique within a session.
   std::uint32_t message_type = 0;
   std::uint32_t actor_type = 0;
   std::uint64_t key = 0;
@@ -70,21 +69,21 @@ static_assert(offsetof(FrameHeader, ack_distance) == 6 && offsetof(FrameHeader, 
 static_assert(offsetof(FrameHeader, message_type) == 16 && offsetof(FrameHeader, actor_type) == 20);
 static_assert(offsetof(FrameHeader, key) == 24);
 
-/// FrameHeader::flags of a query: older state will do, so any member of a cluster may answer, leader or not.
+/// Query flag that permits a stale read, which followers can also serve.
 inline constexpr std::uint8_t flag_stale = 1U << 0;
 
-inline constexpr std::uint64_t protocol_magic = 0x50455453'4b434f4c;  ///< the bytes "LOCKSTEP"
+inline constexpr std::uint64_t protocol_magic = 0x50455453'4b434f4c;  ///< The bytes "LOCKSTEP".
 inline constexpr std::uint16_t protocol_version = 1;
 
-/// What either side can do beyond this version's core; both send what they have and use what both have.
+/// Optional features. A feature is used only if both sides advertise it.
 enum Capability : std::uint32_t {
   capability_queries = 1U << 0,
-  /// In a hello: a session is to begin, or to go on. Without it only queries may be sent, and a second hello may ask.
+  /// Opens or resumes a session. Without it, the client can only send queries, or a second hello that sets it.
   capability_sessions = 1U << 1,
 };
 
-/// The client's first frame. A session to resume is named by its number and the secret its HelloOk gave; 0 asks for a
-/// new one, if capability_sessions is set.
+/// The client's first frame. To resume a session, pass the id and secret from its HelloOk. With capability_sessions, a
+/// resume_session of 0 opens a new session.
 struct Hello {
   std::uint64_t magic = wire::protocol_magic;
   std::uint16_t version_min = wire::protocol_version;
@@ -92,7 +91,7 @@ struct Hello {
   std::uint32_t capabilities = 0;
   std::uint64_t resume_session = 0;
   std::uint64_t resume_secret = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the client's .bfbs; 0 when it does not know
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the client's .bfbs, or 0 if unknown.
 };
 static_assert(sizeof(Hello) == 40);
 static_assert(offsetof(Hello, version_min) == 8 && offsetof(Hello, capabilities) == 12);
@@ -100,16 +99,16 @@ static_assert(offsetof(Hello, resume_session) == 16 && offsetof(Hello, schema_id
 
 struct HelloOk {
   std::uint64_t magic = wire::protocol_magic;
-  std::uint16_t version = wire::protocol_version;  ///< the one that is spoken from here on
+  std::uint16_t version = wire::protocol_version;  ///< The negotiated version.
   std::uint16_t zero = 0;
   std::uint32_t capabilities = 0;
-  std::uint64_t session = 0;         ///< 0: none; then only queries are answered
-  std::uint64_t session_secret = 0;  ///< to resume it with
-  std::uint64_t schema_id = 0;       ///< of the application the node runs
+  std::uint64_t session = 0;         ///< 0 for a query-only connection.
+  std::uint64_t session_secret = 0;  ///< Required to resume the session.
+  std::uint64_t schema_id = 0;       ///< Schema id of the node's application.
   std::uint32_t max_payload_bytes = 0;
-  std::uint32_t max_in_flight = 0;      ///< requests without an answer, after which the node stops reading
-  std::uint32_t reply_window = 0;       ///< ack distances must be below
-  std::uint32_t session_expiry_ms = 0;  ///< without a request, after which a session is closed
+  std::uint32_t max_in_flight = 0;      ///< The node stops reading at this many outstanding requests.
+  std::uint32_t reply_window = 0;       ///< Exclusive upper bound on ack_distance.
+  std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
 };
 static_assert(sizeof(HelloOk) == 56);
 static_assert(offsetof(HelloOk, version) == 8 && offsetof(HelloOk, capabilities) == 12);
@@ -118,26 +117,26 @@ static_assert(offsetof(HelloOk, max_payload_bytes) == 40 && offsetof(HelloOk, ma
 static_assert(offsetof(HelloOk, reply_window) == 48 && offsetof(HelloOk, session_expiry_ms) == 52);
 
 enum class WireError : std::uint32_t {
-  malformed = 1,            ///< not a frame of this protocol; the connection ends
-  version = 2,              ///< no version in common; the connection ends
-  unknown_type = 3,         ///< no such actor type, or it does not receive this message (detail: 0)
-  too_large = 4,            ///< the payload exceeds max_payload_bytes (detail: that limit); the connection ends
-  verification_failed = 5,  ///< the payload is not a valid message of its type
-  overload = 6,             ///< a limit of the node is reached; try again later
-  unsupported = 7,          ///< the node does not do this
-  trapped = 8,              ///< the handler trapped and was undone (detail: its TrapKind)
-  stopping = 9,             ///< the node is about to stop
-  halted = 10,              ///< the node has halted before a message that crashes it
-  window = 11,              ///< the ack distance is not below HelloOk's reply_window; it did not run
-  stale = 12,               ///< the session has said that it wants no answer to this number any more; it did not run
-  no_session = 13,          ///< no such session, or another secret: it expired or was closed; the connection ends
-  reply_lost = 14,          ///< the request ran before, and its answer was too much to keep
-  session_moved = 15,       ///< the session was resumed over another connection; this one ends
-  not_leader = 16,          ///< another node leads (detail: which; 0 when unknown): go on there; the connection ends
+  malformed = 1,            ///< Invalid frame. Closes the connection.
+  version = 2,              ///< No common protocol version. Closes the connection.
+  unknown_type = 3,         ///< The actor type is unknown or does not receive this message.
+  too_large = 4,            ///< The payload exceeds max_payload_bytes (in `detail`). Closes the connection.
+  verification_failed = 5,  ///< The payload is not a valid message of its type.
+  overload = 6,             ///< The node is at a capacity limit. Retry later.
+  unsupported = 7,          ///< The node does not support this operation.
+  trapped = 8,              ///< The handler trapped and was rolled back. `detail` is the TrapKind.
+  stopping = 9,             ///< The node is shutting down.
+  halted = 10,              ///< The node halted before a message that crashes it.
+  window = 11,              ///< Not executed: ack_distance is not below HelloOk::reply_window.
+  stale = 12,               ///< Not executed: the client has already acknowledged this request number.
+  no_session = 13,          ///< The session is unknown or ended, or the secret is wrong. Closes the connection.
+  reply_lost = 14,          ///< The request already ran, but its reply did not fit in the reply cache.
+  session_moved = 15,       ///< Another connection resumed the session. Closes this connection.
+  not_leader = 16,          ///< `detail` is the leader's id, or 0 if unknown. Closes the connection.
 };
 inline constexpr std::size_t wire_error_count = 17;
 
-/// Start of an error's payload; a readable text follows, UTF-8, to the frame's end.
+/// The start of an error payload. The rest of the frame is a UTF-8 message.
 struct ErrorBody {
   WireError code{};
   std::uint32_t detail = 0;

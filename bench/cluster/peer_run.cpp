@@ -51,8 +51,8 @@ class PeerLoad {
     while (result_.replied < options_.requests) {
       const std::int64_t next_plan_ns = send_due();
       wait(next_plan_ns);
-      if (result_.sent != result_.replied && clock_.steady_ns() - last_reply_ns_ > options_.patience_ns)
-        give_up(fmt::format("no answer within {} s; {} of {} came", options_.patience_ns / 1'000'000'000,
+      if (result_.sent != result_.replied && clock_.steady_ns() - last_reply_ns_ > options_.reply_timeout_ns)
+        give_up(fmt::format("no answer within {} s; {} of {} came", options_.reply_timeout_ns / 1'000'000'000,
                             result_.replied, options_.requests));
     }
     result_.elapsed_ns = last_reply_ns_ - start_ns_;

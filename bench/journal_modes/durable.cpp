@@ -66,7 +66,7 @@ class FreshJournal {
 
   [[nodiscard]] JournalWriter& writer() { return *writer_; }
   int turn() {
-    const int done = reactor_->turn() + writer_->poll(now_ns());
+    const int done = reactor_->run_once() + writer_->poll(now_ns());
     if (writer_->failure()) give_up(writer_->failure()->message);
     return done;
   }
@@ -77,7 +77,7 @@ class FreshJournal {
     return done;
   }
   void check(const std::vector<OwnedBatch>& batches) {
-    need(writer_->close([this] { reactor_->turn(); }));
+    need(writer_->close([this] { reactor_->run_once(); }));
     writer_.reset();
     PosixDisk disk;
     auto reader = need(JournalReader::open(disk, directory_, 1));

@@ -55,7 +55,7 @@ class JournalThread {
   static void nap() { std::this_thread::sleep_for(std::chrono::milliseconds(1)); }
   int turn() {
     const std::int64_t now_ns = clock_.steady_ns();
-    const int done = reactor_->turn() + agent_.do_work({clock_.real_ns(), now_ns});
+    const int done = reactor_->run_once() + agent_.do_work({clock_.real_ns(), now_ns});
     pool_.executed(0).publish(pool_.committed().read());
     return done;
   }
@@ -74,7 +74,7 @@ class JournalThread {
       if (poll_or_wait() != 0) busy_ns = clock_.steady_ns();
     ready_.store(true, std::memory_order_release);
     while (!stop_.load(std::memory_order_acquire)) poll_or_wait();
-    need(writer_->close([this] { reactor_->turn(); }));
+    need(writer_->close([this] { reactor_->run_once(); }));
   }
 
   SystemClock clock_;

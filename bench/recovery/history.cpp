@@ -48,7 +48,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
     checkpoints.do_work(now);
     snapshots.do_work(now);
     node.take_replies([](std::uint64_t) {});
-    if (wish == 0 && node.replied() > 100'000) wish = snapshots.ask();
+    if (wish == 0 && node.replied() > 100'000) wish = snapshots.request_snapshot();
     if (wish != 0 && snapshots.reply().done == wish && behind_bytes == UINT64_MAX)
       behind_bytes = writer->counters().bytes;
   }

@@ -81,7 +81,7 @@ class Bench {
       while (planned < count && planned * interval_ns <= now_ns &&
              node_.send(static_cast<std::uint64_t>(planned), started_ns + now_ns))
         ++planned;
-      if (with_snapshots && snapshots_.reply().done >= wishes) wishes = snapshots_.ask();
+      if (with_snapshots && snapshots_.reply().done >= wishes) wishes = snapshots_.request_snapshot();
       // So that on few CPUs the others run too, and a real-time scheduler has nothing to throttle.
       std::this_thread::sleep_for(std::chrono::microseconds(20));
       turn([&](std::uint64_t request) {

@@ -55,7 +55,7 @@ class LedgerNode {
                     .perimeters = 1,
                     .slabs = 64,
                     .max_batch_bytes = 256U << 10,
-                    .sweep = {.quota_bytes = 512U << 20U}}),
+                    .capture = {.quota_bytes = 512U << 20U}}),
         sequencer_(execution_.pool(), {},
                    {.seal_depth = 1,
                     .schema_id = application().schema_id(),

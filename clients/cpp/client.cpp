@@ -28,7 +28,7 @@ Client::Client(std::unique_ptr<Connection> connection) : connection_(std::move(c
 Client::Client(Client&&) noexcept = default;
 Client& Client::operator=(Client&&) noexcept = default;
 Client::~Client() {
-  if (connection_ != nullptr) connection_->say_goodbye();
+  if (connection_ != nullptr) connection_->send_goodbye();
 }
 
 ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Address& to, std::uint32_t message_type,
@@ -81,7 +81,7 @@ ClientError Client::too_large() const {
   return {ClientError::Kind::misuse,
           {},
           TrapKind::none,
-          fmt::format("the message is larger than the {} bytes the node accepts", node().max_payload_bytes)};
+          fmt::format("message exceeds the node's payload limit of {} bytes", node().max_payload_bytes)};
 }
 
 }  // namespace lockstep

@@ -25,9 +25,9 @@ Client connected(const ServedFixture& node, std::chrono::milliseconds request_ti
   return std::move(*client);
 }
 
-/// A loopback listener of which nobody accepts.
-struct DeafListener {
-  DeafListener() : descriptor(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
+/// A loopback listener that never calls accept().
+struct UnresponsiveListener {
+  UnresponsiveListener() : descriptor(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0)) {
     sockaddr_in address{};
     address.sin_family = AF_INET;
     address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
@@ -37,14 +37,14 @@ struct DeafListener {
     ::getsockname(descriptor, reinterpret_cast<sockaddr*>(&address), &size);
     port = ntohs(address.sin_port);
   }
-  ~DeafListener() { ::close(descriptor); }
+  ~UnresponsiveListener() { ::close(descriptor); }
   int descriptor;
   std::uint16_t port = 0;
 };
 
 }  // namespace
 
-TEST_CASE("a request comes back as the message it was answered with") {
+TEST_CASE("a request returns a typed reply") {
   for (const io::Backend backend : {io::Backend::epoll, io::Backend::automatic}) {
     ServedFixture node({}, backend);
     Client client = connected(node);
@@ -58,7 +58,7 @@ TEST_CASE("a request comes back as the message it was answered with") {
   }
 }
 
-TEST_CASE("a struct message and a query go the same way") {
+TEST_CASE("request() supports struct messages and queries") {
   ServedFixture node;
   Client client = connected(node);
   const auto bumped = client.request<Bump>(ref<Teller>(1), std::int64_t{-3});
@@ -69,7 +69,7 @@ TEST_CASE("a struct message and a query go the same way") {
   CHECK(asked->as<GetBalance>()->account() == 44);
 }
 
-TEST_CASE("many requests may be in flight and be collected in any order") {
+TEST_CASE("pipelined requests can be collected in any order") {
   ServedFixture node;
   Client client = connected(node);
   std::vector<std::uint64_t> numbers;
@@ -88,7 +88,7 @@ TEST_CASE("many requests may be in flight and be collected in any order") {
   CHECK(rest == 10'000);
 }
 
-TEST_CASE("what the node refuses is an error with its code, and the connection goes on") {
+TEST_CASE("a rejected request returns its error code and keeps the connection open") {
   ServedFixture node;
   Client client = connected(node);
   const auto number = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {});
@@ -97,11 +97,11 @@ TEST_CASE("what the node refuses is an error with its code, and the connection g
   REQUIRE_FALSE(rejected.has_value());
   CHECK(rejected.error().kind == Kind::rejected);
   CHECK(rejected.error().code == wire::WireError::unknown_type);
-  CHECK(rejected.error().message.find("receives") != std::string::npos);
+  CHECK(rejected.error().message.find("no handler matches") != std::string::npos);
   CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
 }
 
-TEST_CASE("a message beyond the node's limit is not sent") {
+TEST_CASE("a message over the payload limit is not sent") {
   ServedFixture node;
   Client client = connected(node);
   const std::vector<std::byte> large(client.node().max_payload_bytes + 1);
@@ -111,14 +111,14 @@ TEST_CASE("a message beyond the node's limit is not sent") {
   CHECK(client.in_flight() == 0);
 }
 
-TEST_CASE("a number that is not in flight cannot be collected") {
+TEST_CASE("collecting a request that is not in flight fails") {
   ServedFixture node;
   Client client = connected(node);
   CHECK(client.collect(99).error().kind == Kind::misuse);
   CHECK(client.collect_any().error().kind == Kind::misuse);
 }
 
-TEST_CASE("an answer that does not come in time is a timeout, and the next request is answered") {
+TEST_CASE("a request times out without affecting later requests") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
@@ -130,7 +130,7 @@ TEST_CASE("an answer that does not come in time is a timeout, and the next reque
   CHECK(patient.request<Bump>(ref<Teller>(1), std::int64_t{2}).has_value());
 }
 
-TEST_CASE("a node that stops closes its clients, and calls that find no other in time say so") {
+TEST_CASE("requests fail with Kind::closed after the node stops") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(300));
   node.stop();
@@ -145,18 +145,18 @@ TEST_CASE("a node that stops closes its clients, and calls that find no other in
   CHECK(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).error().kind == Kind::closed);
 }
 
-TEST_CASE("a request that could not be sent yet is in flight, and its number is told") {
+TEST_CASE("send() queues requests while the node is unreachable") {
   auto node = std::make_unique<ServedFixture>();
   Client client = connected(*node, std::chrono::milliseconds(100));
   node.reset();
-  std::size_t told = 0;
-  for (std::int64_t i = 0; i != 2000; ++i)  // more than is gathered before it is handed to the kernel
-    if (client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44})) ++told;
-  CHECK(told == 2000);
-  CHECK(client.in_flight() == told);
+  std::size_t queued = 0;
+  for (std::int64_t i = 0; i != 2000; ++i)  // Exceeds the automatic flush threshold.
+    if (client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44})) ++queued;
+  CHECK(queued == 2000);
+  CHECK(client.in_flight() == queued);
 }
 
-TEST_CASE("what times out stays in flight and can be collected later") {
+TEST_CASE("a timed-out request can be collected later") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
@@ -171,7 +171,7 @@ TEST_CASE("what times out stays in flight and can be collected later") {
   CHECK(reply->as<Bump>()->amount() == 7);
 }
 
-TEST_CASE("a node that has forgotten the session leaves open requests unknown, and the next go on in a new one") {
+TEST_CASE("a lost session fails pending requests as unknown and is replaced") {
   auto node = std::make_unique<ServedFixture>();
   const std::uint16_t port = node->port();
   Client client = connected(*node);
@@ -188,7 +188,7 @@ TEST_CASE("a node that has forgotten the session leaves open requests unknown, a
   CHECK(next->as<Bump>()->amount() == 3);
 }
 
-TEST_CASE("queries do not hide that a session is idle, and need none") {
+TEST_CASE("queries neither need a session nor keep one alive") {
   NodeFixture::Options options;
   options.perimeter.codec.session_expiry_ms = 100;
   ServedFixture node(options);
@@ -206,23 +206,23 @@ TEST_CASE("queries do not hide that a session is idle, and need none") {
   CHECK(client.node().session > first);
 }
 
-TEST_CASE("nobody at an address, and somebody who says nothing, are both unreachable, in time") {
+TEST_CASE("a closed port and a handshake timeout both report unreachable") {
   std::uint16_t free_port = 0;
   {
-    free_port = DeafListener().port;
+    free_port = UnresponsiveListener().port;
   }
-  const auto nobody = Client::connect({.port = free_port});
-  REQUIRE_FALSE(nobody.has_value());
-  CHECK(nobody.error().kind == Kind::unreachable);
-  CHECK(nobody.error().message.find(std::to_string(free_port)) != std::string::npos);
+  const auto closed_port = Client::connect({.port = free_port});
+  REQUIRE_FALSE(closed_port.has_value());
+  CHECK(closed_port.error().kind == Kind::unreachable);
+  CHECK(closed_port.error().message.find(std::to_string(free_port)) != std::string::npos);
 
-  const DeafListener silent;
-  const auto outstanding = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
-  REQUIRE_FALSE(outstanding.has_value());
-  CHECK(outstanding.error().kind == Kind::unreachable);
+  const UnresponsiveListener silent;
+  const auto timed_out = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
+  REQUIRE_FALSE(timed_out.has_value());
+  CHECK(timed_out.error().kind == Kind::unreachable);
 }
 
-TEST_CASE("a client of several nodes goes to the one that lets requests in, and on to another when that is gone") {
+TEST_CASE("the client finds the leader and fails over when it stops") {
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
@@ -239,13 +239,13 @@ TEST_CASE("a client of several nodes goes to the one that lets requests in, and 
   const std::uint64_t first_session = client->node().session;
   CHECK(first_session != 0);
   leader.reset();
-  // The next one has never heard of the session: these are not members of one cluster.
+  // These nodes share no state, so the next node does not know the session.
   const auto again = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1});
   CHECK((again.has_value() || again.error().kind == Kind::unknown));
   CHECK(client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}).has_value());
 }
 
-TEST_CASE("a client that only asks goes to the node that leads, and stays where it is when older state will do") {
+TEST_CASE("linearizable queries go to the leader and stale queries stay on the follower") {
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
@@ -268,7 +268,7 @@ TEST_CASE("a client that only asks goes to the node that leads, and stays where 
   CHECK(follower.connections() == 1);
 }
 
-TEST_CASE("while nobody leads, a client that only asks tries each node now and then, and is answered in the end") {
+TEST_CASE("a query retries with backoff until a leader is elected") {
   Leadership one;
   Leadership other;
   ServedFixture first({.leadership = &one});
@@ -288,7 +288,7 @@ TEST_CASE("while nobody leads, a client that only asks tries each node now and t
   CHECK(reply.has_value());
 }
 
-TEST_CASE("of several nodes, one that owes an answer and is silent is left for the next") {
+TEST_CASE("the client fails over from an unresponsive node") {
   ServedFixture hung;
   ServedFixture node;
   auto client = Client::connect({.port = hung.port(),
@@ -302,7 +302,7 @@ TEST_CASE("of several nodes, one that owes an answer and is silent is left for t
   CHECK(reply->as<GetBalance>()->account() == 44);
 }
 
-TEST_CASE("of several nodes, none is left for a pause that the program made itself") {
+TEST_CASE("a pause in the caller does not trigger failover") {
   ServedFixture node;
   ServedFixture other;
   auto client = Client::connect({.port = node.port(),
@@ -317,7 +317,7 @@ TEST_CASE("of several nodes, none is left for a pause that the program made itse
   CHECK(other.connections() == 0);
 }
 
-TEST_CASE("of two nodes that are silent, neither is waited for for ever, and one may yet answer") {
+TEST_CASE("a request times out if all nodes hang and completes when one recovers") {
   ServedFixture first;
   ServedFixture second;
   auto client = Client::connect({.port = first.port(),
@@ -338,7 +338,7 @@ TEST_CASE("of two nodes that are silent, neither is waited for for ever, and one
   CHECK(reply.has_value());
 }
 
-TEST_CASE("of several nodes, one that takes long over its hello is waited for when there is no other") {
+TEST_CASE("reconnecting tolerates a slow handshake from the leader") {
   Leadership follows;
   Leadership leads;
   leads.stamping = true;
@@ -358,10 +358,10 @@ TEST_CASE("of several nodes, one that takes long over its hello is waited for wh
   CHECK(reply->as<Bump>()->amount() == 7);
 }
 
-TEST_CASE("of several nodes, one that says nothing leaves the others their time") {
-  const DeafListener deaf;
+TEST_CASE("an unresponsive node does not consume the whole connect timeout") {
+  const UnresponsiveListener unresponsive;
   ServedFixture node;
   const auto client = Client::connect(
-      {.port = deaf.port, .others = {{.port = node.port()}}, .connect_timeout = std::chrono::milliseconds(600)});
+      {.port = unresponsive.port, .others = {{.port = node.port()}}, .connect_timeout = std::chrono::milliseconds(600)});
   CHECK(client.has_value());
 }

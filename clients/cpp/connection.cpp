@@ -16,14 +16,14 @@ using client::Frame;
 using Kind = ClientError::Kind;
 using std::chrono::steady_clock;
 
-/// Queued bytes after which send() does not wait for flush().
+/// send() flushes automatically once this many bytes are queued.
 constexpr std::size_t flush_bytes = 64 * 1024;
 
-/// A node that says it takes more is taken at less.
+/// Caps the payload limit advertised by the node.
 constexpr std::uint32_t largest_message_bytes = 64U << 20U;
 
-/// Between attempts to get a connection back: an eighth of the time it has been away, so that the pauses add little to
-/// what an election takes, and a node that is away for long is left alone.
+/// Bounds for the reconnect backoff, which is 1/8 of the outage so far. This keeps failover fast and limits retries
+/// during long outages.
 constexpr std::chrono::milliseconds shortest_pause{5};
 constexpr std::chrono::milliseconds longest_pause{250};
 
@@ -39,14 +39,14 @@ Kind kind_of(wire::WireError code) {
 
 ClientError error_of(const Frame& frame) {
   wire::ErrorBody body;
-  if (frame.payload.size() < sizeof body) return error_of(Kind::closed, "the node sent an error that is none");
+  if (frame.payload.size() < sizeof body) return error_of(Kind::closed, "node sent a malformed error frame");
   std::memcpy(&body, frame.payload.data(), sizeof body);
   const auto text = frame.payload.subspan(sizeof body);
   ClientError error = error_of(kind_of(body.code), {reinterpret_cast<const char*>(text.data()), text.size()});
   error.code = body.code;
   if (error.kind == Kind::trapped) error.trap = static_cast<TrapKind>(body.detail);
   if (error.code == wire::WireError::not_leader && body.detail != 0)
-    error.message += fmt::format("; node {} does", body.detail);
+    error.message += fmt::format("; the leader is node {}", body.detail);
   return error;
 }
 
@@ -63,41 +63,40 @@ Client::Connection::Deadline Client::Connection::request_deadline() const {
 
 ClientResult<void> Client::Connection::open() {
   if (dial_each(steady_clock::now() + options_.connect_timeout, {})) return {};
-  if (!over_) return std::unexpected(error_of(Kind::unreachable, lost_because_));
-  ClientError error = *over_;
+  if (!fatal_error_) return std::unexpected(error_of(Kind::unreachable, disconnect_reason_));
+  ClientError error = *fatal_error_;
   if (error.kind == Kind::closed) error.kind = Kind::unreachable;
   return std::unexpected(std::move(error));
 }
 
-/// One attempt with each node; the one that answers stays in use. One that took the connection has, up to `hello_by`,
-/// more than its share of the time for its hello: it may lead, and resuming a session waits for disks as a request
-/// does.
-bool Client::Connection::dial_each(Deadline deadline, Deadline hello_by) {
-  for (std::size_t tries = 0; tries < nodes_.size() && !over_; ++tries) {
-    // One that does not answer leaves the others their share of the time.
+/// Tries each node once and keeps the first working connection. The handshake may exceed a node's share of the timeout,
+/// up to `handshake_deadline`, because resuming a session requires a commit.
+bool Client::Connection::dial_each(Deadline deadline, Deadline handshake_deadline) {
+  for (std::size_t tries = 0; tries < nodes_.size() && !fatal_error_; ++tries) {
+    // Split the remaining time evenly among the untried nodes.
     const auto now = steady_clock::now();
     const Deadline share = now + (deadline - now) / static_cast<int>(nodes_.size() - tries);
-    if (dial(share, std::max(share, std::min(hello_by, now + options_.silence_timeout)))) return true;
-    at_ = (at_ + 1) % nodes_.size();
+    if (dial(share, std::max(share, std::min(handshake_deadline, now + options_.silence_timeout)))) return true;
+    node_index_ = (node_index_ + 1) % nodes_.size();
   }
   return false;
 }
 
-/// Connects, says hello, and queues what is unanswered; one attempt. False: lost_because_ or over_ says why.
-bool Client::Connection::dial(Deadline deadline, Deadline hello_by) {
-  const NodeAddress& node = nodes_[at_];
+/// Connects, performs the handshake and requeues pending requests. On failure, sets disconnect_reason_ or fatal_error_.
+bool Client::Connection::dial(Deadline deadline, Deadline handshake_deadline) {
+  const NodeAddress& node = nodes_[node_index_];
   auto socket = client::ClientSocket::connect(node.host, node.port, deadline);
   if (!socket) {
-    lost_because_ = std::move(socket.error());
+    disconnect_reason_ = std::move(socket.error());
     return false;
   }
   socket_.emplace(std::move(*socket));
   reader_ = client::FrameReader();
   output_.clear();
   written_ = 0;
-  if (!send_handshake(hello_by)) {
-    if (socket_) lose_socket("no answer in time");
-    lost_because_ = fmt::format("saying hello to {}:{}: {}", node.host, node.port, lost_because_);
+  if (!send_handshake(handshake_deadline)) {
+    if (socket_) disconnect("timed out");
+    disconnect_reason_ = fmt::format("handshake with {}:{} failed: {}", node.host, node.port, disconnect_reason_);
     return false;
   }
   if (!builder_) builder_.emplace(std::min(node_.max_payload_bytes, largest_message_bytes));
@@ -120,14 +119,14 @@ bool Client::Connection::send_handshake(Deadline deadline) {
   while (!handshake_done_) {
     const bool wrote = write_some();
     const bool read = read_some();
-    if (over_ || !socket_) return false;
+    if (fatal_error_ || !socket_) return false;
     if (!handshake_done_ && !wrote && !read && !socket_->wait(written_ != output_.size(), deadline)) return false;
   }
   session_ = node_.session;
   return true;
 }
 
-/// A halted node gives none, and says so of the request itself.
+/// Requests a session. A halted node grants none and reports the error in its reply to the request.
 ClientResult<void> Client::Connection::open_session(Deadline deadline) {
   needs_session_ = true;
   while (!socket_ || !asked_for_session_) {
@@ -136,32 +135,32 @@ ClientResult<void> Client::Connection::open_session(Deadline deadline) {
       continue;
     }
     silent_since_ = steady_clock::now();
-    if (send_handshake(patience(deadline))) continue;
-    if (over_) return std::unexpected(*over_);
-    if (socket_) leave_silent_node();
+    if (send_handshake(silence_deadline(deadline))) continue;
+    if (fatal_error_) return std::unexpected(*fatal_error_);
+    if (socket_) fail_over();
   }
   return {};
 }
 
-/// Until when the node may be silent.
-Client::Connection::Deadline Client::Connection::patience(Deadline deadline) const {
+/// Returns the time at which to stop waiting for the current node.
+Client::Connection::Deadline Client::Connection::silence_deadline(Deadline deadline) const {
   return nodes_.size() == 1 ? deadline : std::min(deadline, silent_since_ + options_.silence_timeout);
 }
 
-void Client::Connection::leave_silent_node() {
-  lose_socket(fmt::format("{}:{} owes an answer and is silent", nodes_[at_].host, nodes_[at_].port));
-  at_ = (at_ + 1) % nodes_.size();
+void Client::Connection::fail_over() {
+  disconnect(fmt::format("timed out waiting for a reply from {}:{}", nodes_[node_index_].host, nodes_[node_index_].port));
+  node_index_ = (node_index_ + 1) % nodes_.size();
 }
 
 ClientResult<void> Client::Connection::reconnect(Deadline deadline) {
-  const auto began = turned_away_ == 0 ? steady_clock::now() : turned_away_since_;
-  // When all have turned it away, nobody leads yet.
-  bool waits = turned_away_ != 0 && turned_away_ % nodes_.size() == 0;
+  const auto began = redirects_ == 0 ? steady_clock::now() : first_redirect_at_;
+  // If every node replied not_leader, back off before the next round.
+  bool waits = redirects_ != 0 && redirects_ % nodes_.size() == 0;
   while (true) {
     if (!std::exchange(waits, false) &&
         dial_each(std::min(deadline, steady_clock::now() + options_.connect_timeout), deadline))
       return {};
-    if (over_) return std::unexpected(*over_);
+    if (fatal_error_) return std::unexpected(*fatal_error_);
     const auto now = steady_clock::now();
     const auto pause = std::clamp<steady_clock::duration>((now - began) / 8, shortest_pause, longest_pause);
     if (now + pause >= deadline) break;
@@ -169,45 +168,46 @@ ClientResult<void> Client::Connection::reconnect(Deadline deadline) {
   }
   const bool has_requests = outstanding_.distance(last_request_ + 1) != 0;
   return std::unexpected(error_of(
-      Kind::closed, lost_because_ + (has_requests ? "; whether what is unanswered ran is not known yet" : "")));
+      Kind::closed, disconnect_reason_ + (has_requests ? "; pending requests may or may not have executed" : "")));
 }
 
 ClientResult<std::uint64_t> Client::Connection::queue(wire::FrameHeader header, std::span<const std::byte> payload) {
-  if (over_) return std::unexpected(*over_);
+  if (fatal_error_) return std::unexpected(*fatal_error_);
   const Deadline deadline = request_deadline();
   renew_idle_session();
   header.request = last_request_ + 1;
   if (header.kind == wire::FrameKind::request) {
-    last_asked_ = steady_clock::now();
+    last_request_at_ = steady_clock::now();
     if (session_ == 0)
       if (auto open = open_session(deadline); !open) return std::unexpected(open.error());
     if (auto open = wait_for_window(deadline); !open) return std::unexpected(open.error());
     header.ack_distance = static_cast<std::uint16_t>(outstanding_.distance(header.request));
   }
   ++last_request_;
-  if (outstanding_.empty()) owes_ = false;
+  if (outstanding_.empty()) awaiting_reply_ = false;
   outstanding_.add(header, payload);
   if (socket_) client::append_frame(output_, header, payload);
-  // It is in flight whatever becomes of this: an error here would have the caller ask again, under another number.
+  // The request is already pending. Reporting a flush error would make the caller retry under a new number and execute
+  // it twice.
   if (socket_ && output_.size() - written_ >= flush_bytes) std::ignore = flush();
   return header.request;
 }
 
-/// The node takes no request that lies a whole window above one that is unanswered.
+/// Waits until the next request number is within reply_window of the oldest pending request.
 ClientResult<void> Client::Connection::wait_for_window(Deadline deadline) {
   const std::uint64_t window = std::max(node_.reply_window, 1U);
   while (outstanding_.distance(last_request_ + 1) >= window)
-    if (auto turned = turn(true, deadline); !turned) return turned;
+    if (auto polled = poll_io(true, deadline); !polled) return polled;
   return {};
 }
 
-/// A session that was silent for long may be closed by the time the next request gets there, and then nobody could
-/// tell whether that ran; so with nothing unanswered it is given up in time.
+/// Closes an idle session before it expires. Otherwise the next request could race with the expiry and have an unknown
+/// outcome.
 void Client::Connection::renew_idle_session() {
   if (!socket_ || !outstanding_.empty() || session_ == 0) return;
-  if (steady_clock::now() - last_asked_ < std::chrono::milliseconds(node_.session_expiry_ms / 2)) return;
-  say_goodbye();
-  lose_socket("the session was idle");
+  if (steady_clock::now() - last_request_at_ < std::chrono::milliseconds(node_.session_expiry_ms / 2)) return;
+  send_goodbye();
+  disconnect("the session was idle");
   session_ = 0;
   needs_session_ = false;
 }
@@ -215,24 +215,24 @@ void Client::Connection::renew_idle_session() {
 ClientResult<void> Client::Connection::flush() {
   const Deadline deadline = request_deadline();
   while (!socket_ || written_ != output_.size())
-    if (auto turned = turn(false, deadline); !turned) return turned;
+    if (auto polled = poll_io(false, deadline); !polled) return polled;
   return {};
 }
 
-/// Writes and reads what can be, waiting first where nothing can. Reading while there is something to write keeps a
-/// node that waits for its answers to be read from waiting for ever.
-ClientResult<void> Client::Connection::turn(bool wait, Deadline deadline) {
-  if (over_) return std::unexpected(*over_);
+/// Performs one round of I/O, waiting if the socket is not ready. Always reads as well as writes, to avoid deadlock
+/// under backpressure.
+ClientResult<void> Client::Connection::poll_io(bool wait, Deadline deadline) {
+  if (fatal_error_) return std::unexpected(*fatal_error_);
   if (!socket_) return reconnect(deadline);
   const bool wrote = write_some();
   const bool read = read_some();
-  if (over_) return std::unexpected(*over_);
+  if (fatal_error_) return std::unexpected(*fatal_error_);
   if (wrote || read || !socket_) return {};
   if (!wait && written_ == output_.size()) return {};
-  if (socket_->wait(written_ != output_.size(), patience(deadline))) return {};
+  if (socket_->wait(written_ != output_.size(), silence_deadline(deadline))) return {};
   if (steady_clock::now() >= deadline)
-    return std::unexpected(error_of(Kind::timeout, "the node did not answer in time; whether it ran is not known yet"));
-  leave_silent_node();
+    return std::unexpected(error_of(Kind::timeout, "request timed out; it may or may not have executed"));
+  fail_over();
   return {};
 }
 
@@ -240,10 +240,10 @@ bool Client::Connection::write_some() {
   if (!socket_ || written_ == output_.size()) return false;
   const auto wrote = socket_->write(std::as_bytes(std::span(output_)).subspan(written_));
   if (!wrote) {
-    lose_socket(wrote.error());
+    disconnect(wrote.error());
     return false;
   }
-  if (*wrote != 0 && !std::exchange(owes_, true)) silent_since_ = steady_clock::now();
+  if (*wrote != 0 && !std::exchange(awaiting_reply_, true)) silent_since_ = steady_clock::now();
   written_ += *wrote;
   if (written_ == output_.size()) {
     output_.clear();
@@ -256,12 +256,12 @@ bool Client::Connection::read_some() {
   if (!socket_) return false;
   const auto got = socket_->read(reader_.space());
   if (!got) {
-    lose_socket(got.error());
+    disconnect(got.error());
     return false;
   }
   if (*got != 0) silent_since_ = steady_clock::now();
   reader_.added(*got);
-  while (socket_ && !over_) {
+  while (socket_ && !fatal_error_) {
     const auto frame = reader_.next();
     if (!frame) break;
     take(*frame);
@@ -271,14 +271,14 @@ bool Client::Connection::read_some() {
 
 void Client::Connection::take(const Frame& frame) {
   const std::uint64_t request = frame.header.request;
-  if (request != 0) turned_away_ = 0;
+  if (request != 0) redirects_ = 0;
   switch (frame.header.kind) {
     case wire::FrameKind::hello_ok:
       if (!handshake_done_ && frame.payload.size() >= sizeof node_) {
         std::memcpy(&node_, frame.payload.data(), sizeof node_);
         handshake_done_ = node_.magic == wire::protocol_magic;
       }
-      if (!handshake_done_) end(error_of(Kind::unreachable, "what answers there is not a lockstep node"));
+      if (!handshake_done_) end(error_of(Kind::unreachable, "server is not a lockstep node"));
       return;
     case wire::FrameKind::reply:
       if (outstanding_.erase(request))
@@ -287,13 +287,13 @@ void Client::Connection::take(const Frame& frame) {
     case wire::FrameKind::error:
       return take_error(frame);
     case wire::FrameKind::goodbye:
-      return lose_socket("the node is stopping");
+      return disconnect("the node is stopping");
     case wire::FrameKind::hello:
     case wire::FrameKind::request:
     case wire::FrameKind::query:
       break;
   }
-  end(error_of(Kind::closed, "the node sent what is not of the protocol"));
+  end(error_of(Kind::closed, "node sent an unexpected frame kind"));
 }
 
 void Client::Connection::take_error(const Frame& frame) {
@@ -302,44 +302,44 @@ void Client::Connection::take_error(const Frame& frame) {
   if (request != 0) {
     if (outstanding_.erase(request)) arrived_.emplace(request, std::unexpected(std::move(error)));
   } else if (error.code == wire::WireError::no_session) {
-    lose_session();
-    lose_socket(std::move(error.message));
+    expire_session();
+    disconnect(std::move(error.message));
   } else if (error.code == wire::WireError::not_leader) {
-    if (handshake_done_) turn_to_next();
-    lose_socket(std::move(error.message));
+    if (handshake_done_) redirect_to_next();
+    disconnect(std::move(error.message));
   } else if (error.code == wire::WireError::overload || error.code == wire::WireError::stopping) {
-    lose_socket(std::move(error.message));
+    disconnect(std::move(error.message));
   } else {
     end(std::move(error));
   }
 }
 
-/// A node that does not lead greets whoever has no session, and turns him away when he asks.
-void Client::Connection::turn_to_next() {
-  if (turned_away_++ == 0) turned_away_since_ = steady_clock::now();
-  at_ = (at_ + 1) % nodes_.size();
+/// Selects the next node after a not_leader error. Followers accept a handshake without a session, so this error can
+/// arrive later.
+void Client::Connection::redirect_to_next() {
+  if (redirects_++ == 0) first_redirect_at_ = steady_clock::now();
+  node_index_ = (node_index_ + 1) % nodes_.size();
 }
 
-void Client::Connection::lose_socket(std::string reason) {
+void Client::Connection::disconnect(std::string reason) {
   socket_.reset();
-  lost_because_ = std::move(reason);
+  disconnect_reason_ = std::move(reason);
 }
 
-/// The node has forgotten the session. What was unanswered may have run, or may not, and must not be sent in another.
-void Client::Connection::lose_session() {
+/// Fails pending requests after session expiry. They may have executed, so they must not be resent in a new session.
+void Client::Connection::expire_session() {
   session_ = 0;
   for (const std::uint64_t request : outstanding_.take_requests())
     arrived_.emplace(request, std::unexpected(error_of(Kind::unknown,
-                                                       "the session expired before this was answered; whether it ran "
-                                                       "cannot be told any more")));
+                                                       "session expired before the reply arrived; the request may or may not have executed")));
 }
 
-/// The first reason stays: what follows is its consequence.
+/// Records the first fatal error.
 void Client::Connection::end(ClientError error) {
-  if (!over_) over_ = std::move(error);
+  if (!fatal_error_) fatal_error_ = std::move(error);
 }
 
-ClientResult<Reply> Client::Connection::hand_out(std::uint64_t request) {
+ClientResult<Reply> Client::Connection::take_result(std::uint64_t request) {
   auto node_handle = arrived_.extract(request);
   return std::move(node_handle.mapped());
 }
@@ -349,9 +349,9 @@ ClientResult<Reply> Client::Connection::collect(std::uint64_t request) {
   while (!arrived_.contains(request)) {
     if (!outstanding_.contains(request))
       return std::unexpected(error_of(Kind::misuse, fmt::format("request {} is not in flight", request)));
-    if (const auto turned = turn(true, deadline); !turned) return std::unexpected(turned.error());
+    if (const auto polled = poll_io(true, deadline); !polled) return std::unexpected(polled.error());
   }
-  return hand_out(request);
+  return take_result(request);
 }
 
 ClientResult<Reply> Client::Connection::collect_any(std::uint64_t* failed) {
@@ -359,9 +359,9 @@ ClientResult<Reply> Client::Connection::collect_any(std::uint64_t* failed) {
   if (in_flight() == 0) return std::unexpected(error_of(Kind::misuse, "no request is in flight"));
   const Deadline deadline = request_deadline();
   while (arrived_.empty())
-    if (const auto turned = turn(true, deadline); !turned) return std::unexpected(turned.error());
+    if (const auto polled = poll_io(true, deadline); !polled) return std::unexpected(polled.error());
   const std::uint64_t request = arrived_.begin()->first;
-  ClientResult<Reply> response = hand_out(request);
+  ClientResult<Reply> response = take_result(request);
   if (!response && failed != nullptr) *failed = request;
   return response;
 }
@@ -371,8 +371,8 @@ void Client::Connection::abandon(std::uint64_t request) {
   arrived_.erase(request);
 }
 
-void Client::Connection::say_goodbye() {
-  if (over_ || !socket_ || !handshake_done_) return;
+void Client::Connection::send_goodbye() {
+  if (fatal_error_ || !socket_ || !handshake_done_) return;
   wire::FrameHeader header;
   header.kind = wire::FrameKind::goodbye;
   client::append_frame(output_, header, {});

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// FrameReader: cuts a node's stream of bytes into frames. The payload is where it arrived, so it may lie on any
-/// address; it is valid until the next call. One thread.
+/// Splits a byte stream into frames. Payloads point into the buffer, may be unaligned, and are valid until the next
+/// call. Not thread-safe.
 
 #include <cstddef>
 #include <cstring>
@@ -21,15 +21,15 @@ struct Frame {
 
 class FrameReader {
  public:
-  /// A place for more bytes, at least one; followed by added().
+  /// Returns a non-empty buffer to read into. Call added() afterwards.
   [[nodiscard]] std::span<std::byte> space() {
     if (begin_ == end_) begin_ = end_ = 0;
-    if (capacity_ - end_ < least_space) make_space();
+    if (capacity_ - end_ < min_space) make_space();
     return {buffer_.get() + end_, capacity_ - end_};
   }
   void added(std::size_t bytes) { end_ += bytes; }
 
-  /// The next whole frame, if there is one.
+  /// Returns the next complete frame, if any.
   [[nodiscard]] std::optional<Frame> next() {
     Frame frame;
     if (end_ - begin_ < sizeof frame.header) return std::nullopt;
@@ -42,12 +42,12 @@ class FrameReader {
   }
 
  private:
-  static constexpr std::size_t least_space = 16 * 1024;
+  static constexpr std::size_t min_space = 16 * 1024;
 
   void make_space() {
     const std::size_t kept = end_ - begin_;
-    if (kept + least_space > capacity_ / 2) {
-      const std::size_t capacity = (kept + least_space) * 2;
+    if (kept + min_space > capacity_ / 2) {
+      const std::size_t capacity = (kept + min_space) * 2;
       auto larger = std::make_unique_for_overwrite<std::byte[]>(capacity);
       if (kept != 0) std::memcpy(larger.get(), buffer_.get() + begin_, kept);
       buffer_ = std::move(larger);

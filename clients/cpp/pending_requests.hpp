@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Unanswered: the frames that a client sent and has no answer to yet, by number: what it sends again over its next
-/// connection, and how far back it still wants to be answered. One thread.
+/// Keeps requests and queries until their replies arrive, so that they can be resent after a reconnect. Not
+/// thread-safe.
 
 #include <algorithm>
 #include <cstddef>
@@ -17,7 +17,7 @@
 
 namespace lockstep::client {
 
-/// Writes a frame behind what is in `output`.
+/// Appends an encoded frame to `output`.
 inline void append_frame(std::string& output, const wire::FrameHeader& frame, std::span<const std::byte> payload) {
   wire::FrameHeader header = frame;
   header.length = static_cast<std::uint32_t>(payload.size());
@@ -32,7 +32,7 @@ class PendingRequests {
                          Frame{header, {reinterpret_cast<const char*>(payload.data()), payload.size()}});
     if (header.kind == wire::FrameKind::request) requests_.insert(requests_.end(), header.request);
   }
-  /// Whether it was there.
+  /// Returns true if `number` was pending.
   bool erase(std::uint64_t number) {
     requests_.erase(number);
     return frames_.erase(number) != 0;
@@ -41,12 +41,12 @@ class PendingRequests {
   [[nodiscard]] bool empty() const { return frames_.empty(); }
   [[nodiscard]] std::size_t size() const { return frames_.size(); }
 
-  /// How far below `number`, which is not answered itself, the least request lies that is not.
+  /// Returns `number` minus the oldest pending request number, or 0 if there is no older request.
   [[nodiscard]] std::uint64_t distance(std::uint64_t number) const {
     return requests_.empty() ? 0 : number - std::min(number, *requests_.begin());
   }
 
-  /// All of it once more, in the order of the numbers.
+  /// Appends all pending frames to `output` in request order.
   void append_to(std::string& output) const {
     for (const auto& [number, frame] : frames_) {
       wire::FrameHeader header = frame.header;
@@ -55,7 +55,7 @@ class PendingRequests {
     }
   }
 
-  /// Takes out all requests, though not queries; their numbers.
+  /// Removes all requests and returns their numbers. Queries stay pending.
   std::vector<std::uint64_t> take_requests() {
     std::vector<std::uint64_t> taken(requests_.begin(), requests_.end());
     for (const std::uint64_t number : taken) frames_.erase(number);

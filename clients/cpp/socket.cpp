@@ -22,7 +22,7 @@ std::string errno_text(int error) {
   return std::generic_category().message(error);
 }
 
-/// Waits for poll(2) events; 0 at the deadline.
+/// Waits for poll(2) events. Returns 0 on timeout.
 int wait_events(int descriptor, short events, Deadline deadline) {
   for (;;) {
     const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - std::chrono::steady_clock::now()).count();
@@ -34,7 +34,7 @@ int wait_events(int descriptor, short events, Deadline deadline) {
   }
 }
 
-/// 0, or why the connection did not come about.
+/// Returns 0 on success, or an errno value.
 int finish_connect(int descriptor, const addrinfo& address, Deadline deadline) {
   if (::connect(descriptor, address.ai_addr, address.ai_addrlen) == 0) return 0;
   if (errno != EINPROGRESS && errno != EINTR) return errno;
@@ -58,7 +58,7 @@ std::expected<ClientSocket, std::string> ClientSocket::connect(const std::string
   hints.ai_flags = AI_NUMERICSERV;
   addrinfo* found = nullptr;
   if (const int failed = ::getaddrinfo(host.c_str(), std::to_string(port).c_str(), &hints, &found); failed != 0)
-    return std::unexpected(fmt::format("resolving {}: {}", host, ::gai_strerror(failed)));
+    return std::unexpected(fmt::format("cannot resolve {}: {}", host, ::gai_strerror(failed)));
   const std::unique_ptr<addrinfo, decltype(&::freeaddrinfo)> addresses(found, &::freeaddrinfo);
 
   int error = 0;
@@ -74,7 +74,7 @@ std::expected<ClientSocket, std::string> ClientSocket::connect(const std::string
     ::setsockopt(socket.descriptor_, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     return socket;
   }
-  return std::unexpected(fmt::format("connecting to {}:{}: {}", host, port, errno_text(error)));
+  return std::unexpected(fmt::format("cannot connect to {}:{}: {}", host, port, errno_text(error)));
 }
 
 ClientSocket::ClientSocket(ClientSocket&& other) noexcept : descriptor_(std::exchange(other.descriptor_, -1)) {}
@@ -92,7 +92,7 @@ std::expected<std::size_t, std::string> ClientSocket::write(std::span<const std:
   const ssize_t written = ::send(descriptor_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
   if (written >= 0) return static_cast<std::size_t>(written);
   if (would_block(errno)) return std::size_t{0};
-  return std::unexpected("sending to the node: " + errno_text(errno));
+  return std::unexpected("cannot send to the node: " + errno_text(errno));
 }
 
 std::expected<std::size_t, std::string> ClientSocket::read(std::span<std::byte> into) {
@@ -100,7 +100,7 @@ std::expected<std::size_t, std::string> ClientSocket::read(std::span<std::byte> 
   if (got > 0) return static_cast<std::size_t>(got);
   if (got == 0) return std::unexpected(std::string("the node closed the connection"));
   if (would_block(errno)) return std::size_t{0};
-  return std::unexpected("receiving from the node: " + errno_text(errno));
+  return std::unexpected("cannot receive from the node: " + errno_text(errno));
 }
 
 bool ClientSocket::wait(bool for_write, Deadline deadline) {

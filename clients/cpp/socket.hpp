@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ClientSocket: one TCP connection of a client, non-blocking, with waits that end at a deadline. Errors say what was
-/// tried on which address. One thread.
+/// A non-blocking TCP client socket with deadline-based waits. Not thread-safe.
 
 #include <chrono>
 #include <cstddef>
@@ -17,19 +16,19 @@ using Deadline = std::chrono::steady_clock::time_point;
 
 class ClientSocket {
  public:
-  /// Resolves and connects, trying each address of the host in turn; the error is a sentence.
+  /// Resolves `host` and tries each of its addresses in order.
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
   ClientSocket(ClientSocket&& other) noexcept;
   ClientSocket& operator=(ClientSocket&& other) noexcept;
   ~ClientSocket();
 
-  /// Bytes written or read; 0 when it would block. Errors: the connection is over, by its peer ("the node closed the
-  /// connection") or for a reason that is named.
+  /// Both return the bytes transferred, or 0 if the call would block. After an error, including EOF, the socket is
+  /// unusable.
   [[nodiscard]] std::expected<std::size_t, std::string> write(std::span<const std::byte> bytes);
   [[nodiscard]] std::expected<std::size_t, std::string> read(std::span<std::byte> into);
 
-  /// Until it can be read (or written, if asked); false at the deadline.
+  /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);
 
   [[nodiscard]] int descriptor() const { return descriptor_; }

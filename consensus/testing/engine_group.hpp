@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EngineGroup: several Raft engines of a scripted test. Messages arrive at once and in order, unless their link is cut
-/// or a filter takes them; disks are done at once, unless one is held, which loses everything in a crash. Time passes
-/// when the test says so, and only those stand for election whom it names, or all.
+/// A group of Raft engines for scripted tests. Messages arrive instantly and in order unless dropped. Writes are
+/// instantly durable unless hold_disk() is set. The test controls time and elections.
 
 #include <algorithm>
 #include <cstdint>
@@ -33,7 +32,7 @@ class EngineGroup {
     node.applied = 0;
     node.log.clear();
     REQUIRE(node.engine->start(now_ms_, node.disk, node.update));
-    carry_out(id);
+    process_update(id);
     deliver();
   }
 
@@ -43,14 +42,14 @@ class EngineGroup {
     return std::ranges::any_of(nodes_, [&](const auto& node) { return leads(node.first); });
   }
 
-  /// Messages between these two are lost.
+  /// Drops messages between two nodes in both directions.
   void cut(NodeId one, NodeId other) { cut_.insert({one, other}), cut_.insert({other, one}); }
-  void mend(NodeId one, NodeId other) { cut_.erase({one, other}), cut_.erase({other, one}); }
-  /// What `lost` says yes to is lost too.
+  void heal(NodeId one, NodeId other) { cut_.erase({one, other}), cut_.erase({other, one}); }
+  /// Drops messages for which `lost` returns true.
   void lose(std::function<bool(NodeId from, const Message&)> lost) { lost_ = std::move(lost); }
   void hold_disk(NodeId id, bool held) { nodes_.at(id).held = held; }
-  /// Requests take at most this many entries to `id`, as they do where it has no room for more.
-  void shorten(NodeId id, std::size_t most) { nodes_.at(id).room = most; }
+  /// Limits the entries per AppendRequest delivered to `id`, to simulate backpressure.
+  void shorten(NodeId id, std::size_t limit) { nodes_.at(id).max_entries = limit; }
 
   Result<Index> submit(NodeId id, std::uint64_t batch) {
     Descriptor descriptor;
@@ -62,18 +61,18 @@ class EngineGroup {
   }
   Result<void> transfer(NodeId id, NodeId to) {
     const auto done = (*this)[id].transfer(now_ms_, to, nodes_.at(id).update);
-    carry_out(id);
+    process_update(id);
     deliver();
     return done;
   }
 
-  /// Lets `id` stand until it leads, at most some times; the others only answer.
-  void elect(NodeId id) { REQUIRE(stand(id)); }
-  bool stand(NodeId id) {
+  /// Fires only the election timer of `id` until it wins, up to eight times.
+  void elect(NodeId id) { REQUIRE(campaign(id)); }
+  bool campaign(NodeId id) {
     for (int i = 0; i < 8 && !leads(id); ++i) timeout(id);
     return leads(id);
   }
-  /// All timers run.
+  /// Advances time and fires the timers of all nodes.
   void pass(std::uint64_t ms) {
     const std::uint64_t end_ms = now_ms_ + ms;
     for (;;) {
@@ -85,9 +84,9 @@ class EngineGroup {
     now_ms_ = end_ms;
   }
 
-  /// Two nodes have applied different entries at one index.
+  /// Returns true if two nodes applied different entries at the same index.
   [[nodiscard]] bool diverged() const { return diverged_; }
-  /// Two nodes have led in one term.
+  /// Returns true if any term had two leaders.
   [[nodiscard]] bool has_two_leaders() const { return two_leaders_; }
 
  private:
@@ -98,11 +97,11 @@ class EngineGroup {
     std::vector<Entry> log;
     Index applied = 0;
     bool held = false;
-    std::size_t room = SIZE_MAX;
+    std::size_t max_entries = SIZE_MAX;
   };
 
   Result<Index> run(NodeId id, Result<Index> done) {
-    carry_out(id);
+    process_update(id);
     deliver();
     return done;
   }
@@ -110,11 +109,11 @@ class EngineGroup {
   void timeout(NodeId id) {
     now_ms_ = std::max(now_ms_, (*this)[id].status().deadline_ms);
     REQUIRE((*this)[id].timeout(now_ms_, nodes_.at(id).update));
-    carry_out(id);
+    process_update(id);
     deliver();
   }
 
-  void carry_out(NodeId id) {
+  void process_update(NodeId id) {
     Node& node = nodes_.at(id);
     if (node.log.empty()) node.log = node.disk.entries;
     const Status& status = node.engine->status();
@@ -135,7 +134,7 @@ class EngineGroup {
     for (const Message& message : update.messages) wire_.push_back({id, message});
     if (durable != 0) {
       REQUIRE(node.engine->persisted(now_ms_, durable, node.update));
-      carry_out(id);
+      process_update(id);
     }
     apply(id);
   }
@@ -149,7 +148,7 @@ class EngineGroup {
       diverged_ = diverged_ || known->second != entry;
     }
     REQUIRE(node.engine->applied(now_ms_, node.applied, node.update));
-    carry_out(id);
+    process_update(id);
   }
 
   void deliver() {
@@ -160,9 +159,9 @@ class EngineGroup {
       if (!nodes_.contains(to) || cut_.contains({from, to}) || (lost_ && lost_(from, message))) continue;
       message.peer = from;
       if (auto* const request = std::get_if<AppendRequest>(&message.body))
-        request->entries.resize(std::min(request->entries.size(), nodes_.at(to).room));
+        request->entries.resize(std::min(request->entries.size(), nodes_.at(to).max_entries));
       REQUIRE(nodes_.at(to).engine->receive(now_ms_, std::move(message), nodes_.at(to).update));
-      carry_out(to);
+      process_update(to);
     }
   }
 

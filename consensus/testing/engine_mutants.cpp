@@ -22,7 +22,7 @@ class StoresNoVote final : public ForwardingEngine {
   void after(std::uint64_t /*now_ms*/, Update& update) override { update.vote.reset(); }
 };
 
-/// A vote's reply leaves, and the vote is stored when there is something else to do.
+/// Sends the vote reply immediately but stores the vote only in the next call.
 class RepliesBeforeVoteIsStored final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void after(std::uint64_t /*now_ms*/, Update& update) override { std::swap(update.vote, late_); }
@@ -52,7 +52,7 @@ class AcknowledgesBeforeDurable final : public ForwardingEngine {
   }
 };
 
-/// Of a request without entries, a success says how far the own log goes, not how far it was compared.
+/// Acknowledges its whole durable log instead of the prefix that matches the leader.
 class AcknowledgesWhatWasNotCompared final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void after(std::uint64_t /*now_ms*/, Update& update) override {
@@ -62,29 +62,29 @@ class AcknowledgesWhatWasNotCompared final : public ForwardingEngine {
   }
 };
 
-/// The engine behind it is not told of what only the lie made committed.
-class LiesOfCommits : public ForwardingEngine {
+/// Base for mutants that inflate the commit index. Hides the extra applied entries from the inner engine.
+class InflatesCommitIndex : public ForwardingEngine {
  protected:
   using ForwardingEngine::ForwardingEngine;
   void before_applied(Index& index) override { index = std::min(index, inner().status().commit_index); }
 };
 
-class CommitsByOwnDisk final : public LiesOfCommits {
-  using LiesOfCommits::LiesOfCommits;
+class CommitsByOwnDisk final : public InflatesCommitIndex {
+  using InflatesCommitIndex::InflatesCommitIndex;
   void adjust(Status& status) override {
     if (status.role == Role::leader) status.commit_index = std::max(status.commit_index, status.durable_index);
   }
 };
 
-class CommitsBeforeAnyDisk final : public LiesOfCommits {
-  using LiesOfCommits::LiesOfCommits;
+class CommitsBeforeAnyDisk final : public InflatesCommitIndex {
+  using InflatesCommitIndex::InflatesCommitIndex;
   void adjust(Status& status) override {
     if (status.role == Role::leader) status.commit_index = std::max(status.commit_index, status.last_index);
   }
 };
 
-class FollowerCommitsWhatItIsSent final : public LiesOfCommits {
-  using LiesOfCommits::LiesOfCommits;
+class FollowerCommitsWhatItIsSent final : public InflatesCommitIndex {
+  using InflatesCommitIndex::InflatesCommitIndex;
   void adjust(Status& status) override {
     if (status.role == Role::follower && status.leader != 0) sent_ = std::max(sent_, status.last_index);
     status.commit_index = std::max(status.commit_index, sent_);
@@ -92,22 +92,22 @@ class FollowerCommitsWhatItIsSent final : public LiesOfCommits {
   Index sent_ = 0;
 };
 
-/// The leader's commit index holds for the own log, compared or not.
-class CommitsWhatWasNotCompared final : public LiesOfCommits {
-  using LiesOfCommits::LiesOfCommits;
+/// Adopts the leader's commit index without checking that the logs match.
+class CommitsWhatWasNotCompared final : public InflatesCommitIndex {
+  using InflatesCommitIndex::InflatesCommitIndex;
   void before_receive(Message& message) override {
     if (const auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
-      told_ = std::max(told_, request->commit_index);
+      leader_commit_ = std::max(leader_commit_, request->commit_index);
   }
   void adjust(Status& status) override {
-    status.commit_index = std::max(status.commit_index, std::min(told_, status.last_index));
+    status.commit_index = std::max(status.commit_index, std::min(leader_commit_, status.last_index));
   }
-  Index told_ = 0;
+  Index leader_commit_ = 0;
 };
 
-/// An entry is committed where a majority has it, of whatever term it is.
-class CommitsOldTermsByCounting final : public LiesOfCommits {
-  using LiesOfCommits::LiesOfCommits;
+/// Commits any entry stored on a quorum, regardless of its term.
+class CommitsOldTermsByCounting final : public InflatesCommitIndex {
+  using InflatesCommitIndex::InflatesCommitIndex;
   void before_receive(Message& message) override {
     if (const auto* const reply = std::get_if<AppendReply>(&message.body);
         reply != nullptr && reply->rejected_index == 0 && reply->term == inner().status().term)
@@ -127,7 +127,7 @@ class CommitsOldTermsByCounting final : public LiesOfCommits {
   Term term_ = 0;
 };
 
-/// Commits when a majority has all of the log, and nothing before: never, while there is always something new.
+/// Commits only when a quorum has the entire log, so it stalls under continuous load.
 class CommitsAllOrNothing final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void adjust(Status& status) override {
@@ -137,7 +137,7 @@ class CommitsAllOrNothing final : public ForwardingEngine {
   Index committed_ = 0;
 };
 
-/// Leads in earnest before an entry of its own term is applied.
+/// Accepts requests before applying an entry of its own term.
 class SettledTooEarly final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void adjust(Status& status) override { status.settled = status.role == Role::leader; }
@@ -162,26 +162,26 @@ std::span<const EngineMutant> engine_mutants() {
   static const std::vector<EngineMutant> all{
       {"forgets its vote at a restart", wrap<ForgetsVoteAtStart>},
       {"stores no vote", wrap<StoresNoVote>},
-      {"lets a vote's reply leave before the vote is stored", wrap<RepliesBeforeVoteIsStored>},
-      {"takes a refusal for a vote", wrap<CountsRejectionsAsVotes>},
-      {"votes for a log that lacks what it has", wrap<VotesForOlderLogs>},
-      {"acknowledges before its disk has it", wrap<AcknowledgesBeforeDurable>},
-      {"acknowledges what it has not compared", wrap<AcknowledgesWhatWasNotCompared>},
-      {"commits by its own disk alone", wrap<CommitsByOwnDisk>},
-      {"commits before any disk has it", wrap<CommitsBeforeAnyDisk>},
-      {"commits what it is sent, as a follower", wrap<FollowerCommitsWhatItIsSent>},
-      {"commits what it has not compared", wrap<CommitsWhatWasNotCompared>},
-      {"commits old terms' entries by counting", wrap<CommitsOldTermsByCounting>},
+      {"replies before the vote is durable", wrap<RepliesBeforeVoteIsStored>},
+      {"counts rejections as votes", wrap<CountsRejectionsAsVotes>},
+      {"votes for an outdated log", wrap<VotesForOlderLogs>},
+      {"acknowledges entries before they are durable", wrap<AcknowledgesBeforeDurable>},
+      {"acknowledges unmatched entries", wrap<AcknowledgesWhatWasNotCompared>},
+      {"commits without a quorum", wrap<CommitsByOwnDisk>},
+      {"commits entries before they are durable", wrap<CommitsBeforeAnyDisk>},
+      {"commits on receipt as a follower", wrap<FollowerCommitsWhatItIsSent>},
+      {"commits unmatched entries", wrap<CommitsWhatWasNotCompared>},
+      {"commits old-term entries by counting replicas", wrap<CommitsOldTermsByCounting>},
       {"commits all of its log or nothing", wrap<CommitsAllOrNothing>},
-      {"takes itself for settled at once", wrap<SettledTooEarly>},
-      {"tells no follower what is committed", wrap<SendsNoCommitIndex>},
+      {"serves before applying its barrier entry", wrap<SettledTooEarly>},
+      {"never sends the commit index", wrap<SendsNoCommitIndex>},
   };
   return all;
 }
 
 const EngineMutant& engine_mutant(std::string_view name) {
   const auto found = std::ranges::find(engine_mutants(), name, &EngineMutant::name);
-  LOCKSTEP_ASSERT(found != engine_mutants().end(), "there is no such mutant");
+  LOCKSTEP_ASSERT(found != engine_mutants().end(), "mutant name must be listed in engine_mutants()");
   return *found;
 }
 

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Engines that do what Raft, or a driver of it, has been seen to get wrong: each a sound engine behind a wrapper that
-/// breaks one promise. A test that does not find one would not find that fault in the product either.
+/// Engine wrappers that each inject one known Raft bug, to verify that the tests detect it.
 
 #include <functional>
 #include <memory>
@@ -20,9 +19,8 @@ struct EngineMutant {
   WrapEngine wrap;
 };
 
-/// All of them.
 [[nodiscard]] std::span<const EngineMutant> engine_mutants();
-/// The one of that name.
+/// Returns the named mutant, which must exist.
 [[nodiscard]] const EngineMutant& engine_mutant(std::string_view name);
 
 }  // namespace lockstep::consensus::testing

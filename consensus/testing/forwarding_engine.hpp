@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ForwardingEngine: an engine that asks another one, for those of tests that watch it or put a fault into it. Whoever
-/// derives from it sees each call before it is made, and what it asked for before its driver does. One thread.
+/// Engine decorator for tests. Subclasses override hooks to observe or alter inputs and outputs. Not thread-safe.
 
 #include <algorithm>
 #include <iterator>
@@ -72,9 +71,9 @@ class ForwardingEngine : public Engine {
   virtual void before_start(StoredState& /*state*/) {}
   virtual void before_receive(Message& /*message*/) {}
   virtual void before_applied(Index& /*index*/) {}
-  /// What a call has asked for, before its driver sees it. Asks the inner engine for more, if it likes.
+  /// Runs after each call, before the driver sees the Update. May call the inner engine.
   virtual void after(std::uint64_t /*now_ms*/, Update& /*update*/) {}
-  /// What the driver is told of the inner engine's status.
+  /// Adjusts the status reported to the driver.
   virtual void adjust(Status& /*status*/) {}
 
   [[nodiscard]] Engine& inner() { return *inner_; }

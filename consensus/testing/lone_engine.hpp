@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LoneEngine: one Raft engine, of node 1 unless told otherwise, whose peers, disk and clock are the test.
+/// A single Raft engine (node 1 by default). The test acts as its peers, disk and clock.
 
 #include <doctest/doctest.h>
 
@@ -50,7 +50,7 @@ class LoneEngine {
   [[nodiscard]] const Status& status() const { return engine_->status(); }
   [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
 
-  /// Each of these says what the engine asked for in that call.
+  /// These methods return the Update produced by the call.
   template <class Body>
   Update receive(NodeId from, Body body) {
     return of(engine_->receive(now_ms_, {from, std::move(body)}, update_));
@@ -68,7 +68,7 @@ class LoneEngine {
   }
   void pass(std::uint64_t ms) { now_ms_ += ms; }
 
-  /// Its election, with the votes of `voter`.
+  /// Wins an election with the pre-vote and vote of `voter`.
   Update elect(NodeId voter) {
     timeout();
     receive(voter, VoteReply{status().term + 1, true, true});
@@ -88,7 +88,7 @@ class LoneEngine {
   std::uint64_t now_ms_ = 0;
 };
 
-/// The only message to `peer` in an update, as a Body.
+/// Returns the last message of type Body addressed to `peer`, which must exist.
 template <class Body>
 [[nodiscard]] Body sent(const Update& update, NodeId peer) {
   const Body* found = nullptr;

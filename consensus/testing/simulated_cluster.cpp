@@ -14,7 +14,7 @@ namespace {
 
 constexpr std::uint64_t faults_begin_us = 1'000'000;
 constexpr std::uint64_t faults_end_us = 20'000'000;
-constexpr std::uint64_t peace_us = 60'000'000;  ///< within which all has to be well again
+constexpr std::uint64_t convergence_timeout_us = 60'000'000;  ///< Time allowed to converge after faults stop.
 
 constexpr auto later = [](const auto& one, const auto& other) {
   return std::pair(one.at_us, one.order) > std::pair(other.at_us, other.order);
@@ -27,7 +27,7 @@ SimulatedCluster::SimulatedCluster(const SimulationOptions& options) : options_(
   network_us_ = 1 + below(8000);
   disk_us_ = 1 + below(chance(0.3) ? 60'000 : 8000);
   loss_ = chance(0.4) ? 0.02 + 0.002 * static_cast<double>(below(100)) : 0;
-  doubling_ = options.reorder ? 0.05 : 0;
+  duplication_ = options.reorder ? 0.05 : 0;
   pre_vote_ = chance(0.7);
   if (chance(0.3)) in_flight_entries_ = 2 + static_cast<std::uint32_t>(below(30));
   if (options.snapshots) snapshot_every_ = 20 + below(100), trailing_ = below(40);
@@ -48,8 +48,8 @@ void SimulatedCluster::violate(std::string text) {
   if (violation_.empty()) violation_ = fmt::format("after {} ms: {}", now_ms(), text);
 }
 
-void SimulatedCluster::push(std::uint64_t at_us, What what, NodeId node, std::shared_ptr<Message> message) {
-  events_.push_back({at_us, ++order_, what, node, node == 0 ? 0 : nodes_[node - 1]->life, std::move(message)});
+void SimulatedCluster::push(std::uint64_t at_us, EventKind what, NodeId node, std::shared_ptr<Message> message) {
+  events_.push_back({at_us, ++order_, what, node, node == 0 ? 0 : nodes_[node - 1]->incarnation, std::move(message)});
   std::ranges::push_heap(events_, later);
 }
 
@@ -65,33 +65,33 @@ void SimulatedCluster::run_until(std::uint64_t until_us) {
 }
 
 void SimulatedCluster::run_event(const Event& event) {
-  if (event.what == What::client) return client();
-  if (event.what == What::chaos) return chaos();
-  if (event.what == What::operate) {
-    push(now_us_ + 20'000 + below(300'000), What::operate);
+  if (event.what == EventKind::client) return client();
+  if (event.what == EventKind::chaos) return chaos();
+  if (event.what == EventKind::operate) {
+    push(now_us_ + 20'000 + below(300'000), EventKind::operate);
     return operate();
   }
   Node& node = *nodes_[event.node - 1];
   if (!node.up) return;
-  if (event.what == What::message) {  // it may well have been sent to an earlier life
+  if (event.what == EventKind::message) {  // Messages can arrive after a restart.
     if (std::holds_alternative<InstallRequest>(event.message->body))
-      return push(now_us_ + below(50'000), What::fetched, node.id, event.message);
-    return carry_out(node, node.engine->receive(now_ms(), *event.message, node.update));
+      return push(now_us_ + below(50'000), EventKind::fetched, node.id, event.message);
+    return process_update(node, node.engine->receive(now_ms(), *event.message, node.update));
   }
-  if (event.life != node.life) return;
+  if (event.incarnation != node.incarnation) return;
   switch (event.what) {
-    case What::fetched:
-      return carry_out(node, node.engine->receive(now_ms(), *event.message, node.update));
-    case What::disk:
+    case EventKind::fetched:
+      return process_update(node, node.engine->receive(now_ms(), *event.message, node.update));
+    case EventKind::disk:
       return disk_event(node);
-    case What::meddle:  // a leader that is not settled yet is asked for changes too
+    case EventKind::operate_after_election:  // Exercises admin requests right after an election.
       return operate();
-    case What::snapshot:
+    case EventKind::snapshot:
       return snapshot_event(node);
-    case What::timer:
+    case EventKind::timer:
       if (now_ms() < node.engine->status().deadline_ms) return;
       node.armed_ms = 0;
-      return carry_out(node, node.engine->timeout(now_ms(), node.update));
+      return process_update(node, node.engine->timeout(now_ms(), node.update));
     default:
       return;
   }
@@ -108,14 +108,14 @@ void SimulatedCluster::client() {
     if (first)
       for (Index index = *first; const Descriptor& descriptor : batches)
         node->submitted[index++] = {term, descriptor.batch};
-    carry_out(*node, first ? Result<void>{} : std::unexpected(first.error()));
+    process_update(*node, first ? Result<void>{} : std::unexpected(first.error()));
     if (!node->up || !violation_.empty()) return;
     if (chance(0.2)) {
       node->engine->hint(now_ms(), node->update);
-      carry_out(*node, {});
+      process_update(*node, {});
     }
   }
-  push(now_us_ + (faults_ ? 1000 + below(12'000) : 50'000), What::client);
+  push(now_us_ + (faults_ ? 1000 + below(12'000) : 50'000), EventKind::client);
 }
 
 void SimulatedCluster::chaos() {
@@ -129,9 +129,9 @@ void SimulatedCluster::chaos() {
       const bool others_whole =
           std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
       const Index last = target->disk.last_index();
-      if (options_.rot && others_whole && chance(0.3) && target->disk.rot(1 + below(5)) != 0) {
+      if (options_.lose_tail && others_whole && chance(0.3) && target->disk.lose_tail(1 + below(5)) != 0) {
         target->recovery_target_index = last;
-        ++figures_.recoveries;
+        ++stats_.recoveries;
       }
     }
   } else if (draw < 55) {
@@ -155,18 +155,18 @@ void SimulatedCluster::chaos() {
     target->may_lead = !target->may_lead;
     target->engine->may_lead(target->may_lead);
   }
-  push(now_us_ + 20'000 + below(400'000), What::chaos);
+  push(now_us_ + 20'000 + below(400'000), EventKind::chaos);
 }
 
-/// What an operator may ask of a leader, at any moment: refusals are part of it.
+/// Requests a random leadership transfer or membership change. Rejections are expected.
 void SimulatedCluster::operate() {
   if (!faults_) return;
   Node* const leading = leader();
   if (leading == nullptr) return;
   if (chance(0.2)) {
     if (leading->engine->transfer(now_ms(), chance(0.5) ? 0 : 1 + below(nodes_.size()), leading->update))
-      ++figures_.transfers;
-    return carry_out(*leading, {});
+      ++stats_.transfers;
+    return process_update(*leading, {});
   }
   if (!options_.membership) return;
   const NodeId id = 1 + below(nodes_.size());
@@ -178,16 +178,16 @@ void SimulatedCluster::operate() {
     if (voter_count(members) <= 3) return;
     member->role = MemberRole::learner;
   } else if (chance(0.7)) {
-    if (chance(0.3) && leading->engine->catch_up(now_ms(), id, leading->update)) return carry_out(*leading, {});
+    if (chance(0.3) && leading->engine->catch_up(now_ms(), id, leading->update)) return process_update(*leading, {});
     member->role = MemberRole::voter;
   } else {
     members.erase(member);
   }
-  if (leading->engine->change_membership(now_ms(), members, leading->update)) ++figures_.changes;
-  carry_out(*leading, {});
+  if (leading->engine->change_membership(now_ms(), members, leading->update)) ++stats_.changes;
+  process_update(*leading, {});
 }
 
-/// In peace the operator makes all nodes voters again, which takes that changes still go through.
+/// Makes one change toward all nodes being voters, to check that membership changes still work after faults stop.
 void SimulatedCluster::restore_members() {
   Node* const leading = leader();
   if (leading == nullptr || !leading->engine->status().settled) return;
@@ -200,7 +200,7 @@ void SimulatedCluster::restore_members() {
     else
       member->role = MemberRole::voter;
     (void)leading->engine->change_membership(now_ms(), members, leading->update);
-    return carry_out(*leading, {});
+    return process_update(*leading, {});
   }
 }
 
@@ -217,10 +217,10 @@ bool SimulatedCluster::is_up(std::size_t count) const {
   return static_cast<std::size_t>(std::ranges::count_if(nodes_, [](const auto& node) { return node->up; })) >= count;
 }
 
-void SimulatedCluster::make_peace() {
+void SimulatedCluster::stop_faults() {
   faults_ = false;
   cut_.clear();
-  loss_ = doubling_ = 0;
+  loss_ = duplication_ = 0;
   for (auto& node : nodes_) {
     node->slow_us = 0;
     node->may_lead = true;
@@ -229,7 +229,7 @@ void SimulatedCluster::make_peace() {
   }
 }
 
-/// Raft's log matching: two logs that have an entry of one term at one index are equal up to there.
+/// Checks Raft's log matching property: logs with the same term at an index are identical up to that index.
 void SimulatedCluster::check_matching() {
   for (auto& one : nodes_) {
     for (auto& other : nodes_) {
@@ -239,7 +239,7 @@ void SimulatedCluster::check_matching() {
       while (index >= first && one->log.at(index).term != other->log.at(index).term) --index;
       for (; index >= first; --index)
         if (one->log.at(index) != other->log.at(index))
-          violate(fmt::format("the logs of nodes {} and {} differ at {} below an entry of one term", one->id, other->id,
+          violate(fmt::format("log matching violated: nodes {} and {} differ at index {}", one->id, other->id,
                               index));
     }
   }
@@ -247,18 +247,18 @@ void SimulatedCluster::check_matching() {
 
 std::string SimulatedCluster::run() {
   boot();
-  push(faults_begin_us, What::client);
-  push(faults_begin_us + 200'000, What::chaos);
-  push(faults_begin_us + 500'000, What::operate);
+  push(faults_begin_us, EventKind::client);
+  push(faults_begin_us + 200'000, EventKind::chaos);
+  push(faults_begin_us + 500'000, EventKind::operate);
   for (std::uint64_t until_us = faults_begin_us; until_us <= faults_end_us && violation_.empty();
        until_us += 1'000'000) {
     run_until(until_us);
     check_matching();
   }
-  make_peace();
-  const std::uint64_t end_us = now_us_ + peace_us;
+  stop_faults();
+  const std::uint64_t end_us = now_us_ + convergence_timeout_us;
   const Index acknowledged = acknowledged_index_;
-  const auto all_well = [&] {
+  const auto converged = [&] {
     const Node* const leading = leader();
     if (leading == nullptr || !leading->engine->status().settled) return false;
     return std::ranges::all_of(nodes_, [&](const auto& node) {
@@ -266,17 +266,17 @@ std::string SimulatedCluster::run() {
              node->applied + 1000 > leading->applied && !node->engine->status().recovering;
     });
   };
-  // The client goes on for a while, so that what follows the faults is seen to work too.
+  // Require 50 more applied entries to show that the cluster makes progress.
   Index before = 0;
   while (now_us_ < end_us && violation_.empty()) {
     if (before == 0 && leader() != nullptr && leader()->engine->status().settled) before = leader()->applied + 50;
-    if (before != 0 && leader() != nullptr && leader()->applied > before && all_well()) break;
+    if (before != 0 && leader() != nullptr && leader()->applied > before && converged()) break;
     run_until(now_us_ + 50'000);
     restore_members();
   }
   check_matching();
-  if (now_us_ >= end_us) violate("no convergence");
-  figures_.terms = leader_of_.size();
+  if (now_us_ >= end_us) violate("cluster did not converge");
+  stats_.terms = leader_of_.size();
   return violation_;
 }
 
@@ -289,10 +289,10 @@ std::string SimulatedCluster::describe() const {
     }
     const Status& status = node->engine->status();
     constexpr std::array roles{"follower", "candidate", "leader"};
-    text += fmt::format("node {}: {} term {} of {} last {} durable {} committed {} applied {}{}{}{}, members", node->id,
+    text += fmt::format("node {}: {} term {} leader {} last {} durable {} committed {} applied {}{}{}{}, members", node->id,
                         roles[static_cast<std::size_t>(status.role)], status.term, status.leader, status.last_index,
                         status.durable_index, status.commit_index, node->applied, status.settled ? " settled" : "",
-                        status.installing ? " installing" : "", status.recovering ? " limbo" : "");
+                        status.installing ? " installing" : "", status.recovering ? " recovering" : "");
     for (const Member& member : node->engine->membership())
       text += fmt::format(" {}{}", member.id, member.role == MemberRole::voter ? "v" : "l");
     text += '\n';

@@ -13,7 +13,7 @@ Term SimulatedDisk::term_of(Index index) const {
   return snapshot_ && snapshot_->mark.index == index ? snapshot_->mark.term : 0;
 }
 
-bool SimulatedDisk::vote_on_its_way() const {
+bool SimulatedDisk::vote_in_flight() const {
   return std::ranges::any_of(writes_, [](const Write& write) { return std::holds_alternative<HardVote>(write.what); });
 }
 
@@ -48,7 +48,7 @@ void SimulatedDisk::store(const Write& write, std::size_t entries) {
   } else {
     const auto& append = std::get<Append>(write.what);
     if (append.first_index > log_.last_index() + 1 || append.first_index < log_.first_index()) {
-      fault_ = fmt::format("entry {} is written to a log of {} to {}", append.first_index, log_.first_index(),
+      fault_ = fmt::format("append at index {} is not contiguous with log range {} to {}", append.first_index, log_.first_index(),
                            log_.last_index());
       return;
     }
@@ -71,7 +71,7 @@ void SimulatedDisk::crash(std::mt19937_64& random) {
   writes_.clear();
 }
 
-Index SimulatedDisk::rot(Index count) {
+Index SimulatedDisk::lose_tail(Index count) {
   const Index floor = std::max(log_.first_index(), snapshot_ ? snapshot_->mark.index + 1 : 2);
   if (log_.last_index() < floor) return 0;
   const Index lost = std::min(count, log_.last_index() - floor + 1);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SimulatedDisk: what one node of a SimulatedCluster has stored, and what is on its way there in order. A crash keeps
-/// a random prefix of the latter, of its entries too. Fails a seed when a write would leave a gap.
+/// Durable state and ordered pending writes of a simulated node. A crash keeps a random prefix of the pending writes,
+/// possibly ending inside an append.
 
 #include <deque>
 #include <random>
@@ -18,7 +18,7 @@ class SimulatedDisk {
  public:
   struct Write {
     std::uint64_t done_us = 0;
-    std::variant<HardVote, Append, Snapshot> what;  ///< a snapshot is one to be installed
+    std::variant<HardVote, Append, Snapshot> what;  ///< A Snapshot replaces the log.
   };
 
   [[nodiscard]] const HardVote& vote() const { return vote_; }
@@ -26,22 +26,22 @@ class SimulatedDisk {
   [[nodiscard]] Index last_index() const { return std::max(log_.last_index(), snapshot_ ? snapshot_->mark.index : 0); }
   [[nodiscard]] Term term_of(Index index) const;
   [[nodiscard]] bool busy() const { return !writes_.empty(); }
-  [[nodiscard]] bool vote_on_its_way() const;
-  /// What went wrong; empty if nothing.
+  [[nodiscard]] bool vote_in_flight() const;
+  /// Returns the detected violation, or an empty string.
   [[nodiscard]] const std::string& fault() const { return fault_; }
 
   void format(const StoredState& state);
   void begin(std::uint64_t done_us, std::variant<HardVote, Append, Snapshot> what);
   [[nodiscard]] bool is_done(std::uint64_t now_us) const { return busy() && writes_.front().done_us <= now_us; }
   [[nodiscard]] bool next_is_append() const { return std::holds_alternative<Append>(writes_.front().what); }
-  /// The oldest write is durable.
+  /// Makes the oldest pending write durable and returns it.
   Write finish();
-  /// A snapshot of this node's own is durable; the log keeps at least `trailing` entries before it.
+  /// Stores a local snapshot and compacts the log, keeping `trailing` entries before it.
   void keep(Snapshot snapshot, Index trailing);
-  /// The power goes.
+  /// Simulates a power failure.
   void crash(std::mt19937_64& random);
-  /// The last durable entries can no longer be read; returns how many were lost, at most `count`.
-  Index rot(Index count);
+  /// Discards up to `count` durable entries from the log tail. Returns the number discarded.
+  Index lose_tail(Index count);
   [[nodiscard]] StoredState read() const;
 
  private:

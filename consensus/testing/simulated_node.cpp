@@ -59,7 +59,7 @@ void SimulatedCluster::start(Node& node) {
   if (!engine) return violate(engine.error().message);
   node.engine = std::move(*engine);
   node.up = true;
-  ++node.life;
+  ++node.incarnation;
   node.armed_ms = 0;
   node.seen_commit = node.seen_role_term = 0;
   StoredState state = node.disk.read();
@@ -73,13 +73,13 @@ void SimulatedCluster::start(Node& node) {
   node.applied = state.snapshot ? state.snapshot->mark.index : 0;
   node.chain = state.snapshot ? chain_in(*state.snapshot) : 0;
   node.engine->may_lead(node.may_lead);
-  carry_out(node, node.engine->start(now_ms(), std::move(state), node.update));
+  process_update(node, node.engine->start(now_ms(), std::move(state), node.update));
 }
 
 void SimulatedCluster::crash(Node& node) {
-  ++figures_.crashes;
+  ++stats_.crashes;
   node.up = false;
-  ++node.life;
+  ++node.incarnation;
   node.recovery_target_index = node.engine->status().recovering ? node.recovery_target_index : 0;
   node.disk.crash(random_);
   node.disk_busy_until_us = 0;
@@ -91,14 +91,14 @@ void SimulatedCluster::crash(Node& node) {
   node.submitted.clear();
 }
 
-/// The whole of a driver: what an engine asks for, in its order.
-void SimulatedCluster::carry_out(Node& node, Result<void> done) {
+/// Performs the actions in the node's pending Update, in order.
+void SimulatedCluster::process_update(Node& node, Result<void> done) {
   if (!done) return violate(fmt::format("node {}: {}", node.id, done.error().message));
   Update update = std::exchange(node.update, {});
   const auto write = [&](auto what) {
     node.disk_busy_until_us = std::max(node.disk_busy_until_us, now_us_ + 100 + below(disk_us_) + node.slow_us);
     node.disk.begin(node.disk_busy_until_us, std::move(what));
-    push(node.disk_busy_until_us, What::disk, node.id);
+    push(node.disk_busy_until_us, EventKind::disk, node.id);
   };
   if (update.vote) write(*update.vote);
   for (Append& append : update.appends) {
@@ -119,7 +119,7 @@ void SimulatedCluster::carry_out(Node& node, Result<void> done) {
   check_status(node);
   if (const std::uint64_t deadline = node.engine->status().deadline_ms; deadline != node.armed_ms) {
     node.armed_ms = deadline;
-    push(std::max(deadline * 1000, now_us_ + 1000), What::timer, node.id);
+    push(std::max(deadline * 1000, now_us_ + 1000), EventKind::timer, node.id);
   }
   apply(node);
 }
@@ -135,20 +135,20 @@ void SimulatedCluster::note_memberships(Node& node, Index first, std::span<const
 void SimulatedCluster::check_status(Node& node) {
   const Status& status = node.engine->status();
   if (!status.installing && !node.memberships.empty() && node.engine->membership() != node.memberships.back().second)
-    violate(fmt::format("node {} goes by other members than its log's newest entry says", node.id));
+    violate(fmt::format("node {}: active membership differs from the latest in its log", node.id));
   if (status.commit_index < node.seen_commit)
     violate(
-        fmt::format("node {}: the commit index falls from {} to {}", node.id, node.seen_commit, status.commit_index));
+        fmt::format("node {}: commit index decreased from {} to {}", node.id, node.seen_commit, status.commit_index));
   node.seen_commit = status.commit_index;
   if (status.durable_index > node.disk.last_index())
-    violate(fmt::format("node {}: {} is called durable, the disk ends at {}", node.id, status.durable_index,
+    violate(fmt::format("node {}: durable index is {} but the log on disk ends at {}", node.id, status.durable_index,
                         node.disk.last_index()));
   if (status.role != Role::leader) return;
   if (std::exchange(node.seen_role_term, status.term) != status.term && chance(0.5))
-    push(now_us_ + below(3000), What::meddle, node.id);
+    push(now_us_ + below(3000), EventKind::operate_after_election, node.id);
   const auto [known, first] = leader_of_.emplace(status.term, node.id);
   if (known->second != node.id)
-    violate(fmt::format("nodes {} and {} lead in term {}", known->second, node.id, status.term));
+    violate(fmt::format("nodes {} and {} are both leaders in term {}", known->second, node.id, status.term));
 }
 
 void SimulatedCluster::apply(Node& node) {
@@ -156,23 +156,23 @@ void SimulatedCluster::apply(Node& node) {
   while (violation_.empty() && !node.engine->status().installing && node.applied < node.engine->status().commit_index) {
     const Index index = node.applied + 1;
     if (!node.log.holds(index))
-      return violate(fmt::format("node {}: entry {} is committed and not here", node.id, index));
+      return violate(fmt::format("node {}: committed entry {} is missing", node.id, index));
     const Entry& entry = node.log.at(index);
     node.applied = index;
     node.chain = chained(node.chain, entry);
     const auto [known, first] = history_.emplace(index, node.chain);
     if (known->second != node.chain)
-      return violate(fmt::format("node {}: another entry than elsewhere is applied at {}", node.id, index));
+      return violate(fmt::format("node {}: applied a conflicting entry at index {}", node.id, index));
     if (const auto mine = node.submitted.find(index); mine != node.submitted.end()) {
       if (mine->second.term == entry.term && mine->second.batch == entry.descriptor.batch) {
-        ++figures_.acknowledged;
+        ++stats_.acknowledged;
         acknowledged_index_ = std::max(acknowledged_index_, index);
       }
       node.submitted.erase(mine);
     }
   }
   if (node.applied == before || !violation_.empty()) return;
-  carry_out(node, node.engine->applied(now_ms(), node.applied, node.update));
+  process_update(node, node.engine->applied(now_ms(), node.applied, node.update));
   if (node.up) take_snapshot(node);
 }
 
@@ -181,21 +181,21 @@ void SimulatedCluster::take_snapshot(Node& node) {
   if (snapshot_every_ == 0 || node.taking || node.engine->status().installing || node.applied < last + snapshot_every_)
     return;
   node.taking = Node::Taking{node.applied, node.chain};
-  push(now_us_ + 500 + 2 * below(disk_us_), What::snapshot, node.id);
+  push(now_us_ + 500 + 2 * below(disk_us_), EventKind::snapshot, node.id);
 }
 
 void SimulatedCluster::snapshot_event(Node& node) {
   const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
   if (!node.taking || node.taking->index <= last) return node.taking.reset();
   auto mark = node.engine->mark(node.taking->index);
-  if (!mark && mark.error().code == ErrorCode::busy) return push(now_us_ + 500 + disk_us_, What::snapshot, node.id);
+  if (!mark && mark.error().code == ErrorCode::busy) return push(now_us_ + 500 + disk_us_, EventKind::snapshot, node.id);
   if (!mark) return violate(mark.error().message);
-  ++figures_.snapshots;
+  ++stats_.snapshots;
   Snapshot snapshot{std::move(*mark), std::vector<std::byte>(sizeof(node.chain))};
   std::memcpy(snapshot.manifest.data(), &node.taking->chain, sizeof(node.chain));
   node.taking.reset();
   node.disk.keep(snapshot, trailing_);
-  carry_out(node, node.engine->snapshot_taken(now_ms(), std::move(snapshot), trailing_, node.update));
+  process_update(node, node.engine->snapshot_taken(now_ms(), std::move(snapshot), trailing_, node.update));
 }
 
 void SimulatedCluster::disk_event(Node& node) {
@@ -203,18 +203,18 @@ void SimulatedCluster::disk_event(Node& node) {
     const SimulatedDisk::Write write = node.disk.finish();
     if (!node.disk.fault().empty()) return violate(fmt::format("node {}: {}", node.id, node.disk.fault()));
     if (const auto* const append = std::get_if<Append>(&write.what)) {
-      if (node.disk.is_done(now_us_) && node.disk.next_is_append() && chance(0.5)) continue;  // one call for several
-      carry_out(node, node.engine->persisted(now_ms(), append->ticket, node.update));
+      if (node.disk.is_done(now_us_) && node.disk.next_is_append() && chance(0.5)) continue;  // Coalesce completions.
+      process_update(node, node.engine->persisted(now_ms(), append->ticket, node.update));
     } else if (const auto* const snapshot = std::get_if<Snapshot>(&write.what)) {
-      ++figures_.installs;
+      ++stats_.installs;
       node.applied = snapshot->mark.index;
       node.chain = chain_in(*snapshot);
       node.submitted.clear();
       const auto known = history_.find(node.applied);
       if (known != history_.end() && known->second != node.chain)
-        return violate(fmt::format("node {}: the snapshot at {} is of another history", node.id, node.applied));
-      carry_out(node, node.engine->installed(now_ms(), node.update));
-    } else if (!node.disk.vote_on_its_way()) {
+        return violate(fmt::format("node {}: snapshot at index {} conflicts with the committed log", node.id, node.applied));
+      process_update(node, node.engine->installed(now_ms(), node.update));
+    } else if (!node.disk.vote_in_flight()) {
       for (auto& message : std::exchange(node.outbox, {})) transmit(node.id, message);
     }
   }
@@ -227,19 +227,19 @@ void SimulatedCluster::send(Node& node, Message message) {
     const bool in_snapshot = node.disk.snapshot() && index <= node.disk.snapshot()->mark.index;
     if (!in_snapshot && index != 0 &&
         (index > node.disk.last_index() || node.disk.term_of(index) != node.log.at(index).term))
-      violate(fmt::format("node {} acknowledges {}, which is not on its disk", node.id, index));
+      violate(fmt::format("node {} acknowledged entry {} before it was durable", node.id, index));
   }
-  if (!node.outbox.empty() || node.disk.vote_on_its_way())
+  if (!node.outbox.empty() || node.disk.vote_in_flight())
     node.outbox.push_back(std::move(message));
   else
     transmit(node.id, message);
 }
 
 void SimulatedCluster::transmit(NodeId from, const Message& message) {
-  ++figures_.messages;
+  ++stats_.messages;
   const NodeId to = message.peer;
   if (to == 0 || to == from || to > nodes_.size())
-    return violate(fmt::format("node {} sends message {} to node {}", from, message.body.index(), to));
+    return violate(fmt::format("node {} sent message type {} to invalid peer {}", from, message.body.index(), to));
   if (cut_.contains({from, to}) || chance(loss_)) return;
   auto arriving = std::make_shared<Message>(message);
   arriving->peer = from;
@@ -248,8 +248,8 @@ void SimulatedCluster::transmit(NodeId from, const Message& message) {
     std::uint64_t& last = last_arrival_us_[{from, to}];
     at_us = last = std::max(last, at_us);
   }
-  if (chance(doubling_)) push(at_us + below(20'000), What::message, to, arriving);
-  push(at_us, What::message, to, std::move(arriving));
+  if (chance(duplication_)) push(at_us + below(20'000), EventKind::message, to, arriving);
+  push(at_us, EventKind::message, to, std::move(arriving));
 }
 
 }  // namespace lockstep::consensus::testing

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A node of a SimulatedCluster: the driver's side of an engine, as small as one can be.
+/// Per-node driver state of a SimulatedCluster.
 
 #include "consensus/testing/simulated_cluster.hpp"
 
@@ -9,20 +9,20 @@ namespace lockstep::consensus::testing {
 
 struct SimulatedCluster::Node {
   NodeId id = 0;
-  std::uint64_t life = 0;
+  std::uint64_t incarnation = 0;
   bool up = false;
   bool may_lead = true;
   SimulatedDisk disk;
-  Index recovery_target_index = 0;  ///< stored beside the log
+  Index recovery_target_index = 0;  ///< Survives crashes.
   std::uint64_t slow_us = 0;
   std::uint64_t disk_busy_until_us = 0;
 
-  // Lost in a crash.
+  // Volatile state, lost in a crash.
   std::unique_ptr<Engine> engine;
   Update update;
   DescriptorLog log;
-  std::vector<std::pair<Index, Membership>> memberships;  ///< of the snapshot, and in the log
-  std::deque<Message> outbox;                             ///< until a vote is durable
+  std::vector<std::pair<Index, Membership>> memberships;  ///< From the snapshot and the log.
+  std::deque<Message> outbox;                             ///< Held until the vote is durable.
   Index applied = 0;
   std::uint64_t chain = 0;
   Index seen_commit = 0;

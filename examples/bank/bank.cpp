@@ -5,8 +5,7 @@
 
 namespace {
 
-/// The customers of `bench`: 100,000 accounts; half deposits, a fifth withdrawals, the rest transfers, most of them
-/// between branches.
+/// Generates the `bench` workload over 100,000 accounts: 50% deposits, 20% withdrawals and 30% transfers.
 void load(std::uint64_t index, lockstep::LoadCommand& command) {
   constexpr std::uint64_t accounts = 100'000;
   std::uint64_t random = index * 0x9E3779B97F4A7C15ULL;

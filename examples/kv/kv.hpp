@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The key-value store: what redis-cli, redis-benchmark and Redis client libraries drive through the RESP2 codec. Time
-/// is the stamp of the command, so a key expires at the same point of the history on every replica and in every replay.
+/// Key-value store for Redis clients (RESP2). Expiry uses command timestamps, so a key expires at the same journal
+/// position on every replica and in every replay.
 
 #include <lockstep/actor.hpp>
 
@@ -22,13 +22,13 @@ namespace kv {
 
 using lockstep::Context;
 
-/// expires_ns 0: never.
+/// An entry with expires_ns == 0 never expires.
 struct Entry {
   lockstep::String value;
   std::int64_t expires_ns = 0;
 };
 
-/// Ordered by time; the serial keeps equal times apart.
+/// Ordered by time. The serial number breaks ties.
 struct Expiry {
   std::int64_t at_ns = 0;
   std::uint64_t serial = 0;
@@ -43,9 +43,9 @@ struct Database {
   using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;
-  lockstep::Map<Expiry, lockstep::String> expiries;  // may name keys that were changed since; entries decides
+  lockstep::Map<Expiry, lockstep::String> expiries;  // May be stale; `entries` is authoritative.
   std::uint64_t next_serial = 0;
-  std::uint64_t sweeping = 0;  // 1 while a Sweep timer is set
+  std::uint64_t sweeping = 0;  // 1 while a Sweep timer is pending.
 
   void on(const Set& m, Context& cx) {
     const std::string_view key = m.key()->string_view();
@@ -140,7 +140,7 @@ struct Database {
     cx.reply<Integer>(had_deadline ? 1 : 0);
   }
 
-  /// -2: no such key; -1: it never expires.
+  /// Replies -2 if the key does not exist and -1 if it has no expiry.
   void on(const Ttl& m, Context& cx) {
     const Entry* entry = find(m.key()->string_view(), cx);
     if (entry == nullptr) return cx.reply<Integer>(-2);
@@ -163,18 +163,18 @@ struct Database {
       const auto due = std::as_const(expiries).begin();
       const Expiry at = (*due).key();
       if (at.at_ns > now_ns(cx)) break;
-      (void)find((*due).value().view(), cx);  // erases it if its time has come
+      (void)find((*due).value().view(), cx);  // Erases the key if it has expired.
       expiries.erase(at);
     }
     schedule_sweep(cx);
   }
 
  private:
-  static constexpr int sweep_keys = 256;  ///< per Sweep, so that many expiries at once do not hold up a batch
+  static constexpr int sweep_keys = 256;  ///< Limit per Sweep, so that mass expiry cannot stall a batch.
 
   static std::int64_t now_ns(const Context& cx) { return cx.now().time_since_epoch().count(); }
 
-  /// Saturates far in the future instead of overflowing.
+  /// Returns now + ttl_ms, saturating on overflow.
   static std::int64_t deadline_ns(std::int64_t ttl_ms, const Context& cx) {
     constexpr std::int64_t latest_ns = std::numeric_limits<std::int64_t>::max();
     const std::int64_t now = now_ns(cx);
@@ -188,7 +188,7 @@ struct Database {
     return value;
   }
 
-  /// The entry, unless it is missing or its time has come; then it is erased on the way.
+  /// Returns the entry, or null if it is missing or expired. Erases an expired entry.
   Entry* find(std::string_view key, const Context& cx) {
     Entry* entry = entries.find(key);
     if (entry == nullptr || entry->expires_ns == 0 || entry->expires_ns > now_ns(cx)) return entry;

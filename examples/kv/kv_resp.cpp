@@ -17,7 +17,7 @@ using lockstep::resp::Writer;
 
 constexpr std::size_t any_number = std::numeric_limits<std::size_t>::max();
 
-/// How a command wants its reply written where the message alone does not say.
+/// Selects the RESP encoding when the reply's message type does not determine it.
 enum Shape : std::uint32_t { as_is = 0, ok_as_integer = 1 };
 
 lockstep::Ref<Database> database(const Command& command) {
@@ -29,8 +29,8 @@ bool same_word(std::string_view given, std::string_view upper) {
                             [](char a, char b) { return (a >= 'a' && a <= 'z' ? a - 'a' + 'A' : a) == b; });
 }
 
-/// A time to live in milliseconds from argument `index`, in units of `unit_ms`; refused as Redis does when it is not
-/// positive or too large.
+/// Parses argument `index` as a TTL in units of `unit_ms` and returns milliseconds. Replies with an error if the value
+/// is not positive or too large.
 std::optional<std::int64_t> positive_ttl_ms(Command& command, std::size_t index, std::int64_t unit_ms) {
   const auto value = command.integer(index);
   if (!value) return std::nullopt;

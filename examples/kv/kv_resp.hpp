@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How the store speaks to Redis clients: commands to messages, replies to RESP. Runs on the perimeter's thread.
+/// Translates Redis commands to messages and replies to RESP. Runs on the perimeter thread.
 
 #include <lockstep/resp.hpp>
 
 namespace kv {
 
-/// GET SET SETEX PSETEX SETNX GETSET DEL UNLINK EXISTS INCR DECR INCRBY DECRBY MGET MSET EXPIRE PEXPIRE PERSIST TTL
-/// PTTL DBSIZE FLUSHDB; what is about the connection (PING, SELECT, …) the codec answers.
+/// Supports GET SET SETEX PSETEX SETNX GETSET DEL UNLINK EXISTS INCR DECR INCRBY DECRBY MGET MSET EXPIRE PEXPIRE
+/// PERSIST TTL PTTL DBSIZE FLUSHDB. The codec handles connection commands such as PING and SELECT.
 extern const lockstep::resp::Application resp_application;
 
 }  // namespace kv

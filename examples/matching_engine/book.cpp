@@ -6,7 +6,7 @@
 
 namespace matching {
 
-/// The order that a message is about, as it stands.
+/// Current state of the order that a message refers to.
 struct Book::Subject {
   OrderKey key;
   Side side = Side::Buy;
@@ -19,15 +19,15 @@ struct Book::Subject {
     return {order.key, order.side(), OrderKind::Limit, order.price(), order.remaining, order.executed};
   }
   [[nodiscard]] std::int64_t rank() const { return side == Side::Buy ? -price : price; }
-  /// The last rank of the other side that it trades with.
+  /// Returns the worst rank on the opposite side that this order can match.
   [[nodiscard]] std::int64_t limit() const {
     return kind == OrderKind::Market ? std::numeric_limits<std::int64_t>::max() : -rank();
   }
 };
 
-/// What a report tells beside its subject.
-struct Book::Happening {
-  Event event = Event::Rejected;
+/// The event-specific fields of a report.
+struct Book::EventDetails {
+  Event event = Event::Refused;
   Reason reason = Reason::None;
   std::int64_t price = 0;
   std::uint32_t quantity = 0;
@@ -47,55 +47,55 @@ const Order* Book::find(const OrderKey& key) const {
   return handle == nullptr ? nullptr : orders.peek(*handle);
 }
 
-void Book::enter(const Entry& entry, const Moment& moment, ReportList& reports) {
+void Book::enter(const Entry& entry, const MessageContext& context, ReportList& reports) {
   Subject incoming{entry.key, entry.side, entry.kind, entry.price, entry.quantity, 0};
-  Reason why = fault_of(entry);
+  Reason why = validate(entry);
   if (why == Reason::None && entry.kind == OrderKind::FillOrKill && !can_fill(incoming)) why = Reason::NotFillable;
   if (why != Reason::None) {
     incoming.remaining = 0;
-    return report(incoming, {Event::Rejected, why, entry.price, entry.quantity}, moment, reports);
+    return report(incoming, {Event::Refused, why, entry.price, entry.quantity}, context, reports);
   }
 
-  Levels& met = levels_of(opposite(entry.side));
+  Levels& contra = levels_of(opposite(entry.side));
   std::uint32_t trades = 0;
-  for (; incoming.remaining != 0 && trades < most_trades && !met.empty(); ++trades) {
-    const std::int64_t best = std::as_const(met).begin()->key();
+  for (; incoming.remaining != 0 && trades < max_trades && !contra.empty(); ++trades) {
+    const std::int64_t best = std::as_const(contra).begin()->key();
     if (best > incoming.limit()) break;
-    trade(incoming, *met.find(best), moment, reports);
+    trade(incoming, *contra.find(best), context, reports);
   }
   if (incoming.remaining == 0) return;
 
   const std::uint32_t rest_quantity = incoming.remaining;
-  if (trades < most_trades && entry.kind == OrderKind::Limit) {
+  if (trades < max_trades && entry.kind == OrderKind::Limit) {
     rest(incoming);
-    return report(incoming, {Event::Entered, Reason::None, entry.price, rest_quantity}, moment, reports);
+    return report(incoming, {Event::Entered, Reason::None, entry.price, rest_quantity}, context, reports);
   }
   incoming.remaining = 0;
-  why = trades < most_trades ? Reason::NothingToTrade : Reason::TooManyTrades;
-  report(incoming, {Event::Cancelled, why, entry.price, rest_quantity}, moment, reports);
+  why = trades < max_trades ? Reason::NothingToTrade : Reason::TooManyTrades;
+  report(incoming, {Event::Cancelled, why, entry.price, rest_quantity}, context, reports);
 }
 
-void Book::cancel(const OrderKey& key, const Moment& moment, ReportList& reports) {
+void Book::cancel(const OrderKey& key, const MessageContext& context, ReportList& reports) {
   const auto* const handle = index.peek(key);
-  if (handle != nullptr) return take_off(*handle, largest_quantity, moment, reports);
-  report({.key = key}, {Event::Rejected, Reason::UnknownOrder}, moment, reports);
+  if (handle != nullptr) return reduce_order(*handle, largest_quantity, context, reports);
+  report({.key = key}, {Event::Refused, Reason::UnknownOrder}, context, reports);
 }
 
-void Book::reduce(const OrderKey& key, std::uint32_t by, const Moment& moment, ReportList& reports) {
+void Book::reduce(const OrderKey& key, std::uint32_t by, const MessageContext& context, ReportList& reports) {
   const auto* const handle = index.peek(key);
-  if (handle == nullptr) return report({.key = key}, {Event::Rejected, Reason::UnknownOrder, 0, by}, moment, reports);
-  if (by != 0) return take_off(*handle, by, moment, reports);
+  if (handle == nullptr) return report({.key = key}, {Event::Refused, Reason::UnknownOrder, 0, by}, context, reports);
+  if (by != 0) return reduce_order(*handle, by, context, reports);
   const Subject subject = Subject::of(*orders.peek(*handle));
-  report(subject, {Event::Rejected, Reason::BadQuantity, subject.price, by}, moment, reports);
+  report(subject, {Event::Refused, Reason::BadQuantity, subject.price, by}, context, reports);
 }
 
-void Book::set_halted(bool now_halted, const Moment& moment, ReportList& reports) {
+void Book::set_halted(bool now_halted, const MessageContext& context, ReportList& reports) {
   halted = now_halted ? 1 : 0;
-  report({}, {now_halted ? Event::Halted : Event::Resumed}, moment, reports);
+  report({}, {now_halted ? Event::Halted : Event::Resumed}, context, reports);
 }
 
-/// Enums come from outside: a byte of a message may be none of them.
-Reason Book::fault_of(const Entry& entry) const {
+/// Validates a new order. Enum fields come from the client and may be out of range.
+Reason Book::validate(const Entry& entry) const {
   if (entry.side > Side::MAX) return Reason::BadSide;
   if (entry.kind > OrderKind::MAX) return Reason::BadKind;
   const bool priced = entry.kind != OrderKind::Market;
@@ -103,18 +103,18 @@ Reason Book::fault_of(const Entry& entry) const {
   if (entry.quantity < 1 || entry.quantity > largest_quantity) return Reason::BadQuantity;
   if (halted != 0) return Reason::TradingHalted;
   if (index.contains(entry.key)) return Reason::DuplicateOrder;
-  if (entry.kind == OrderKind::Limit && orders.size() >= most_orders) return Reason::BookFull;
+  if (entry.kind == OrderKind::Limit && orders.size() >= max_orders) return Reason::BookFull;
   return Reason::None;
 }
 
-/// Whether it would trade whole, within its limit and within most_trades.
+/// Returns true if the order can be filled completely within its limit price and max_trades.
 bool Book::can_fill(const Subject& incoming) const {
-  const Levels& met = side(opposite(incoming.side));
+  const Levels& contra = side(opposite(incoming.side));
   std::uint64_t found = 0;
   std::uint32_t trades = 0;
-  for (auto level = met.begin(); level != met.end() && level->key() <= incoming.limit(); ++level) {
+  for (auto level = contra.begin(); level != contra.end() && level->key() <= incoming.limit(); ++level) {
     for (auto handle = level->value().first; !handle.is_null(); ++trades) {
-      if (trades == most_trades) return false;
+      if (trades == max_trades) return false;
       const Order& order = orders[handle];
       found += order.remaining;
       if (found >= incoming.remaining) return true;
@@ -124,8 +124,8 @@ bool Book::can_fill(const Subject& incoming) const {
   return false;
 }
 
-/// With the oldest order of the level, which goes with its last one.
-void Book::trade(Subject& incoming, Level& level, const Moment& moment, ReportList& reports) {
+/// Matches against the oldest order at `level`. Erases the level if it becomes empty.
+void Book::trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports) {
   const lockstep::Handle<Order> handle = level.first;
   Order& resting = orders[handle];
   const std::uint32_t quantity = std::min(incoming.remaining, resting.remaining);
@@ -134,12 +134,12 @@ void Book::trade(Subject& incoming, Level& level, const Moment& moment, ReportLi
   resting.remaining -= quantity;
   resting.executed += quantity;
   level.quantity -= quantity;
-  const Happening what{Event::Traded, Reason::None, resting.price(), quantity, resting.key, resting.remaining};
+  const EventDetails what{Event::Traded, Reason::None, resting.price(), quantity, resting.key, resting.remaining};
   if (resting.remaining == 0) remove(handle, resting, level);
-  report(incoming, what, moment, reports);
+  report(incoming, what, context, reports);
 }
 
-/// Behind the others of its price.
+/// Appends the order to the queue at its price level.
 void Book::rest(const Subject& incoming) {
   Level& level = levels_of(incoming.side)[incoming.rank()];
   const lockstep::Handle<Order> handle = orders.insert({.key = incoming.key,
@@ -159,7 +159,7 @@ void Book::rest(const Subject& incoming) {
   index.insert(incoming.key, handle);
 }
 
-/// An order, and its level if that was the last one there.
+/// Removes an order, and its level if the level becomes empty.
 void Book::remove(lockstep::Handle<Order> handle, const Order& order, Level& level) {
   (order.older.is_null() ? level.first : orders[order.older].younger) = order.younger;
   (order.younger.is_null() ? level.last : orders[order.younger].older) = order.older;
@@ -169,8 +169,8 @@ void Book::remove(lockstep::Handle<Order> handle, const Order& order, Level& lev
   orders.erase(handle);
 }
 
-/// At most what remains of it.
-void Book::take_off(lockstep::Handle<Order> handle, std::uint32_t by, const Moment& moment, ReportList& reports) {
+/// Reduces the remaining quantity by up to `by`. Removes the order at zero.
+void Book::reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context, ReportList& reports) {
   Order& order = orders[handle];
   Level& level = *levels_of(order.side()).find(order.rank);
   const std::uint32_t quantity = std::min(by, order.remaining);
@@ -179,11 +179,11 @@ void Book::take_off(lockstep::Handle<Order> handle, std::uint32_t by, const Mome
   const Subject subject = Subject::of(order);
   if (order.remaining == 0) remove(handle, order, level);
   const Event event = subject.remaining == 0 ? Event::Cancelled : Event::Reduced;
-  report(subject, {event, Reason::None, subject.price, quantity}, moment, reports);
+  report(subject, {event, Reason::None, subject.price, quantity}, context, reports);
 }
 
-void Book::report(const Subject& subject, const Happening& what, const Moment& moment, ReportList& reports) {
-  reports.add(ExecutionReport(++reported, moment.seq, moment.time_ns, moment.symbol, subject.key.account,
+void Book::report(const Subject& subject, const EventDetails& what, const MessageContext& context, ReportList& reports) {
+  reports.add(ExecutionReport(++reported, context.seq, context.time_ns, context.symbol, subject.key.account,
                               subject.key.order, what.price, what.quantity, subject.remaining, subject.executed,
                               what.resting.account, what.resting.order, what.resting_remaining, best_price(Side::Buy),
                               best_price(Side::Sell), what.event, subject.side, subject.kind, what.reason, 0));

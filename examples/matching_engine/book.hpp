@@ -1,20 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Book: one symbol's resting orders, and how an incoming one meets them: at the best price first, at one price the
-/// oldest first, at the price of the one that rests. Plain state in an arena; it knows time and sequence numbers only
-/// from the Moment it is handed, so it runs in an actor and outside of one alike.
+/// Limit order book for one symbol, with price-time priority. Trades execute at the resting order's price. The caller
+/// supplies timestamps and sequence numbers, so the book also runs outside an actor.
 ///
-///     levels[Buy], levels[Sell]   rank → Level              rank: what sorts best first on both sides
-///     Level                       first ⇄ … ⇄ last          its orders, oldest first, linked through
-///     orders                      Pool<Order>               where they lie, and never move
+///     levels[Buy], levels[Sell]   rank → Level              the best price has the lowest rank
+///     Level                       first ⇄ … ⇄ last          linked list of orders, oldest first
+///     orders                      Pool<Order>               storage with stable addresses
 ///     index                       (account, order) → Order
 ///
-/// Holds after each call: no bid at or above an ask; no empty level; a level's quantity and count are those of its
-/// orders; each order stands in one level and in the index; at most most_orders of them.
+/// Invariants: every bid is below every ask. No level is empty, and its totals match its orders. Each order is in one
+/// level and in the index. The book holds at most max_orders orders.
 ///
-/// Each call adds to `reports` what happened, in order: one report a trade, and at the end what became of the message.
-/// Belongs to the thread of the current arena.
+/// Each update appends one report per trade to `reports`, then one for any other outcome. Use the book only on the
+/// thread that owns the current arena.
 
 #include <lockstep/actor.hpp>
 
@@ -27,10 +26,10 @@
 
 namespace matching {
 
-inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< in ticks
+inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< In ticks.
 inline constexpr std::uint32_t largest_quantity = 1'000'000'000;
-/// What the index holds in 2^17 slots: it grows no further, and a growth moves all of it at once.
-inline constexpr std::uint32_t most_orders = 98'304;
+/// Capacity of an index with 2^17 slots. The limit bounds the pause for rehashing.
+inline constexpr std::uint32_t max_orders = 98'304;
 
 [[nodiscard]] inline Side opposite(Side side) {
   return side == Side::Buy ? Side::Sell : Side::Buy;
@@ -42,7 +41,7 @@ struct OrderKey {
   friend auto operator<=>(const OrderKey&, const OrderKey&) = default;
 };
 
-/// An order as it comes in.
+/// An incoming order.
 struct Entry {
   OrderKey key;
   Side side = Side::Buy;
@@ -51,14 +50,14 @@ struct Entry {
   std::uint32_t quantity = 0;
 };
 
-/// Where in history a call stands.
-struct Moment {
+/// Symbol, sequence number and timestamp of the current message.
+struct MessageContext {
   std::uint64_t symbol = 0;
   std::uint64_t seq = 0;
   std::int64_t time_ns = 0;
 };
 
-/// An order that rests. Its rank is its price, negative when it buys.
+/// A resting order. Its rank is its price, negated for buy orders.
 struct Order {
   OrderKey key;
   std::int64_t rank = 0;
@@ -84,33 +83,33 @@ struct Book {
   lockstep::Array<Levels, 2> levels;
   lockstep::Pool<Order> orders;
   lockstep::HashMap<OrderKey, lockstep::Handle<Order>> index;
-  std::uint64_t reported = 0;  // reports so far
-  std::uint64_t halted = 0;    // 1: takes no orders
+  std::uint64_t reported = 0;  // Number of reports so far.
+  std::uint64_t halted = 0;    // 1 while trading is halted.
 
-  void enter(const Entry& entry, const Moment& moment, ReportList& reports);
-  void cancel(const OrderKey& key, const Moment& moment, ReportList& reports);
-  /// Takes `by` off what remains, or the whole order when no more does. What is left keeps its place.
-  void reduce(const OrderKey& key, std::uint32_t by, const Moment& moment, ReportList& reports);
-  void set_halted(bool now_halted, const Moment& moment, ReportList& reports);
+  void enter(const Entry& entry, const MessageContext& context, ReportList& reports);
+  void cancel(const OrderKey& key, const MessageContext& context, ReportList& reports);
+  /// Reduces an order by `by` without changing its queue position. Cancels the order if nothing remains.
+  void reduce(const OrderKey& key, std::uint32_t by, const MessageContext& context, ReportList& reports);
+  void set_halted(bool now_halted, const MessageContext& context, ReportList& reports);
 
   [[nodiscard]] const Levels& side(Side side) const { return levels[static_cast<std::size_t>(side)]; }
-  /// 0 when there is none.
+  /// Returns 0 if the side is empty.
   [[nodiscard]] std::int64_t best_price(Side of) const;
-  /// Null when it does not rest here.
+  /// Returns null if the order is not in the book.
   [[nodiscard]] const Order* find(const OrderKey& key) const;
 
  private:
   struct Subject;
-  struct Happening;
+  struct EventDetails;
 
   [[nodiscard]] Levels& levels_of(Side side) { return levels[static_cast<std::size_t>(side)]; }
-  [[nodiscard]] Reason fault_of(const Entry& entry) const;
+  [[nodiscard]] Reason validate(const Entry& entry) const;
   [[nodiscard]] bool can_fill(const Subject& incoming) const;
-  void trade(Subject& incoming, Level& level, const Moment& moment, ReportList& reports);
+  void trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports);
   void rest(const Subject& incoming);
   void remove(lockstep::Handle<Order> handle, const Order& order, Level& level);
-  void take_off(lockstep::Handle<Order> handle, std::uint32_t by, const Moment& moment, ReportList& reports);
-  void report(const Subject& subject, const Happening& what, const Moment& moment, ReportList& reports);
+  void reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context, ReportList& reports);
+  void report(const Subject& subject, const EventDetails& what, const MessageContext& context, ReportList& reports);
 };
 
 }  // namespace matching

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BookMessage: what a book can be asked to do, as a value: what order flow and importer make, for a book at hand or
-/// one in a node. Pure functions; any thread but for apply(), which belongs to the book's.
+/// A book operation as a value, produced by OrderFlow and the importer. It can be applied to a local book or sent to a
+/// node. Call apply() only on the book's thread.
 
 #include <cstdint>
 
@@ -14,26 +14,25 @@ namespace matching {
 struct BookMessage {
   enum class Kind : std::uint8_t { enter, cancel, reduce, halt, resume };
   Kind kind = Kind::enter;
-  Entry entry = {};      ///< of enter; of cancel and reduce only its key
-  std::uint32_t by = 0;  ///< of reduce
+  Entry entry = {};      ///< Cancel and reduce use only the key.
+  std::uint32_t by = 0;  ///< Quantity for reduce.
 };
 
-/// Hands it to a book.
-inline void apply(const BookMessage& message, const Moment& moment, Book& book, ReportList& reports) {
+inline void apply(const BookMessage& message, const MessageContext& context, Book& book, ReportList& reports) {
   switch (message.kind) {
     case BookMessage::Kind::enter:
-      return book.enter(message.entry, moment, reports);
+      return book.enter(message.entry, context, reports);
     case BookMessage::Kind::cancel:
-      return book.cancel(message.entry.key, moment, reports);
+      return book.cancel(message.entry.key, context, reports);
     case BookMessage::Kind::reduce:
-      return book.reduce(message.entry.key, message.by, moment, reports);
+      return book.reduce(message.entry.key, message.by, context, reports);
     case BookMessage::Kind::halt:
     case BookMessage::Kind::resume:
-      return book.set_halted(message.kind == BookMessage::Kind::halt, moment, reports);
+      return book.set_halted(message.kind == BookMessage::Kind::halt, context, reports);
   }
 }
 
-/// Calls `ask`, a lambda of the shape []<class M>(const auto&... fields), with the message that an OrderBook takes.
+/// Calls `ask` with the equivalent OrderBook request. `ask` has the form []<class M>(const auto&... fields).
 template <class Ask>
 decltype(auto) as_request(const BookMessage& message, Ask&& ask) {
   const Entry& entry = message.entry;

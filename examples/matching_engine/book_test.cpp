@@ -24,7 +24,7 @@ bool same_bytes(std::span<const ExecutionReport> a, std::span<const ExecutionRep
   return a.size() == b.size() && std::memcmp(a.data(), b.data(), a.size_bytes()) == 0;
 }
 
-/// What a book's header promises of it after each call.
+/// Checks the invariants listed in book.hpp.
 void check_book(const Book& book) {
   const std::int64_t bid = book.best_price(Side::Buy);
   const std::int64_t ask = book.best_price(Side::Sell);
@@ -55,11 +55,11 @@ void check_book(const Book& book) {
   }
   REQUIRE(linked == book.orders.size());
   REQUIRE(linked == book.index.size());
-  REQUIRE(linked <= most_orders);
+  REQUIRE(linked <= max_orders);
 }
 
-/// A flow that seeks trouble: few prices, few numbers, and fields that no order may have.
-BookMessage troublesome(std::mt19937_64& random) {
+/// Returns a random message with frequent price and id collisions and occasional invalid fields.
+BookMessage adversarial_message(std::mt19937_64& random) {
   const auto below = [&random](std::uint64_t bound) { return random() % bound; };
   const OrderKey key{below(3), below(60)};
   switch (below(24)) {
@@ -79,7 +79,7 @@ BookMessage troublesome(std::mt19937_64& random) {
   }
   Entry entry{key, static_cast<Side>(below(2)), static_cast<OrderKind>(below(2) == 0 ? 0 : below(4)),
               static_cast<std::int64_t>(95 + below(11)), static_cast<std::uint32_t>(1 + below(50))};
-  if (below(10) == 0) entry.quantity = 500;  // sweeps
+  if (below(10) == 0) entry.quantity = 500;  // Crosses several levels.
   switch (below(100)) {
     case 0:
       entry.side = static_cast<Side>(2 + below(254));
@@ -102,15 +102,15 @@ BookMessage troublesome(std::mt19937_64& random) {
   return {BookMessage::Kind::enter, entry};
 }
 
-/// Feeds book and model alike; every report must be the same bytes.
-class Both {
+/// Applies each message to the book and the model and requires identical reports.
+class BookAndModel {
  public:
   void apply(const BookMessage& message) {
     reports_.clear();
-    ++moment_.seq;
-    moment_.time_ns += 10;
-    matching::apply(message, moment_, book_, reports_);
-    REQUIRE(same_bytes(reports_.view(), model_.apply(message, moment_)));
+    ++context_.seq;
+    context_.time_ns += 10;
+    matching::apply(message, context_, book_, reports_);
+    REQUIRE(same_bytes(reports_.view(), model_.apply(message, context_)));
   }
   void check() const {
     check_book(book_);
@@ -128,7 +128,7 @@ class Both {
   [[nodiscard]] Book& book() { return book_; }
 
  private:
-  Moment moment_{.symbol = 7, .seq = 0, .time_ns = 1'000};
+  MessageContext context_{.symbol = 7, .seq = 0, .time_ns = 1'000};
   ReportList reports_;
   Book book_;
   ModelBook model_;
@@ -141,24 +141,24 @@ BookMessage order(std::uint64_t number, Side side, std::int64_t price, std::uint
 
 }  // namespace
 
-TEST_CASE("a troublesome flow gives the reports and the queues of the model, order by order") {
+TEST_CASE("the book matches the model on adversarial input") {
   for (std::uint64_t seed = 1; seed <= 40; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
     StandaloneArena arena(arena_bytes);
-    Both both;
+    BookAndModel both;
     for (int i = 0; i < 1'500; ++i) {
       CAPTURE(i);
-      both.apply(troublesome(random));
+      both.apply(adversarial_message(random));
       both.check();
       arena.commit();
     }
   }
 }
 
-TEST_CASE("a made-up flow of a day's shape gives the reports and the queues of the model") {
+TEST_CASE("the book matches the model on a realistic order flow") {
   StandaloneArena arena(arena_bytes);
-  Both both;
+  BookAndModel both;
   const OrderFlow flow(3);
   for (std::uint64_t i = 0; i < 4'000; ++i) {
     CAPTURE(i);
@@ -169,26 +169,26 @@ TEST_CASE("a made-up flow of a day's shape gives the reports and the queues of t
   both.check();
 }
 
-TEST_CASE("no share is made or lost: what was entered rests, traded twice over, or was taken off") {
+TEST_CASE("entered quantity equals resting plus executed plus cancelled quantity") {
   StandaloneArena arena(arena_bytes);
   std::mt19937_64 random(11);
   Book book;
   ReportList reports;
   std::uint64_t asked = 0;
   std::uint64_t traded = 0;
-  std::uint64_t taken_off = 0;
+  std::uint64_t removed = 0;
   std::uint64_t next_number = 1;
   for (std::uint64_t i = 0; i < 20'000; ++i) {
-    const BookMessage message = troublesome(random);
+    const BookMessage message = adversarial_message(random);
     reports.clear();
     apply(message, {7, i, 0}, book, reports);
     arena.commit();
     bool rejected = false;
     for (const ExecutionReport& report : reports.view()) {
       REQUIRE(report.number() == next_number++);
-      if (report.event() == Event::Rejected) rejected = true;
+      if (report.event() == Event::Refused) rejected = true;
       if (report.event() == Event::Traded) traded += report.quantity();
-      if (report.event() == Event::Cancelled || report.event() == Event::Reduced) taken_off += report.quantity();
+      if (report.event() == Event::Cancelled || report.event() == Event::Reduced) removed += report.quantity();
     }
     if (message.kind == BookMessage::Kind::enter && !rejected) asked += message.entry.quantity;
   }
@@ -196,13 +196,13 @@ TEST_CASE("no share is made or lost: what was entered rests, traded twice over, 
   for (const Side side : {Side::Buy, Side::Sell})
     for (const auto& [rank, level] : book.side(side)) rests += level.quantity;
   CHECK(traded > 0);
-  CHECK(asked == rests + 2 * traded + taken_off);
+  CHECK(asked == rests + 2 * traded + removed);
 }
 
-TEST_CASE("what is taken back by undo leaves no trace in the arena") {
+TEST_CASE("undo restores the arena exactly") {
   StandaloneArena arena(arena_bytes);
   std::mt19937_64 random(5);
-  // The book's own bytes are kept by whoever owns them: here by hand, in an actor by the executor.
+  // The test must add the Book struct to the undo log itself. In an actor, the executor does this.
   struct Root {
     Book book;
   };
@@ -212,7 +212,7 @@ TEST_CASE("what is taken back by undo leaves no trace in the arena") {
   ReportList reports;
   for (int i = 0; i < 3'000; ++i) {
     const auto before = arena.copy_image();
-    const BookMessage message = troublesome(random);
+    const BookMessage message = adversarial_message(random);
     const bool keeps = random() % 3 != 0;
     arena.arena().before_write(root, sizeof *root);
     reports.clear();
@@ -228,9 +228,9 @@ TEST_CASE("what is taken back by undo leaves no trace in the arena") {
   root->~Root();
 }
 
-TEST_CASE("an order trades with the best price first, of one price with the oldest, at the price that rests") {
+TEST_CASE("orders match in price-time priority at the resting price") {
   StandaloneArena arena(arena_bytes);
-  Both both;
+  BookAndModel both;
   both.apply(order(1, Side::Sell, 102, 10));
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Sell, 101, 10));
@@ -250,9 +250,9 @@ TEST_CASE("an order trades with the best price first, of one price with the olde
   CHECK(reports[2].best_bid() == 0);
 }
 
-TEST_CASE("a reduced order keeps its place in the queue; one entered anew does not") {
+TEST_CASE("a reduced order keeps its queue position and a re-entered order loses it") {
   StandaloneArena arena(arena_bytes);
-  Both both;
+  BookAndModel both;
   for (std::uint64_t number = 1; number <= 3; ++number) both.apply(order(number, Side::Buy, 100, 10));
   both.apply({BookMessage::Kind::reduce, {.key = {1, 1}}, 4});
   both.apply({BookMessage::Kind::cancel, {.key = {1, 2}}});
@@ -267,37 +267,37 @@ TEST_CASE("a reduced order keeps its place in the queue; one entered anew does n
   CHECK(reports[2].quantity() == 4);
 }
 
-TEST_CASE("fill-or-kill trades whole or leaves the book as it was") {
+TEST_CASE("a fill-or-kill order fills completely or leaves the book unchanged") {
   StandaloneArena arena(arena_bytes);
-  Both both;
+  BookAndModel both;
   both.apply(order(1, Side::Sell, 100, 10));
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Buy, 100, 11, OrderKind::FillOrKill));
   REQUIRE(both.reports().size() == 1);
-  CHECK(both.reports()[0].event() == Event::Rejected);
+  CHECK(both.reports()[0].event() == Event::Refused);
   CHECK(both.reports()[0].reason() == Reason::NotFillable);
   both.apply(order(4, Side::Buy, 101, 20, OrderKind::FillOrKill));
   CHECK(both.reports().size() == 2);
   CHECK(both.book().orders.empty());
 }
 
-TEST_CASE("one order trades with most_trades others, and what is left of it does not rest above them") {
+TEST_CASE("the remainder of an order is cancelled after max_trades trades") {
   StandaloneArena arena(arena_bytes);
-  Both both;
-  for (std::uint64_t number = 1; number <= most_trades + 5; ++number) both.apply(order(number, Side::Sell, 100, 1));
-  both.apply(order(9'000, Side::Buy, 100, most_trades + 1, OrderKind::FillOrKill));
+  BookAndModel both;
+  for (std::uint64_t number = 1; number <= max_trades + 5; ++number) both.apply(order(number, Side::Sell, 100, 1));
+  both.apply(order(9'000, Side::Buy, 100, max_trades + 1, OrderKind::FillOrKill));
   CHECK(both.reports()[0].reason() == Reason::NotFillable);
-  both.apply(order(9'001, Side::Buy, 100, most_trades + 2));
-  REQUIRE(both.reports().size() == most_trades + 1);
+  both.apply(order(9'001, Side::Buy, 100, max_trades + 2));
+  REQUIRE(both.reports().size() == max_trades + 1);
   CHECK(both.reports().back().event() == Event::Cancelled);
   CHECK(both.reports().back().reason() == Reason::TooManyTrades);
   CHECK(both.reports().back().quantity() == 2);
   both.check();
 }
 
-TEST_CASE("while halted the book takes no orders, but gives them back") {
+TEST_CASE("a halted book rejects new orders but accepts cancels") {
   StandaloneArena arena(arena_bytes);
-  Both both;
+  BookAndModel both;
   both.apply(order(1, Side::Buy, 100, 10));
   both.apply({BookMessage::Kind::halt});
   both.apply(order(2, Side::Sell, 100, 10));

@@ -8,7 +8,7 @@
 
 namespace matching {
 
-CLI::Validator whole(std::uint64_t lowest) {
+CLI::Validator integer_at_least(std::uint64_t lowest) {
   return {[=](const std::string& text) {
             std::uint64_t number = 0;
             const char* const end = text.data() + text.size();
@@ -20,8 +20,8 @@ CLI::Validator whole(std::uint64_t lowest) {
 }
 
 void BookOptions::add_to(CLI::App& app) {
-  app.add_option("--connect", connect, "HOST:PORT of the node's native protocol")->required();
-  app.add_option("--symbol", symbol, "number of the book")->check(whole(0))->capture_default_str();
+  app.add_option("--connect", connect, "HOST:PORT of the node's native listener")->required();
+  app.add_option("--symbol", symbol, "Symbol id of the book")->check(integer_at_least(0))->capture_default_str();
 }
 
 int report(const lockstep::Error& error) {

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the program does beside lockstep's own subcommands: each parses its arguments, runs, and returns the exit code,
-/// with the meanings that lockstep's have (docs/reference/command-line.md).
+/// Extra subcommands of the matching engine. Exit codes follow docs/reference/command-line.md.
 
 #include <lockstep/client.hpp>
 
@@ -16,15 +15,15 @@ namespace matching {
 
 /// Sends a LOBSTER message file to a node's book.
 int import_command(int argc, char** argv);
-/// Writes a made-up LOBSTER message file.
+/// Writes a synthetic LOBSTER message file.
 int generate_command(int argc, char** argv);
 /// Prints the best prices of a node's book.
 int depth_command(int argc, char** argv);
 
-/// A whole number from `lowest`, in digits: CLI11 alone takes -1 for 18446744073709551615.
-[[nodiscard]] CLI::Validator whole(std::uint64_t lowest);
+/// Accepts a decimal integer >= `lowest`. CLI11 alone would parse -1 as 18446744073709551615.
+[[nodiscard]] CLI::Validator integer_at_least(std::uint64_t lowest);
 
-/// Which book of which node.
+/// Options that select a node and a book.
 struct BookOptions {
   std::string connect;  ///< HOST:PORT
   std::uint64_t symbol = 1;
@@ -32,7 +31,7 @@ struct BookOptions {
   void add_to(CLI::App& app);
 };
 
-/// Parses, then runs; what is wrong with the arguments goes to stderr.
+/// Parses the arguments and calls `run`. Prints usage errors to stderr.
 template <class Run>
 int parse_and_run(CLI::App& app, int argc, char** argv, Run run) {
   try {
@@ -44,7 +43,7 @@ int parse_and_run(CLI::App& app, int argc, char** argv, Run run) {
   return run();
 }
 
-/// Prints an error, and gives its exit code.
+/// Prints an error and returns its exit code.
 int report(const lockstep::Error& error);
 
 [[nodiscard]] lockstep::Result<lockstep::Client> connect(const std::string& endpoint);

@@ -47,10 +47,10 @@ int print_depth(const BookOptions& at, std::uint32_t levels, bool json) {
   if (!client) return report(client.error());
   const auto reply = client->request<GetDepth>(lockstep::ref<OrderBook>(at.symbol), levels);
   if (!reply && reply.error().trap == lockstep::TrapKind::no_actor)
-    return report({lockstep::ErrorCode::io, fmt::format("book {} has had no message yet", at.symbol)});
+    return report({lockstep::ErrorCode::io, fmt::format("book {} has not received any messages", at.symbol)});
   if (!reply) return report({lockstep::ErrorCode::io, reply.error().message});
   const Depth* const depth = reply->as<Depth>();
-  if (depth == nullptr) return report({lockstep::ErrorCode::io, "the node's answer is no Depth"});
+  if (depth == nullptr) return report({lockstep::ErrorCode::io, "unexpected reply from the node: expected Depth"});
   fmt::print("{}", json ? json_of(*depth) + "\n" : text_of(*depth));
   return 0;
 }
@@ -63,8 +63,8 @@ int depth_command(int argc, char** argv) {
   std::uint32_t levels = 5;
   bool json = false;
   at.add_to(app);
-  app.add_option("--levels", levels, "of each side")->check(CLI::Range(1U, most_depth_levels))->capture_default_str();
-  app.add_flag("--json", json, "one JSON object on stdout");
+  app.add_option("--levels", levels, "Number of price levels per side")->check(CLI::Range(1U, max_depth_levels))->capture_default_str();
+  app.add_flag("--json", json, "Print the result as JSON");
   return parse_and_run(app, argc, argv, [&] { return print_depth(at, levels, json); });
 }
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ExecutionReport: one thing that happened in a book, in 128 bytes without a gap, so that a report is the same record
-/// in an answer, in a log and on a client's disk. The schema has it as a struct; here is what its bytes are.
-/// Little-endian.
+/// An ExecutionReport describes one book event. Replies and logs use the same layout: 128 bytes, little-endian, no
+/// padding. The struct is defined in matching_engine.fbs.
 ///
 ///       0        8      16         24       32        40      48      56         64          72         80
 ///      +--------+------+----------+--------+---------+-------+-------+----------+-----------+----------+----
@@ -28,16 +27,16 @@ static_assert(sizeof(ExecutionReport) == 128 && alignof(ExecutionReport) == 8);
 static_assert(std::is_trivially_copyable_v<ExecutionReport>);
 static_assert(std::has_unique_object_representations_v<ExecutionReport>);
 
-/// One incoming order trades with so many resting ones and no more: so its handler's time and its answer have a bound.
-inline constexpr std::uint32_t most_trades = 500;
+/// Maximum trades per incoming order. Bounds handler time and reply size.
+inline constexpr std::uint32_t max_trades = 500;
 
-/// The reports of one message, in order, without asking the heap.
+/// Fixed-capacity list of the reports for one message.
 class ReportList {
  public:
-  static constexpr std::size_t capacity = most_trades + 1;  ///< its trades, and what became of the rest
+  static constexpr std::size_t capacity = max_trades + 1;  ///< One report per trade, plus one for the remainder.
 
   void add(const ExecutionReport& report) {
-    LOCKSTEP_ASSERT(size_ < capacity, "a message has at most one report beside its trades");
+    LOCKSTEP_ASSERT(size_ < capacity, "a message must produce at most max_trades + 1 reports");
     ::new (static_cast<void*>(bytes_ + size_ * sizeof report)) ExecutionReport(report);
     ++size_;
   }

@@ -22,7 +22,7 @@ std::string hex(const ExecutionReport& report) {
 
 }  // namespace
 
-TEST_CASE("a report's bytes are those of its picture") {
+TEST_CASE("a report has the documented byte layout") {
   const ExecutionReport report(0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x07, 0x08, 0x09, 0x0a, 0x0b, 0x0c, 0x0d, 0x0e, 0x0f,
                                Event::Traded, Side::Sell, OrderKind::Market, Reason::TooManyTrades, 0);
   std::string golden;
@@ -31,7 +31,7 @@ TEST_CASE("a report's bytes are those of its picture") {
   CHECK(hex(report) == golden);
 }
 
-TEST_CASE("the reports of a flow are the same for everyone, and the first of more") {
+TEST_CASE("generated reports depend only on the seed") {
   const auto reports = execution_reports(42, 2'000);
   REQUIRE(reports.size() == 2'000);
   for (std::size_t i = 0; i < reports.size(); ++i) REQUIRE(reports[i].number() == i + 1);

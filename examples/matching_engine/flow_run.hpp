@@ -1,10 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// FlowRun: a book outside of any node, in an arena of its own, that is given an order flow message by message. The
-/// same book as in the actor, so what it reports is what a node would; stamps are made up, a microsecond a message.
-///
-/// One thread.
+/// Runs an OrderFlow through a Book without a node. Timestamps advance by one microsecond per message. Not thread-safe.
 
 #include <lockstep/detail/standalone_arena.hpp>
 
@@ -24,12 +21,12 @@ class FlowRun {
   FlowRun(const FlowRun&) = delete;
   FlowRun& operator=(const FlowRun&) = delete;
 
-  /// What the next message led to; valid until the next call.
+  /// Applies the next message. The returned reports are valid until the next call.
   std::span<const ExecutionReport> next();
   [[nodiscard]] const Book& book() const { return book_; }
 
  private:
-  static constexpr std::uint64_t arena_bytes = std::uint64_t{16} << 20;  // a flow's book has some thousand orders
+  static constexpr std::uint64_t arena_bytes = std::uint64_t{16} << 20;  // The book holds a few thousand orders.
 
   lockstep::StandaloneArena arena_{arena_bytes};
   OrderFlow flow_;
@@ -38,7 +35,7 @@ class FlowRun {
   std::uint64_t messages_ = 0;
 };
 
-/// The first `count` reports of the flow of this seed.
+/// Returns the first `count` reports for `seed`.
 [[nodiscard]] std::vector<ExecutionReport> execution_reports(std::uint64_t seed, std::size_t count);
 
 }  // namespace matching

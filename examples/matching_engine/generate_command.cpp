@@ -20,7 +20,7 @@ int write_flow(const std::string& path, std::uint64_t seed, std::uint64_t lines)
   FlowRun run(seed);
   for (std::uint64_t left = lines; left != 0 && written;) {
     for (const ExecutionReport& each : run.next()) {
-      const auto message = of_report(each);
+      const auto message = from_report(each);
       if (!message) continue;
       const std::string line = format_lobster(*message) + "\n";
       written = std::fwrite(line.data(), 1, line.size(), file) == line.size();
@@ -36,13 +36,13 @@ int write_flow(const std::string& path, std::uint64_t seed, std::uint64_t lines)
 }  // namespace
 
 int generate_command(int argc, char** argv) {
-  CLI::App app{"Write a LOBSTER message file of a made-up order flow, run through a book", "matching_engine generate"};
+  CLI::App app{"Write a synthetic LOBSTER message file", "matching_engine generate"};
   std::string path;
   std::uint64_t seed = 1;
   std::uint64_t lines = 100'000;
-  app.add_option("--out", path, "the file; standard output unless given");
-  app.add_option("--seed", seed, "of the flow: the same seed, the same file")->check(whole(0))->capture_default_str();
-  app.add_option("--lines", lines, "how many")->check(whole(1))->capture_default_str();
+  app.add_option("--out", path, "Output file (default: standard output)");
+  app.add_option("--seed", seed, "Random seed. The same seed produces the same file.")->check(integer_at_least(0))->capture_default_str();
+  app.add_option("--lines", lines, "Number of lines to write")->check(integer_at_least(1))->capture_default_str();
   return parse_and_run(app, argc, argv, [&] { return write_flow(path, seed, lines); });
 }
 

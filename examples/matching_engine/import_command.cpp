@@ -16,7 +16,7 @@ namespace {
 
 using Type = LobsterMessage::Type;
 
-/// What the lines of one type came to.
+/// Counts for one LOBSTER message type.
 struct Tally {
   std::uint64_t lines = 0;
   std::uint64_t sent = 0;
@@ -24,22 +24,22 @@ struct Tally {
 };
 
 struct Summary {
-  Tally by_type[8];                   ///< the type's number is the index
-  std::uint64_t named = 0;            ///< executions that traded with the order of their line, and no other
-  std::uint64_t others = 0;           ///< that traded with another
-  std::uint64_t none = 0;             ///< that found nothing to trade with
-  std::uint64_t traded_at_entry = 0;  ///< new orders that met a resting one, as they did not on the exchange
+  Tally by_type[8];                   ///< Indexed by message type.
+  std::uint64_t named = 0;            ///< Executions that matched only the order named in the file.
+  std::uint64_t others = 0;           ///< Executions that matched another order.
+  std::uint64_t none = 0;             ///< Executions that matched nothing.
+  std::uint64_t traded_at_entry = 0;  ///< New orders that traded on entry, unlike on the exchange.
 
   [[nodiscard]] Tally& of(Type type) { return by_type[static_cast<std::size_t>(type)]; }
   [[nodiscard]] const Tally& of(Type type) const { return by_type[static_cast<std::size_t>(type)]; }
 };
 
-/// Counts what a message came to.
+/// Adds the outcome of one message to `summary`.
 void count(const LobsterMessage& message, const Reports& reply, Summary& summary) {
   std::uint64_t trades = 0;
   std::uint64_t with_named = 0;
   for (const ExecutionReport* report : *reply.reports()) {
-    if (report->event() == Event::Rejected) summary.of(message.type).rejected += 1;
+    if (report->event() == Event::Refused) summary.of(message.type).rejected += 1;
     if (report->event() != Event::Traded) continue;
     trades += 1;
     with_named += report->resting_account() == resting_account &&
@@ -56,7 +56,7 @@ void count(const LobsterMessage& message, const Reports& reply, Summary& summary
   }
 }
 
-/// Sends a file's messages in order, some ahead of their answers.
+/// Sends a file's messages in order as pipelined requests.
 class Importer {
  public:
   Importer(lockstep::Client client, std::uint64_t symbol) : client_(std::move(client)), book_{symbol} {}
@@ -72,7 +72,7 @@ class Importer {
       if (!sent) return failed(i, pending_.empty() ? i : pending_.front().message, i, sent.error());
       tally.sent += 1;
       pending_.push_back({*sent, i});
-      if (pending_.size() < most_pending) continue;
+      if (pending_.size() < max_pending) continue;
       if (auto collected = collect(messages); !collected) return std::unexpected(collected.error());
     }
     while (!pending_.empty())
@@ -81,7 +81,7 @@ class Importer {
   }
 
  private:
-  static constexpr std::size_t most_pending = 256;
+  static constexpr std::size_t max_pending = 256;
   struct Pending {
     std::uint64_t request = 0;
     std::size_t message = 0;
@@ -95,18 +95,17 @@ class Importer {
     if (!reply) return failed(oldest.message, oldest.message, last_sent, reply.error());
     const Reports* const reports = reply->as<Reports>();
     if (reports == nullptr)
-      return lockstep::fail(lockstep::ErrorCode::io, fmt::format("line {}: not answered by reports; is this a matching "
-                                                                 "engine of the same version?",
+      return lockstep::fail(lockstep::ErrorCode::io, fmt::format("line {}: unexpected reply type; check that the node runs the same version of the matching engine",
                                                                  oldest.message + 1));
     count(messages[oldest.message], *reports, summary_);
     return {};
   }
-  /// `open` is the first message without an answer, `last_sent` the last one that may have reached the node.
+  /// `open` is the first unacknowledged message. `last_sent` is the last message that may have reached the node.
   static std::unexpected<lockstep::Error> failed(std::size_t message, std::size_t open, std::size_t last_sent,
                                                  const lockstep::ClientError& error) {
     return lockstep::fail(
         lockstep::ErrorCode::io,
-        fmt::format("line {}: {}; the lines before line {} were answered, any of lines {} to {} may have run",
+        fmt::format("line {}: {}; the lines before line {} were acknowledged, and lines {} to {} may have been applied",
                     message + 1, error.message, open + 1, open + 1, last_sent + 1));
   }
 
@@ -119,13 +118,13 @@ class Importer {
 std::string text_of(const Summary& summary) {
   const auto line = [&](const char* name, Type type, const std::string& more) {
     const Tally& tally = summary.of(type);
-    return fmt::format("{:<22}{:>10} lines {:>10} sent {:>10} refused{}\n", name, tally.lines, tally.sent,
+    return fmt::format("{:<22}{:>10} lines {:>10} sent {:>10} rejected{}\n", name, tally.lines, tally.sent,
                        tally.rejected, more);
   };
-  return line("1 new order", Type::new_order, fmt::format(", {} traded at once", summary.traded_at_entry)) +
+  return line("1 new order", Type::new_order, fmt::format(", {} traded on entry", summary.traded_at_entry)) +
          line("2 partial cancel", Type::partial_cancel, "") + line("3 deletion", Type::deletion, "") +
          line("4 execution", Type::execution,
-              fmt::format(": {} with the order named, {} with others, {} with none", summary.named, summary.others,
+              fmt::format(": {} matched the named order, {} matched other orders, {} unmatched", summary.named, summary.others,
                           summary.none)) +
          line("5 hidden execution", Type::hidden_execution, "") + line("6 cross trade", Type::cross, "") +
          line("7 trading halt", Type::halt, "");
@@ -162,21 +161,7 @@ int import_file(const std::string& path, const BookOptions& to, bool json) {
 }
 
 constexpr const char* mapping =
-    "A LOBSTER message file tells what became of the orders of one stock; the book is sent what leads there:\n"
-    "  1 new order          the limit order\n"
-    "  2 partial cancel     a reduction by the line's size; the order keeps its place in the queue\n"
-    "  3 deletion           a cancel\n"
-    "  4 execution          an immediate-or-cancel order of the other side, at the line's price and size: in a book "
-    "that\n"
-    "                       is as the exchange's was, it trades with the very order that the line names\n"
-    "  5 hidden execution   nothing: the visible book does not change\n"
-    "  6 cross trade        nothing\n"
-    "  7 trading halt       price -1 halts the book, 0 (quoting resumes) and 1 (trading resumes) open it: there is no\n"
-    "                       auction here\n"
-    "The orders are account 1's, under their numbers; those that trade with them account 2's, numbered by line. A "
-    "file\n"
-    "that begins with a book that is not empty names orders it never entered: their cancels are refused, and their\n"
-    "executions trade with others, or none; all are counted. Nothing is sent if any line cannot be read.";
+    "A LOBSTER message file lists the order events of one stock. Each event is sent as follows:\n  1 new order          limit order\n  2 partial cancel     reduction by the line's size; the order keeps its queue position\n  3 deletion           cancel\n  4 execution          immediate-or-cancel order on the opposite side, at the line's price and size\n  5 hidden execution   skipped\n  6 cross trade        skipped\n  7 trading halt       price -1 halts trading; 0 and 1 resume it without an auction\nNew orders use account 1 and keep their ids. Executions use account 2, with the line number as id.\nA file may refer to orders placed before its first line. Their cancels are rejected, and their executions\nmatch other orders or none. The summary counts these cases. Nothing is sent if any line is invalid.";
 
 }  // namespace
 
@@ -185,9 +170,9 @@ int import_command(int argc, char** argv) {
   std::string path;
   BookOptions to;
   bool json = false;
-  app.add_option("FILE", path, "TICKER_DATE_..._message_LEVEL.csv, or one that `generate` wrote")->required();
+  app.add_option("FILE", path, "TICKER_DATE_..._message_LEVEL.csv, or the output of `generate`")->required();
   to.add_to(app);
-  app.add_flag("--json", json, "one JSON object on stdout");
+  app.add_flag("--json", json, "Print the result as JSON");
   app.footer(mapping);
   return parse_and_run(app, argc, argv, [&] { return import_file(path, to, json); });
 }

@@ -19,33 +19,33 @@ using Parsed = std::expected<LobsterMessage, std::string>;
 constexpr std::size_t field_count = 6;
 constexpr std::int64_t second_ns = 1'000'000'000;
 
-/// Nothing unless all of `text` is a number that fits.
+/// Parses all of `text`. Returns nullopt if it is invalid or out of range.
 template <class Number>
-std::optional<Number> number_in(std::string_view text) {
+std::optional<Number> parse_number(std::string_view text) {
   Number value{};
   const auto [end, error] = std::from_chars(text.data(), text.data() + text.size(), value);
   if (error != std::errc{} || end != text.data() + text.size()) return std::nullopt;
   return value;
 }
 
-/// "34200.017459617" in nanoseconds.
-std::optional<std::int64_t> time_in(std::string_view text) {
+/// Converts seconds such as "34200.017459617" to nanoseconds.
+std::optional<std::int64_t> parse_time(std::string_view text) {
   constexpr std::uint32_t day_seconds = 86'400;
-  constexpr std::size_t most_decimals = 9;
+  constexpr std::size_t max_decimals = 9;
   const std::size_t point = text.find('.');
-  const auto seconds = number_in<std::uint32_t>(text.substr(0, point));
+  const auto seconds = parse_number<std::uint32_t>(text.substr(0, point));
   if (!seconds || *seconds > day_seconds) return std::nullopt;
   std::int64_t time_ns = *seconds * second_ns;
   if (point == std::string_view::npos) return time_ns;
   const std::string_view decimals = text.substr(point + 1);
-  const auto fraction = number_in<std::uint32_t>(decimals);
-  if (!fraction || decimals.size() > most_decimals) return std::nullopt;
+  const auto fraction = parse_number<std::uint32_t>(decimals);
+  if (!fraction || decimals.size() > max_decimals) return std::nullopt;
   std::int64_t fraction_ns = *fraction;
-  for (std::size_t i = decimals.size(); i < most_decimals; ++i) fraction_ns *= 10;
+  for (std::size_t i = decimals.size(); i < max_decimals; ++i) fraction_ns *= 10;
   return time_ns + fraction_ns;
 }
 
-/// Null when there are more or fewer.
+/// Splits a line at commas. Returns nullopt if the field count is wrong.
 std::optional<std::array<std::string_view, field_count>> fields_of(std::string_view line) {
   std::array<std::string_view, field_count> fields;
   for (std::size_t i = 0; i < field_count; ++i) {
@@ -57,8 +57,8 @@ std::optional<std::array<std::string_view, field_count>> fields_of(std::string_v
   return fields;
 }
 
-/// What is wrong with a message of this type, each of whose fields is a number; empty if nothing.
-std::string fault_of(const LobsterMessage& message) {
+/// Checks field ranges. Returns an error message, or an empty string if the message is valid.
+std::string validate(const LobsterMessage& message) {
   switch (message.type) {
     case Type::new_order:
     case Type::partial_cancel:
@@ -66,19 +66,19 @@ std::string fault_of(const LobsterMessage& message) {
     case Type::execution:
       if (message.order < 1) return fmt::format("order {} is not positive", message.order);
       if (message.size < 1 || message.size > largest_quantity)
-        return fmt::format("size {} is not from 1 to {}", message.size, largest_quantity);
+        return fmt::format("size {} must be between 1 and {}", message.size, largest_quantity);
       if (message.price < 1 || message.price > largest_price)
-        return fmt::format("price {} is not from 1 to {}", message.price, largest_price);
+        return fmt::format("price {} must be between 1 and {}", message.price, largest_price);
       return {};
     case Type::hidden_execution:
     case Type::cross:
       return {};
     case Type::halt:
       if (message.price < -1 || message.price > 1)
-        return fmt::format("price {} of a trading halt is none of -1, 0, 1", message.price);
+        return fmt::format("price {} of a trading halt must be -1, 0 or 1", message.price);
       return {};
   }
-  return fmt::format("type {} is none of 1 to 7", static_cast<unsigned>(message.type));
+  return fmt::format("type {} must be between 1 and 7", static_cast<unsigned>(message.type));
 }
 
 Side side_of(std::int8_t direction) {
@@ -90,24 +90,24 @@ Side side_of(std::int8_t direction) {
 Parsed parse_lobster(std::string_view line) {
   if (line.ends_with('\r')) line.remove_suffix(1);
   const auto fields = fields_of(line);
-  if (!fields) return std::unexpected("it has not six fields: time, type, order, size, price, direction");
+  if (!fields) return std::unexpected("expected six fields: time, type, order, size, price, direction");
   const auto bad = [&](const char* name, std::size_t field) {
-    return std::unexpected(fmt::format("{} '{}' cannot be right", name, (*fields)[field]));
+    return std::unexpected(fmt::format("invalid {} '{}'", name, (*fields)[field]));
   };
-  const auto time_ns = time_in((*fields)[0]);
+  const auto time_ns = parse_time((*fields)[0]);
   if (!time_ns) return bad("time", 0);
-  const auto type = number_in<std::uint8_t>((*fields)[1]);
+  const auto type = parse_number<std::uint8_t>((*fields)[1]);
   if (!type) return bad("type", 1);
-  const auto order = number_in<std::int64_t>((*fields)[2]);
+  const auto order = parse_number<std::int64_t>((*fields)[2]);
   if (!order) return bad("order", 2);
-  const auto size = number_in<std::uint32_t>((*fields)[3]);
+  const auto size = parse_number<std::uint32_t>((*fields)[3]);
   if (!size) return bad("size", 3);
-  const auto price = number_in<std::int64_t>((*fields)[4]);
+  const auto price = parse_number<std::int64_t>((*fields)[4]);
   if (!price) return bad("price", 4);
-  const auto direction = number_in<std::int8_t>((*fields)[5]);
+  const auto direction = parse_number<std::int8_t>((*fields)[5]);
   if (!direction || (*direction != 1 && *direction != -1)) return bad("direction", 5);
   const LobsterMessage message{*time_ns, static_cast<Type>(*type), *order, *size, *price, *direction};
-  if (std::string fault = fault_of(message); !fault.empty()) return std::unexpected(std::move(fault));
+  if (std::string fault = validate(message); !fault.empty()) return std::unexpected(std::move(fault));
   return message;
 }
 
@@ -118,7 +118,7 @@ std::string format_lobster(const LobsterMessage& message) {
 }
 
 lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& path) {
-  constexpr std::size_t most_named = 10;
+  constexpr std::size_t max_reported = 10;
   std::ifstream file(path);
   if (!file) return lockstep::system_failure("open", path, errno);
   std::vector<LobsterMessage> messages;
@@ -128,16 +128,16 @@ lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& pa
   for (std::size_t number = 1; std::getline(file, line); ++number) {
     Parsed parsed = parse_lobster(line);
     if (parsed && !messages.empty() && parsed->time_ns < messages.back().time_ns)
-      parsed = std::unexpected("its time is before that of the line above");
+      parsed = std::unexpected("time is earlier than on the previous line");
     if (parsed) {
       messages.push_back(*parsed);
-    } else if (++bad_lines <= most_named) {
+    } else if (++bad_lines <= max_reported) {
       bad += fmt::format("{}{}:{}: {}", bad.empty() ? "" : "\n", path, number, parsed.error());
     }
   }
-  if (file.bad()) return lockstep::fail(lockstep::ErrorCode::io, fmt::format("reading {} failed midway", path));
+  if (file.bad()) return lockstep::fail(lockstep::ErrorCode::io, fmt::format("I/O error while reading {}", path));
   if (bad_lines == 0) return messages;
-  if (bad_lines > most_named) bad += fmt::format("\nand {} lines more", bad_lines - most_named);
+  if (bad_lines > max_reported) bad += fmt::format("\nand {} more lines", bad_lines - max_reported);
   return lockstep::fail(lockstep::ErrorCode::usage, bad);
 }
 
@@ -165,7 +165,7 @@ std::optional<BookMessage> to_book(const LobsterMessage& message, std::uint64_t 
   return std::nullopt;
 }
 
-std::optional<LobsterMessage> of_report(const ExecutionReport& report) {
+std::optional<LobsterMessage> from_report(const ExecutionReport& report) {
   const auto line = [&](Type type, std::uint64_t order, Side resting) {
     return LobsterMessage{report.time_ns(),
                           type,
@@ -182,9 +182,9 @@ std::optional<LobsterMessage> of_report(const ExecutionReport& report) {
     case Event::Reduced:
       return line(Type::partial_cancel, report.order(), report.side());
     case Event::Cancelled:
-      if (report.reason() != Reason::None) return std::nullopt;  // never rested
+      if (report.reason() != Reason::None) return std::nullopt;  // The order never entered the book.
       return line(Type::deletion, report.order(), report.side());
-    case Event::Rejected:
+    case Event::Refused:
       return std::nullopt;
     case Event::Halted:
     case Event::Resumed:

@@ -1,19 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LOBSTER's message files: what happened to one stock's visible orders in a day, a line each, comma-separated, without
-/// a heading: time, type, order, size, price, direction. https://lobsterdata.com/info/DataStructure.php
+/// LOBSTER message files: one day of order events for one stock, as CSV without a header. The columns are time, type,
+/// order, size, price and direction. See https://lobsterdata.com/info/DataStructure.php
 ///
 ///     34200.017459617,1,16113575,18,5853300,1
 ///
-///     time        seconds after midnight, with at most nine decimals; never runs back
+///     time        seconds after midnight, up to nine decimals, non-decreasing
 ///     type        LobsterMessage::Type
 ///     size        shares
-///     price       dollars times 10,000: our tick
-///     direction   of the order that rests: 1 buys, -1 sells
+///     price       ticks of 1/10,000 dollar
+///     direction   side of the resting order: 1 buy, -1 sell
 ///
-/// The file says what became of orders, not what was sent; to_book() turns one into the other, and of_report() back.
-/// Pure functions but for read_lobster(); any thread.
+/// The file records outcomes. to_book() derives requests that reproduce them. All functions are thread-safe.
 
 #include <cstdint>
 #include <expected>
@@ -32,35 +31,35 @@ struct LobsterMessage {
     new_order = 1,
     partial_cancel = 2,
     deletion = 3,
-    execution = 4,         ///< of an order that was to be seen
-    hidden_execution = 5,  ///< of one that was not
-    cross = 6,             ///< an auction's trade
-    halt = 7,              ///< price -1: trading halts; 0: quoting resumes; 1: trading resumes
+    execution = 4,         ///< A visible order traded.
+    hidden_execution = 5,  ///< A hidden order traded.
+    cross = 6,             ///< Auction trade.
+    halt = 7,              ///< Price -1: trading halts; 0: quoting resumes; 1: trading resumes.
   };
-  std::int64_t time_ns = 0;  ///< after midnight
+  std::int64_t time_ns = 0;  ///< Since midnight.
   Type type = Type::new_order;
-  std::int64_t order = 0;  ///< 0 or -1 where no order is named
+  std::int64_t order = 0;  ///< 0 or -1 if the event has no order id.
   std::uint32_t size = 0;
   std::int64_t price = 0;
   std::int8_t direction = 1;
   friend bool operator==(const LobsterMessage&, const LobsterMessage&) = default;
 };
 
-/// A line, without its end. The error says what is wrong with it.
+/// Parses one line, given without its newline.
 [[nodiscard]] std::expected<LobsterMessage, std::string> parse_lobster(std::string_view line);
 [[nodiscard]] std::string format_lobster(const LobsterMessage& message);
 
-/// A whole file; message i stands on line i + 1. The error names file and line of the first ten bad ones.
+/// Reads a file. Message i comes from line i + 1. The error lists the first ten invalid lines.
 [[nodiscard]] lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& path);
 
-/// Whose orders the file's are, and whose those that trade with them.
+/// Accounts for the file's resting orders and for the orders generated to match them.
 inline constexpr std::uint64_t resting_account = 1;
 inline constexpr std::uint64_t trading_account = 2;
 
-/// What leads a book to what the line tells; nothing for what a visible book does not show. An execution becomes an
-/// ImmediateOrCancel order of the other side, at the price and of the size that traded, with the line for its number.
+/// Returns the request that reproduces an event, or nullopt if the event does not affect the visible book. An execution
+/// becomes an ImmediateOrCancel order on the opposite side, with `line` as its id.
 [[nodiscard]] std::optional<BookMessage> to_book(const LobsterMessage& message, std::uint64_t line);
-/// The line that tells of a report's event; nothing when the event changed no order that rests.
-[[nodiscard]] std::optional<LobsterMessage> of_report(const ExecutionReport& report);
+/// Converts a report to a LOBSTER event. Returns nullopt if the book did not change.
+[[nodiscard]] std::optional<LobsterMessage> from_report(const ExecutionReport& report);
 
 }  // namespace matching

@@ -33,7 +33,7 @@ std::string write_file(const lockstep::ScratchDirectory& directory, const std::s
 
 }  // namespace
 
-TEST_CASE("a line of LOBSTER's documentation is read as it says") {
+TEST_CASE("the example line from the LOBSTER documentation parses") {
   const auto message = parse_lobster("34713.685155243,1,206833312,100,118600,-1");
   REQUIRE(message);
   CHECK(*message == LobsterMessage{34'713'685'155'243, Type::new_order, 206'833'312, 100, 118'600, -1});
@@ -41,7 +41,7 @@ TEST_CASE("a line of LOBSTER's documentation is read as it says") {
   CHECK(parse_lobster("34200.5,6,-1,100,1,1")->time_ns == 34'200'500'000'000);
 }
 
-TEST_CASE("any message is read back as it was written") {
+TEST_CASE("messages round-trip through format and parse") {
   std::mt19937_64 random(1);
   for (int i = 0; i < 10'000; ++i) {
     const auto type = static_cast<Type>(1 + random() % 6);
@@ -57,7 +57,7 @@ TEST_CASE("any message is read back as it was written") {
   }
 }
 
-TEST_CASE("a line that cannot be right is refused with what is wrong") {
+TEST_CASE("a parse error names the invalid field") {
   const std::pair<const char*, const char*> lines[] = {
       {"", "six fields"},
       {"34200.1,1,5,100,1000", "six fields"},
@@ -91,33 +91,33 @@ TEST_CASE("a line that cannot be right is refused with what is wrong") {
   }
 }
 
-TEST_CASE("a file with bad lines is refused with the places of the first ten") {
+TEST_CASE("reading an invalid file reports the first ten invalid lines") {
   const lockstep::ScratchDirectory directory;
   std::string text = "34200.2,1,1,100,1000,1\n34200.1,1,2,100,1000,1\nnonsense\n";
   auto read = read_lobster(write_file(directory, text));
   REQUIRE(!read);
   CHECK(read.error().code == lockstep::ErrorCode::usage);
-  CHECK(read.error().message.find("message.csv:2: its time is before") != std::string::npos);
-  CHECK(read.error().message.find("message.csv:3: it has not six") != std::string::npos);
+  CHECK(read.error().message.find("message.csv:2: time is earlier") != std::string::npos);
+  CHECK(read.error().message.find("message.csv:3: expected six") != std::string::npos);
   for (int i = 0; i < 10; ++i) text += "nonsense\n";
   read = read_lobster(write_file(directory, text));
   REQUIRE(!read);
   CHECK(read.error().message.find("message.csv:11:") != std::string::npos);
   CHECK(read.error().message.find("message.csv:12:") == std::string::npos);
-  CHECK(read.error().message.find("and 2 lines more") != std::string::npos);
+  CHECK(read.error().message.find("and 2 more lines") != std::string::npos);
   read = read_lobster(directory.file("missing.csv"));
   REQUIRE(!read);
   CHECK(read.error().message.find("ENOENT") != std::string::npos);
 }
 
-TEST_CASE("a book that was written as a LOBSTER file and read from it is the same, order by order") {
+TEST_CASE("exporting and importing a LOBSTER file reproduces the book") {
   for (const std::uint64_t seed : {1U, 2U, 3U}) {
     CAPTURE(seed);
     FlowRun run(seed);
     std::vector<LobsterMessage> messages;
     for (int i = 0; i < 20'000; ++i) {
       for (const ExecutionReport& report : run.next()) {
-        const auto message = of_report(report);
+        const auto message = from_report(report);
         if (!message) continue;
         const auto read = parse_lobster(format_lobster(*message));
         REQUIRE(read);
@@ -136,7 +136,7 @@ TEST_CASE("a book that was written as a LOBSTER file and read from it is the sam
       reports.clear();
       apply(*message, {1, i + 1, messages[i].time_ns}, book, reports);
       REQUIRE(reports.view().size() == 1);
-      REQUIRE(reports.view()[0].event() != Event::Rejected);
+      REQUIRE(reports.view()[0].event() != Event::Refused);
       if (messages[i].type == Type::execution) {
         REQUIRE(reports.view()[0].resting_order() == static_cast<std::uint64_t>(messages[i].order));
         REQUIRE(reports.view()[0].remaining() == 0);
@@ -148,7 +148,7 @@ TEST_CASE("a book that was written as a LOBSTER file and read from it is the sam
   }
 }
 
-TEST_CASE("what a visible book does not show is nothing to it") {
+TEST_CASE("hidden and cross trades are skipped and halts are translated") {
   CHECK(!to_book(*parse_lobster("34200.1,5,0,100,1000,1"), 1));
   CHECK(!to_book(*parse_lobster("34200.1,6,-1,100,1000,1"), 1));
   CHECK(to_book(*parse_lobster("34200.1,7,0,0,-1,-1"), 1)->kind == BookMessage::Kind::halt);

@@ -7,7 +7,7 @@
 
 namespace {
 
-/// The traders of `bench`: 64 books, each with a flow of its own.
+/// Generates the `bench` workload: 64 books with independent order flows.
 void load(std::uint64_t index, lockstep::LoadCommand& command) {
   constexpr std::uint64_t books = 64;
   const std::uint64_t symbol = index % books;
@@ -18,7 +18,7 @@ void load(std::uint64_t index, lockstep::LoadCommand& command) {
 
 constexpr lockstep::ProgramCommand commands[] = {
     {"import", "Send a LOBSTER message file to a node's book", matching::import_command},
-    {"generate", "Write a LOBSTER message file of a made-up order flow", matching::generate_command},
+    {"generate", "Write a synthetic LOBSTER message file", matching::generate_command},
     {"depth", "Print the best prices of a node's book", matching::depth_command},
 };
 

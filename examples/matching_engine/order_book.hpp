@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// OrderBook: the book of one symbol as an actor; the symbol's number is its key. Every order, cancel and reduction is
-/// one atomic step of history, answered with what it led to. Whoever's order lay in the book learns of a trade by
-/// asking, or from a log of reports: an answer goes to the client that asked for something.
+/// Actor that wraps one Book, keyed by symbol id. Each request is atomic. Only the requesting client receives the
+/// reports, so the owner of a resting order must query it or read a report log to see its trades.
 
 #include <lockstep/actor.hpp>
 
@@ -18,12 +17,12 @@
 
 namespace matching {
 
-/// Of each side, in one answer.
-inline constexpr std::uint32_t most_depth_levels = 100;
+/// Maximum price levels per side in a Depth reply.
+inline constexpr std::uint32_t max_depth_levels = 100;
 
 struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
-  static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // most_orders orders, each at its own price
+  static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Fits a full book with distinct prices.
   using Receives = lockstep::Receives<NewOrder, Cancel, Reduce, SetTrading, GetOrder, GetDepth>;
   using Schema = NewOrderBinarySchema;
 
@@ -32,25 +31,25 @@ struct OrderBook {
   void on(const NewOrder& m, lockstep::Context& cx) {
     const Entry entry{{m.account(), m.order()}, m.side(), m.kind(), m.price(), m.quantity()};
     ReportList reports;
-    book.enter(entry, moment(cx), reports);
+    book.enter(entry, context(cx), reports);
     cx.reply<Reports>(reports.view());
   }
 
   void on(const Cancel& m, lockstep::Context& cx) {
     ReportList reports;
-    book.cancel({m.account(), m.order()}, moment(cx), reports);
+    book.cancel({m.account(), m.order()}, context(cx), reports);
     cx.reply<Reports>(reports.view());
   }
 
   void on(const Reduce& m, lockstep::Context& cx) {
     ReportList reports;
-    book.reduce({m.account(), m.order()}, m.by(), moment(cx), reports);
+    book.reduce({m.account(), m.order()}, m.by(), context(cx), reports);
     cx.reply<Reports>(reports.view());
   }
 
   void on(const SetTrading& m, lockstep::Context& cx) {
     ReportList reports;
-    book.set_halted(m.halted(), moment(cx), reports);
+    book.set_halted(m.halted(), context(cx), reports);
     cx.reply<Reports>(reports.view());
   }
 
@@ -61,24 +60,24 @@ struct OrderBook {
   }
 
   void on(const GetDepth& m, lockstep::Query& q) const {
-    std::array<DepthLevel, most_depth_levels> bids;
-    std::array<DepthLevel, most_depth_levels> asks;
+    std::array<DepthLevel, max_depth_levels> bids;
+    std::array<DepthLevel, max_depth_levels> asks;
     q.reply<Depth>(best(Side::Buy, m.levels(), bids), best(Side::Sell, m.levels(), asks), book.orders.size(),
                    book.reported, book.halted != 0);
   }
 
  private:
-  static Moment moment(const lockstep::Context& cx) {
+  static MessageContext context(const lockstep::Context& cx) {
     return {cx.self().key, cx.seq(), cx.now().time_since_epoch().count()};
   }
 
-  [[nodiscard]] std::span<const DepthLevel> best(Side side, std::uint32_t wanted, std::span<DepthLevel> room) const {
+  [[nodiscard]] std::span<const DepthLevel> best(Side side, std::uint32_t wanted, std::span<DepthLevel> output) const {
     std::size_t filled = 0;
     for (const auto& [rank, level] : book.side(side)) {
-      if (filled == std::min<std::size_t>(wanted, room.size())) break;
-      room[filled++] = DepthLevel(side == Side::Buy ? -rank : rank, level.quantity, level.orders);
+      if (filled == std::min<std::size_t>(wanted, output.size())) break;
+      output[filled++] = DepthLevel(side == Side::Buy ? -rank : rank, level.quantity, level.orders);
     }
-    return room.first(filled);
+    return output.first(filled);
   }
 };
 

@@ -27,9 +27,9 @@ void limit(Kit& kit, std::uint64_t number, Side side, std::int64_t price, std::u
 
 }  // namespace
 
-// At the end of each, the kit runs it all again, at other addresses and on three executors, and compares the bits.
+// After each test, the kit replays the input at different addresses on three executors and compares the results.
 
-TEST_CASE("an order is answered with its trades and what became of the rest") {
+TEST_CASE("the reply to an order reports its trades and its remainder") {
   Kit kit;
   limit(kit, 1, Side::Sell, 101, 30);
   limit(kit, 2, Side::Buy, 102, 50);
@@ -59,7 +59,7 @@ TEST_CASE("an order is answered with its trades and what became of the rest") {
   CHECK(kit.expect_none());
 }
 
-TEST_CASE("depth is told best first, as far as asked") {
+TEST_CASE("GetDepth returns the requested number of levels, best first") {
   Kit kit;
   for (std::uint64_t i = 0; i < 150; ++i) {
     limit(kit, 10 + i, Side::Buy, 500 - static_cast<std::int64_t>(i), 10);
@@ -82,12 +82,12 @@ TEST_CASE("depth is told best first, as far as asked") {
   });
   kit.query<GetDepth>(book, 4'000'000'000U);
   kit.expect<Depth>([](const Depth& m) {
-    CHECK(m.bids()->size() == most_depth_levels);
+    CHECK(m.bids()->size() == max_depth_levels);
     CHECK(m.asks()->size() == 75);
   });
 }
 
-TEST_CASE("books of many symbols give what the model gives, and the same bits again") {
+TEST_CASE("books for several symbols match the model and replay identically") {
   constexpr std::uint64_t books = 8;
   Kit kit;
   ModelBook models[books];
@@ -97,7 +97,7 @@ TEST_CASE("books of many symbols give what the model gives, and the same bits ag
     kit.together([&] {
       for (std::uint64_t key = 0; key < books; ++key) send(kit, flows[key].at(i), lockstep::ref<OrderBook>(key));
     });
-    // Replies of one batch come shard by shard; a report says whose it is.
+    // Replies within a batch are ordered by shard, so look up the model by the report's symbol.
     for (std::uint64_t n = 0; n < books; ++n) {
       kit.expect<Reports>([&](const Reports& m) {
         const ExecutionReport& first = *m.reports()->Get(0);
@@ -110,38 +110,38 @@ TEST_CASE("books of many symbols give what the model gives, and the same bits ag
   }
 }
 
-TEST_CASE("a book holds most_orders orders, each at a price of its own, and refuses one more") {
+TEST_CASE("a book holds max_orders orders at distinct prices and rejects the next") {
   Kit kit;
   constexpr std::uint32_t batch = 256;
-  for (std::uint32_t first = 0; first < most_orders; first += batch) {
+  for (std::uint32_t first = 0; first < max_orders; first += batch) {
     kit.together([&] {
       for (std::uint32_t i = first; i < first + batch; ++i)
-        limit(kit, i, i < most_orders / 2 ? Side::Buy : Side::Sell, 1 + i, 1);
+        limit(kit, i, i < max_orders / 2 ? Side::Buy : Side::Sell, 1 + i, 1);
     });
     for (std::uint32_t i = 0; i < batch; ++i)
       kit.expect<Reports>([](const Reports& m) { REQUIRE(m.reports()->Get(0)->event() == Event::Entered); });
   }
-  limit(kit, most_orders, Side::Sell, most_orders + 1, 1);
+  limit(kit, max_orders, Side::Sell, max_orders + 1, 1);
   kit.expect<Reports>([](const Reports& m) {
-    CHECK(m.reports()->Get(0)->event() == Event::Rejected);
+    CHECK(m.reports()->Get(0)->event() == Event::Refused);
     CHECK(m.reports()->Get(0)->reason() == Reason::BookFull);
   });
   kit.send<NewOrder>(book, std::uint64_t{2}, std::uint64_t{1}, Side::Buy, OrderKind::Market, std::int64_t{0}, 1U);
   kit.expect<Reports>([](const Reports& m) { CHECK(m.reports()->Get(0)->event() == Event::Traded); });
-  limit(kit, most_orders, Side::Sell, most_orders + 1, 1);
+  limit(kit, max_orders, Side::Sell, max_orders + 1, 1);
   kit.expect<Reports>([](const Reports& m) { CHECK(m.reports()->Get(0)->event() == Event::Entered); });
 }
 
-TEST_CASE("the largest answer, of an order that trades with most_trades others, fits into a message") {
+TEST_CASE("a reply with max_trades trades fits in one message") {
   Kit kit;
-  for (std::uint32_t i = 0; i <= most_trades; ++i) {
+  for (std::uint32_t i = 0; i <= max_trades; ++i) {
     limit(kit, i, Side::Sell, 100 + i, 1);
     kit.expect<Reports>();
   }
-  limit(kit, 9'000, Side::Buy, 10'000, most_trades + 1);
+  limit(kit, 9'000, Side::Buy, 10'000, max_trades + 1);
   kit.expect<Reports>([](const Reports& m) {
-    REQUIRE(m.reports()->size() == most_trades + 1);
-    CHECK(m.reports()->Get(most_trades)->reason() == Reason::TooManyTrades);
+    REQUIRE(m.reports()->size() == max_trades + 1);
+    CHECK(m.reports()->Get(max_trades)->reason() == Reason::TooManyTrades);
   });
 }
 

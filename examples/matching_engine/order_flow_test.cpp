@@ -10,7 +10,7 @@
 
 namespace matching {
 
-TEST_CASE("a flow has a LOBSTER file's mix of messages, and is a function of seed and number") {
+TEST_CASE("an order flow is deterministic and has the documented message mix") {
   const OrderFlow flow(9);
   std::map<BookMessage::Kind, int> kinds;
   std::map<OrderKind, int> orders;
@@ -33,11 +33,11 @@ TEST_CASE("a flow has a LOBSTER file's mix of messages, and is a function of see
   CHECK(OrderFlow(10).at(77).entry.price != flow.at(77).entry.price);
 }
 
-TEST_CASE("each order of a flow is cancelled once, after it was entered") {
+TEST_CASE("each order is cancelled once, after it was entered") {
   const OrderFlow flow(4);
   std::map<OrderKey, std::uint64_t> entered;
   std::set<OrderKey> cancelled;
-  std::uint64_t of_before = 0;
+  std::uint64_t unknown_cancels = 0;
   for (std::uint64_t i = 0; i < 100'000; ++i) {
     const BookMessage message = flow.at(i);
     if (message.kind == BookMessage::Kind::enter && message.entry.kind == OrderKind::Limit)
@@ -47,14 +47,14 @@ TEST_CASE("each order of a flow is cancelled once, after it was entered") {
     if (entered.contains(message.entry.key)) {
       REQUIRE(i - entered[message.entry.key] > 2 * 40);
     } else {
-      ++of_before;
+      ++unknown_cancels;
       REQUIRE(i < 1'200 * 40);
     }
   }
-  CHECK(of_before == 2'507);
+  CHECK(unknown_cancels == 2'507);
 }
 
-TEST_CASE("a flow keeps its book filled, at a size with a bound, and most of its cancels in time") {
+TEST_CASE("an order flow keeps the book non-empty and bounded, and most cancels succeed") {
   FlowRun run(1);
   std::uint64_t late = 0;
   std::uint64_t trades = 0;

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# A program of its own, built against an installed lockstep (./dev install). Copy this folder and start.
+# Builds against an installed lockstep (./dev install). Copy this folder to start a new application.
 CXX = g++
 CXXFLAGS = -std=c++23 -O2 -g -Wall -Wextra
 PKG_CONFIG = pkg-config

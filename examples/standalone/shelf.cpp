@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The program: ./shelf --help
+// Server entry point. Run `./shelf --help` for usage.
 #include "shelf.hpp"
 
 #include <lockstep/run.hpp>

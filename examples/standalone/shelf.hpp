@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Shelf: the actor of this program, in a header of its own because program, client and test all include it.
+/// The Shelf actor, shared by the server, the client and the test.
 
 #include <lockstep/actor.hpp>
 
@@ -14,7 +14,7 @@
 namespace shelf {
 
 struct Shelf {
-  static constexpr auto name = "shelf.Shelf";  // stands in the journal: never rename
+  static constexpr auto name = "shelf.Shelf";  // Stored in the journal. Never rename.
   using Receives = lockstep::Receives<Add, Take, HowMany>;
   using Schema = AddBinarySchema;
 

@@ -23,11 +23,11 @@ int main(int argc, char** argv) {
       std::fprintf(stderr, "shelf_client: %s: %s\n", what, reply.error().message.c_str());
       std::exit(1);
     }
-    if (const auto* stock = reply->as<shelf::Stock>()) std::printf("%s: %u there\n", what, stock->count());
-    if (const auto* few = reply->as<shelf::Short>()) std::printf("%s: refused, %u there\n", what, few->count());
+    if (const auto* stock = reply->as<shelf::Stock>()) std::printf("%s: %u in stock\n", what, stock->count());
+    if (const auto* few = reply->as<shelf::Short>()) std::printf("%s: rejected, %u in stock\n", what, few->count());
   };
   show("add 5", client->request<shelf::Add>(shelf, 42U, 5U));
   show("take 2", client->request<shelf::Take>(shelf, 42U, 2U));
   show("take 9", client->request<shelf::Take>(shelf, 42U, 9U));
-  show("how many", client->request<shelf::HowMany>(shelf, 42U));  // a query: not journaled
+  show("how many", client->request<shelf::HowMany>(shelf, 42U));  // Queries are not journaled.
 }

@@ -6,7 +6,7 @@
 
 #include "shelf.hpp"
 
-TEST_CASE("a shelf gives what it holds and no more") {
+TEST_CASE("taking more than the stock is rejected") {
   lockstep::TestKit<shelf::Shelf> kit;
   const auto shelf = lockstep::ref<shelf::Shelf>(7);
   kit.send<shelf::Add>(shelf, 42U, 5U);
@@ -15,4 +15,4 @@ TEST_CASE("a shelf gives what it holds and no more") {
   kit.expect<shelf::Short>([](const shelf::Short& s) { CHECK(s.count() == 5); });
   kit.query<shelf::HowMany>(shelf, 42U);
   kit.expect<shelf::Stock>([](const shelf::Stock& s) { CHECK(s.count() == 5); });
-}  // the kit runs it all again, on three executors, and compares the bits
+}  // The kit replays the test on three executors and compares the results.

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reading past sectors that a disk cannot read any more: an error is damage of what was read, and of nothing else.
-/// Blocking, any Disk.
+/// Blocking reads that treat an unreadable sector as corrupt and continue with the next sector.
 
 #include <cstddef>
 #include <cstdint>
@@ -12,7 +11,7 @@
 
 namespace lockstep {
 
-/// Reads like Disk::read. What cannot be read is filled with bytes that are neither zeros nor padding nor a block.
+/// Reads like Disk::read, but fills unreadable sectors with 0x5A, which cannot be mistaken for zeros or padding.
 [[nodiscard]] std::size_t read_past_errors(Disk& disk, FileId file, std::uint64_t offset, std::span<std::byte> into);
 
 }  // namespace lockstep

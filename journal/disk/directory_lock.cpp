@@ -31,22 +31,22 @@ DirectoryLock::~DirectoryLock() {
 Result<DirectoryLock> DirectoryLock::take(Disk& disk, const std::string& directory) {
   auto file = LOCKSTEP_TRY(disk.open_directory(directory));
   DirectoryLock lock(disk, file);
-  LOCKSTEP_TRY(lock_with_patience(disk, file, held_by_another(directory)));
+  LOCKSTEP_TRY(lock_with_retry(disk, file, directory_busy_message(directory)));
   return lock;
 }
 
-Result<void> lock_with_patience(Disk& disk, FileId file, const std::string& when_busy) {
+Result<void> lock_with_retry(Disk& disk, FileId file, const std::string& busy_message) {
   Result<void> locked = disk.lock(file);
   for (int attempt = 1; attempt < lock_attempts && !locked && locked.error().code == ErrorCode::busy; ++attempt) {
     std::this_thread::sleep_for(lock_wait);
     locked = disk.lock(file);
   }
-  if (!locked && locked.error().code == ErrorCode::busy) return fail(ErrorCode::busy, when_busy);
+  if (!locked && locked.error().code == ErrorCode::busy) return fail(ErrorCode::busy, busy_message);
   return locked;
 }
 
-std::string held_by_another(const std::string& directory) {
-  return fmt::format("another process runs on {}; stop it, or use another directory", directory);
+std::string directory_busy_message(const std::string& directory) {
+  return fmt::format("another process is using {}; stop it or use another directory", directory);
 }
 
 }  // namespace lockstep

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DirectoryLock: the exclusive hold of a process on a data directory: flock on the directory itself, so that no
-/// deleted lock file undoes it. One thread, blocking.
+/// An exclusive lock on a data directory. It uses flock on the directory itself, so there is no lock file that could be
+/// deleted. Blocking; single-threaded.
 
 #include <string>
 
@@ -11,14 +11,14 @@
 
 namespace lockstep {
 
-class DirectoryLock {
+class [[nodiscard]] DirectoryLock {
  public:
   DirectoryLock() = default;
   DirectoryLock(DirectoryLock&& other) noexcept;
   DirectoryLock& operator=(DirectoryLock&& other) noexcept;
   ~DirectoryLock();
 
-  /// Waits a moment for a holder that is just ending, then refuses.
+  /// Acquires the lock. Retries briefly in case the holder is exiting, then fails with ErrorCode::busy.
   [[nodiscard]] static Result<DirectoryLock> take(Disk& disk, const std::string& directory);
 
  private:
@@ -27,10 +27,10 @@ class DirectoryLock {
   FileId file_ = FileId::none;
 };
 
-/// Locks an open file; the kernel may hold a killed process' lock for a moment, until its last write is done.
-[[nodiscard]] Result<void> lock_with_patience(Disk& disk, FileId file, const std::string& when_busy);
+/// Locks an open file. Retries briefly, because a killed process keeps its lock until its last write completes.
+[[nodiscard]] Result<void> lock_with_retry(Disk& disk, FileId file, const std::string& busy_message);
 
-/// What to say when another process holds `directory`.
-[[nodiscard]] std::string held_by_another(const std::string& directory);
+/// Returns the error message for a directory that another process has locked.
+[[nodiscard]] std::string directory_busy_message(const std::string& directory);
 
 }  // namespace lockstep

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Disk: every touch of storage, as an interface with a real side (runtime/io: io_uring, or threads under epoll) and a
-/// simulated one (tests), so that faults can be put beneath the same code. Two kinds of call:
+/// The interface for all storage access. runtime/io implements it with io_uring or threads. Tests use a simulated disk
+/// to inject faults. There are two kinds of call:
 ///
-/// * blocking ones, for start, stop, recovery and tools; they return an Error that names operation, file and errno;
-/// * submitted ones, for the write path: they return at once and complete through poll(), in any order, as
-///   {token, result}. The bytes handed to submit_write stay valid and unchanged until its completion.
+/// * Blocking calls serve startup, shutdown, recovery and tools. Their errors name the operation, file and errno.
+/// * Asynchronous calls serve the write path. They complete through poll(), in any order. Buffers passed to
+///   submit_write() must stay valid and unchanged until completion.
 ///
-/// One thread owns a Disk. Nothing here retries: a failed write or sync is final for its caller.
+/// One thread owns a Disk. Failed writes and syncs are never retried.
 
 #include <sys/uio.h>
 
@@ -24,14 +24,14 @@
 
 namespace lockstep {
 
-/// An open file of a Disk.
+/// Handle of an open file.
 enum class FileId : std::int32_t { none = -1 };
 
 enum class OpenMode {
-  read,           ///< an existing file, through the page cache
-  write_direct,   ///< an existing file, read and write past the page cache: offset, length, address multiples of 4096
-  create_direct,  ///< a new file, which must not exist yet; read and write past the page cache
-  append,         ///< created if missing; written at its end through the page cache
+  read,           ///< Existing file; buffered.
+  write_direct,   ///< Existing file; direct read/write. Offset, length and address must be multiples of 4096.
+  create_direct,  ///< Like write_direct, but creates the file. Fails if it exists.
+  append,         ///< Buffered appends. Creates the file if it is missing.
 };
 
 struct DiskCompletion {
@@ -44,46 +44,45 @@ class Disk {
  public:
   virtual ~Disk() = default;
 
-  // Blocking.
+  // Blocking calls.
   [[nodiscard]] virtual Result<FileId> open(const std::string& path, OpenMode mode) = 0;
-  /// With submitted operations under way on the file, it is closed when the last of them is done.
+  /// Closes the file once its pending asynchronous operations have completed.
   virtual void close(FileId file) = 0;
   [[nodiscard]] virtual Result<std::uint64_t> size(FileId file) = 0;
   /// Reads up to `into.size()` bytes; fewer only at the end of the file.
   [[nodiscard]] virtual Result<std::size_t> read(FileId file, std::uint64_t offset, std::span<std::byte> into) = 0;
   /// Writes all of `bytes` or fails.
   [[nodiscard]] virtual Result<void> write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) = 0;
-  /// fdatasync.
+  /// Calls fdatasync.
   [[nodiscard]] virtual Result<void> sync(FileId file) = 0;
   [[nodiscard]] virtual Result<void> sync_directory(const std::string& path) = 0;
-  /// Reserves and zero-fills [0, bytes): written zeros, since unwritten extents make a later O_DIRECT write undurable.
+  /// Allocates [0, bytes) and writes zeros to it, because an O_DIRECT write into an unwritten extent is not durable.
   [[nodiscard]] virtual Result<void> zero_fill(FileId file, std::uint64_t bytes) = 0;
   [[nodiscard]] virtual Result<void> truncate(FileId file, std::uint64_t bytes) = 0;
   [[nodiscard]] virtual Result<void> rename(const std::string& from, const std::string& to) = 0;
   [[nodiscard]] virtual Result<void> remove(const std::string& path) = 0;
-  /// Creates a directory and its parents; one that exists is a success.
+  /// Creates a directory and its parents. Succeeds if it already exists.
   [[nodiscard]] virtual Result<void> make_directory(const std::string& path) = 0;
-  /// Names in a directory, sorted, without "." and "..".
+  /// Returns the sorted entry names, without "." and "..".
   [[nodiscard]] virtual Result<std::vector<std::string>> list(const std::string& path) = 0;
-  /// The file, of exactly `bytes`, as memory that other processes share and that outlives this one, though not the
-  /// machine: for what a process wants to leave behind when it dies. One that is missing, or of another size, becomes
-  /// zeroes.
+  /// Maps the file as shared memory. The contents survive a process crash but not a power loss. A missing file, or a
+  /// file of another size, is reset to `bytes` zeros.
   [[nodiscard]] virtual Result<std::shared_ptr<std::byte[]>> map_shared(const std::string& path, std::size_t bytes) = 0;
-  /// Exclusive advisory lock (flock) on an open file; ErrorCode::busy when another process or descriptor holds it.
+  /// Takes an exclusive flock. Fails with ErrorCode::busy if another process or descriptor holds it.
   [[nodiscard]] virtual Result<void> lock(FileId file) = 0;
   /// Opens a directory so that it can be locked.
   [[nodiscard]] virtual Result<FileId> open_directory(const std::string& path) = 0;
 
-  // Submitted.
-  /// Writes the pieces (at most 1024) one behind the other at `offset`. Completes with the bytes written: fewer than
-  /// asked is a failure of the caller's write.
+  // Asynchronous calls.
+  /// Writes up to 1024 buffers contiguously at `offset`. Completes with the number of bytes written. The caller must
+  /// treat a short write as a failure.
   virtual void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) = 0;
-  /// fdatasync that covers every write completed before this call.
+  /// Submits an fdatasync, which covers every write completed before this call.
   virtual void submit_sync(FileId file, std::uint64_t token) = 0;
-  /// Runs blocking work off this thread (making a spare segment takes some 40 ms); the Disk it is handed has blocking
-  /// calls only. Completes with 0, or with a -errno after its ErrorCode; the Error's text is the work's own to keep.
+  /// Runs blocking work on another thread (preallocating a segment takes about 40 ms). `work` may use only blocking
+  /// calls. Completes with 0 or the -errno that matches its ErrorCode. The error message is discarded.
   virtual void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) = 0;
-  /// Completions since the last call; the span is valid until the next call.
+  /// Returns the completions since the last call. The span is valid until the next call.
   [[nodiscard]] virtual std::span<const DiskCompletion> poll() = 0;
 };
 

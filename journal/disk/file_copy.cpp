@@ -16,7 +16,7 @@ enum class ReadErrors { reject, pass };
 Result<void> copy(Disk& disk, const std::string& from, const std::string& directory, const std::string& name,
                   ReadErrors errors) {
   const std::string copy_path = directory + "/" + name;
-  static_cast<void>(disk.remove(copy_path));  // left by an attempt that did not get further
+  static_cast<void>(disk.remove(copy_path));  // An interrupted attempt may have left this file.
   auto source = LOCKSTEP_TRY(disk.open(from, OpenMode::read));
   auto to = disk.open(copy_path, OpenMode::create_direct);
   Result<void> result;
@@ -38,7 +38,7 @@ Result<void> copy(Disk& disk, const std::string& from, const std::string& direct
   if (result) result = disk.sync_directory(directory);
   disk.close(source);
   if (to) disk.close(*to);
-  if (!result) static_cast<void>(disk.remove(copy_path));  // a part of a copy only takes space
+  if (!result) static_cast<void>(disk.remove(copy_path));  // Discard the partial copy.
   return result;
 }
 

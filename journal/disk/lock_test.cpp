@@ -15,9 +15,9 @@
 namespace lockstep {
 namespace {
 
-/// A journal of one batch whose process is gone, on a real file system.
-struct Ended {
-  Ended() {
+/// A one-batch journal on a real file system, with no writer running.
+struct StoppedJournal {
+  StoppedJournal() {
     auto run = JournalRun::start(disk, data, history);
     REQUIRE_MESSAGE(run, run.error().message);
     REQUIRE((*run)->append_random());
@@ -29,16 +29,16 @@ struct Ended {
   std::vector<BatchHeader> history;
 };
 
-/// The lock that a write in flight keeps on its file when its process is gone.
-class Lingering {
+/// Simulates the file lock that a killed process keeps while one of its writes is in flight.
+class HeldLock {
  public:
-  explicit Lingering(const std::string& path) : file_(::open(path.c_str(), O_RDONLY | O_CLOEXEC)) {
+  explicit HeldLock(const std::string& path) : file_(::open(path.c_str(), O_RDONLY | O_CLOEXEC)) {
     REQUIRE(file_ >= 0);
     REQUIRE(::flock(file_, LOCK_EX | LOCK_NB) == 0);
   }
-  Lingering(const Lingering&) = delete;
-  Lingering& operator=(const Lingering&) = delete;
-  ~Lingering() { release(); }
+  HeldLock(const HeldLock&) = delete;
+  HeldLock& operator=(const HeldLock&) = delete;
+  ~HeldLock() { release(); }
   void release() {
     if (file_ >= 0) ::close(file_);
     file_ = -1;
@@ -48,46 +48,46 @@ class Lingering {
   int file_;
 };
 
-TEST_CASE("a writer holds a lock on each segment it may write to") {
-  Ended ended;
-  auto run = JournalRun::start(ended.disk, ended.data, ended.history, 2);
+TEST_CASE("the writer locks every segment it may write to") {
+  StoppedJournal stopped;
+  auto run = JournalRun::start(stopped.disk, stopped.data, stopped.history, 2);
   REQUIRE_MESSAGE(run, run.error().message);
   REQUIRE((*run)->append_random());
   REQUIRE((*run)->settle());
   for (int i = 0; i < 10; ++i) (*run)->poll();
-  const auto files = list_journal(ended.disk, ended.data);
+  const auto files = list_journal(stopped.disk, stopped.data);
   REQUIRE(files);
-  REQUIRE(files->segments.size() == 4);  // the first process', and this one's with two spares
+  REQUIRE(files->segments.size() == 4);  // One old, one active and two preallocated segments.
   for (const std::uint64_t id : files->segments) {
-    auto file = ended.disk.open(ended.data + "/" + segment_name(id), OpenMode::read);
+    auto file = stopped.disk.open(stopped.data + "/" + segment_name(id), OpenMode::read);
     REQUIRE(file);
-    CHECK(ended.disk.lock(*file).has_value() == (id == 1));
-    ended.disk.close(*file);
+    CHECK(stopped.disk.lock(*file).has_value() == (id == 1));
+    stopped.disk.close(*file);
   }
 }
 
-TEST_CASE("T64: a start waits for the writes a killed process left in flight") {
-  Ended ended;
-  Lingering in_flight(ended.data + "/" + segment_name(1));
-  std::thread disk_replies([&] {
+TEST_CASE("T64: recovery waits for the in-flight writes of a killed process") {
+  StoppedJournal stopped;
+  HeldLock in_flight(stopped.data + "/" + segment_name(1));
+  std::thread releaser([&] {
     std::this_thread::sleep_for(std::chrono::milliseconds(70));
     in_flight.release();
   });
-  const auto recovered = recover(ended.disk, {.directory = ended.data});
-  disk_replies.join();
+  const auto recovered = recover(stopped.disk, {.directory = stopped.data});
+  releaser.join();
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   CHECK(recovered->position.index == 1);
 }
 
-TEST_CASE("a start is refused while a killed process' write does not come to an end, and changes nothing") {
-  Ended ended;
-  const Lingering in_flight(ended.data + "/" + segment_name(1));
-  const auto before = look_at_hard_state(ended.disk, ended.data);
-  const auto rejected = recover(ended.disk, {.directory = ended.data});
+TEST_CASE("recovery fails and changes nothing if a killed process's write never completes") {
+  StoppedJournal stopped;
+  const HeldLock in_flight(stopped.data + "/" + segment_name(1));
+  const auto before = load_hard_state(stopped.disk, stopped.data);
+  const auto rejected = recover(stopped.disk, {.directory = stopped.data});
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::busy);
   CHECK(rejected.error().message.find(segment_name(1)) != std::string::npos);
-  CHECK(look_at_hard_state(ended.disk, ended.data)->incarnation == before->incarnation);
+  CHECK(load_hard_state(stopped.disk, stopped.data)->incarnation == before->incarnation);
 }
 
 }  // namespace

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PosixDisk: Disk by plain system calls, for tools and tests. What is submitted is executed at once and reported by
-/// the next poll(); nothing overlaps, so a node on it is slow, not wrong. Files still open are closed with it. The
-/// submitted calls and poll() belong to one thread; the blocking calls may come from any.
+/// A Disk for tools and tests that uses plain system calls. Submitted operations run synchronously and are reported by
+/// the next poll(). The destructor closes all open files. Only one thread may submit and poll. Any thread may make
+/// blocking calls.
 
 #include <mutex>
 #include <set>
@@ -31,7 +31,7 @@ class PosixDisk final : public PosixFiles {
  private:
   Result<FileId> remember(Result<FileId> opened);
 
-  std::mutex mutex_;  // guards open_
+  std::mutex mutex_;  // Guards open_.
   std::set<FileId> open_;
   std::vector<DiskCompletion> done_;
   std::vector<DiskCompletion> reported_;

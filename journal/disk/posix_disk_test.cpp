@@ -14,7 +14,7 @@
 
 namespace lockstep {
 
-TEST_CASE("what root makes in another user's directory belongs to that user") {
+TEST_CASE("files created by root inherit the owner of their directory") {
   if (::geteuid() != 0) return;
   constexpr uid_t nobody = 65534;
   const ScratchDirectory scratch;
@@ -32,7 +32,7 @@ TEST_CASE("what root makes in another user's directory belongs to that user") {
   }
 }
 
-TEST_CASE("submitted pieces land one behind the other and complete at the next poll") {
+TEST_CASE("a vectored write is contiguous and completes at the next poll") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   const auto file = disk.open(scratch.file("data"), OpenMode::create_direct);
@@ -60,7 +60,7 @@ TEST_CASE("submitted pieces land one behind the other and complete at the next p
   CHECK(disk.read(*file, 3 * disk_block_bytes, back.span()).value() == disk_block_bytes);
 }
 
-TEST_CASE("an error names operation, file and errno") {
+TEST_CASE("an error names the operation, file and errno") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   const auto missing = disk.open(scratch.file("missing"), OpenMode::read);
@@ -71,7 +71,7 @@ TEST_CASE("an error names operation, file and errno") {
   CHECK_FALSE(disk.open(scratch.file("new"), OpenMode::create_direct));
 }
 
-TEST_CASE("a directory is locked once, even within one process") {
+TEST_CASE("a directory lock is exclusive even within one process") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   const auto holder = disk.open_directory(scratch.path());
@@ -84,7 +84,7 @@ TEST_CASE("a directory is locked once, even within one process") {
   CHECK(disk.lock(*other));
 }
 
-TEST_CASE("background work runs with the disk and reports what it failed with") {
+TEST_CASE("background work can use the disk and reports failure as an errno") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   disk.submit_background([&](Disk& within) { return within.make_directory(scratch.file("a/b")); }, 1);

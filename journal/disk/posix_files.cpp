@@ -19,14 +19,14 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t zero_block_bytes = std::size_t{1} << 20;
-// Not const: it then lies in .bss and costs no file bytes. Nothing writes it.
+// Never written. It is non-const so that it goes into .bss and does not enlarge the executable.
 alignas(4096) std::byte zero_block[zero_block_bytes];
 
 int descriptor_of(FileId file) {
   return static_cast<int>(file);
 }
 
-/// The name of an open file, for messages.
+/// Returns the path of an open file, for error messages.
 std::string name_of(FileId file) {
   std::error_code ignored;
   const auto link = fmt::format("/proc/self/fd/{}", descriptor_of(file));
@@ -55,23 +55,23 @@ int flags_of(OpenMode mode) {
 
 constexpr mode_t file_permissions = 0640;
 
-/// Calls `attempt` again as long as a signal interrupts it.
+/// Retries `attempt` on EINTR.
 template <class Attempt>
-auto uninterrupted(Attempt attempt) {
+auto retry_on_eintr(Attempt attempt) {
   auto result = attempt();
   while (result < 0 && errno == EINTR) result = attempt();
   return result;
 }
 
-/// What root makes in somebody's directory, repairing a journal perhaps, is theirs: their node has to open it. `fd` is
-/// of what was made just now, and of nothing that a name may lead to since.
-void give_to_owner(int fd, const std::string& path) {
+/// Gives a file created by root (for example during a repair) to the owner of its directory, so that the node can open
+/// it. Changes the owner through `fd`, because `path` may have been replaced since creation.
+void inherit_directory_owner(int fd, const std::string& path) {
   if (::geteuid() != 0) return;
   const std::string parent = std::filesystem::path(path).parent_path().string();
   struct stat directory{};
   if (::stat(parent.empty() ? "." : parent.c_str(), &directory) != 0 || directory.st_uid == 0) return;
   if (::fchown(fd, directory.st_uid, directory.st_gid) != 0)
-    log(LogLevel::warning, "disk", "{}: it belongs to root, not to the owner of its directory", path);
+    log(LogLevel::warning, "disk", "cannot change the owner of {} from root to the owner of its directory", path);
 }
 
 }  // namespace
@@ -79,21 +79,21 @@ void give_to_owner(int fd, const std::string& path) {
 Result<FileId> PosixFiles::open(const std::string& path, OpenMode mode) {
   const int flags = flags_of(mode);
   const auto attempt = [&](int how) {
-    return uninterrupted([&] { return ::open(path.c_str(), how, file_permissions); });
+    return retry_on_eintr([&] { return ::open(path.c_str(), how, file_permissions); });
   };
   const bool makes = (flags & O_CREAT) != 0;
   int fd = attempt(makes ? flags | O_EXCL : flags);
   bool is_new = makes;
   if (fd < 0 && errno == EEXIST && (flags & O_EXCL) == 0) fd = attempt(flags), is_new = false;
   if (fd < 0 && errno == EINVAL && (flags & O_DIRECT) != 0) {
-    // tmpfs before Linux 6.5 and some FUSE file systems refuse O_DIRECT, after having created the file. Durability
-    // rests on fdatasync, so the page cache costs speed only.
+    // tmpfs before Linux 6.5 and some FUSE file systems create the file and then reject O_DIRECT. Buffered I/O is a
+    // safe fallback, because durability relies on fdatasync.
     fd = attempt((flags & ~(O_DIRECT | O_EXCL)) | (makes ? O_NOFOLLOW : 0));
     if (fd >= 0)
-      log(LogLevel::warning, "disk", "{}: no O_DIRECT on this file system; writing through the page cache", path);
+      log(LogLevel::warning, "disk", "{}: the file system does not support O_DIRECT; writing through the page cache", path);
   }
   if (fd < 0) return system_failure("open", path, errno);
-  if (is_new) give_to_owner(fd, path);
+  if (is_new) inherit_directory_owner(fd, path);
   return FileId{fd};
 }
 
@@ -106,7 +106,7 @@ Result<std::uint64_t> PosixFiles::size(FileId file) {
 Result<std::size_t> PosixFiles::read(FileId file, std::uint64_t offset, std::span<std::byte> into) {
   std::size_t done = 0;
   while (done < into.size()) {
-    const ssize_t got = uninterrupted([&] {
+    const ssize_t got = retry_on_eintr([&] {
       return ::pread(descriptor_of(file), into.data() + done, into.size() - done, static_cast<off_t>(offset + done));
     });
     if (got < 0) return failure(fmt::format("read at {} of", offset + done), file);
@@ -119,7 +119,7 @@ Result<std::size_t> PosixFiles::read(FileId file, std::uint64_t offset, std::spa
 Result<void> PosixFiles::write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) {
   std::size_t done = 0;
   while (done < bytes.size()) {
-    const ssize_t put = uninterrupted([&] {
+    const ssize_t put = retry_on_eintr([&] {
       return ::pwrite(descriptor_of(file), bytes.data() + done, bytes.size() - done, static_cast<off_t>(offset + done));
     });
     if (put < 0) return failure(fmt::format("write at {} of", offset + done), file);
@@ -142,7 +142,7 @@ Result<void> PosixFiles::sync_directory(const std::string& path) {
 }
 
 Result<void> PosixFiles::zero_fill(FileId file, std::uint64_t bytes) {
-  const int reserved = uninterrupted([&] { return ::fallocate(descriptor_of(file), 0, 0, static_cast<off_t>(bytes)); });
+  const int reserved = retry_on_eintr([&] { return ::fallocate(descriptor_of(file), 0, 0, static_cast<off_t>(bytes)); });
   if (reserved != 0 && errno != EOPNOTSUPP) return failure(fmt::format("reserve {} bytes of", bytes), file);
   for (std::uint64_t done = 0; done < bytes; done += zero_block_bytes) {
     const std::size_t piece = std::min<std::uint64_t>(zero_block_bytes, bytes - done);
@@ -152,7 +152,7 @@ Result<void> PosixFiles::zero_fill(FileId file, std::uint64_t bytes) {
 }
 
 Result<void> PosixFiles::truncate(FileId file, std::uint64_t bytes) {
-  const int done = uninterrupted([&] { return ::ftruncate(descriptor_of(file), static_cast<off_t>(bytes)); });
+  const int done = retry_on_eintr([&] { return ::ftruncate(descriptor_of(file), static_cast<off_t>(bytes)); });
   if (done != 0) return failure(fmt::format("truncate to {}", bytes), file);
   return {};
 }
@@ -172,7 +172,7 @@ Result<void> PosixFiles::make_directory(const std::string& path) {
   const bool is_new = std::filesystem::create_directories(path, error);
   if (error) return system_failure("make directory", path, error.value());
   const Descriptor made(is_new ? ::open(path.c_str(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC) : -1);
-  if (made.is_open()) give_to_owner(made.get(), path);
+  if (made.is_open()) inherit_directory_owner(made.get(), path);
   return {};
 }
 
@@ -189,14 +189,14 @@ Result<std::vector<std::string>> PosixFiles::list(const std::string& path) {
 
 Result<std::shared_ptr<std::byte[]>> PosixFiles::map_shared(const std::string& path, std::size_t bytes) {
   const Descriptor file(
-      uninterrupted([&] { return ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_permissions); }));
+      retry_on_eintr([&] { return ::open(path.c_str(), O_RDWR | O_CREAT | O_CLOEXEC, file_permissions); }));
   if (!file.is_open()) return system_failure("open", path, errno);
   struct stat status{};
   if (::fstat(file.get(), &status) != 0) return system_failure("fstat", path, errno);
   if (static_cast<std::size_t>(status.st_size) != bytes &&
       (::ftruncate(file.get(), 0) != 0 || ::ftruncate(file.get(), static_cast<off_t>(bytes)) != 0))
     return system_failure("size", path, errno);
-  // Reserved now: a store into a hole of a full disk would end the process.
+  // Allocate now: storing into a sparse mapping raises SIGBUS if the disk is full.
   if (const int error = ::posix_fallocate(file.get(), 0, static_cast<off_t>(bytes)); error != 0)
     return system_failure(fmt::format("reserve {} bytes of", bytes), path, error);
   void* const memory = ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, file.get(), 0);
@@ -205,7 +205,7 @@ Result<std::shared_ptr<std::byte[]>> PosixFiles::map_shared(const std::string& p
 }
 
 Result<void> PosixFiles::lock(FileId file) {
-  const int done = uninterrupted([&] { return ::flock(descriptor_of(file), LOCK_EX | LOCK_NB); });
+  const int done = retry_on_eintr([&] { return ::flock(descriptor_of(file), LOCK_EX | LOCK_NB); });
   if (done != 0) return failure("lock", file);
   return {};
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PosixFiles: the blocking half of Disk, by plain system calls. A FileId is the descriptor itself and nothing else is
-/// kept, so these calls may run on any thread; two threads must not use one file at a time. The submitted half, and
-/// closing, which has to wait for it, are left to the class that derives from it.
+/// Implements the blocking calls of Disk with plain system calls. A FileId is the file descriptor and there is no other
+/// state, so any thread may call. Two threads must not use the same file concurrently. Subclasses implement the
+/// asynchronous calls and close().
 
 #include "journal/disk/disk.hpp"
 

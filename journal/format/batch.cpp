@@ -55,21 +55,21 @@ BatchHeader batch_at(const JournalPosition& position) {
 std::optional<const char*> batch_defect(const BatchView& batch) {
   const BatchHeader& header = *batch.header;
   if (header.payload_bytes != batch.payload.size()) return "payload length differs from the batch header";
-  if (header.payload_digest != xxh3_128(batch.payload)) return "payload digest differs";
-  if (header.chain != batch_chain(header)) return "chain differs from the batch header's fields";
-  if (header.last_time_ns < header.first_time_ns) return "last time precedes first time";
+  if (header.payload_digest != xxh3_128(batch.payload)) return "payload digest mismatch";
+  if (header.chain != batch_chain(header)) return "chain hash does not match the batch header";
+  if (header.last_time_ns < header.first_time_ns) return "last timestamp precedes first timestamp";
   RecordCursor cursor(batch.payload);
   std::uint32_t count = 0;
   std::int64_t time_ns = header.first_time_ns;
   while (const auto record = cursor.next()) {
     if (record->header->seq != header.first_seq + count) return "sequence numbers have a gap";
     if (record->header->timestamp_ns < time_ns || record->header->timestamp_ns > header.last_time_ns)
-      return "a record's stamp runs back or leaves the batch's times";
-    if (record->header->check != record_check(*record->header, record->payload)) return "a record's check differs";
+      return "record timestamp decreases or is outside the batch's time range";
+    if (record->header->check != record_check(*record->header, record->payload)) return "record checksum mismatch";
     time_ns = record->header->timestamp_ns;
     ++count;
   }
-  if (cursor.corrupt()) return "a record does not fit into the payload";
+  if (cursor.corrupt()) return "record extends past the end of the payload";
   if (count != header.record_count) return "record count differs from the batch header";
   return std::nullopt;
 }

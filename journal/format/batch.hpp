@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Batch: an immutable run of consecutive records, sealed by the sequencer; the unit of journal write, of replication
-/// and of execution. Its header is logical: the same on every replica and in every copy of a history.
-/// Where and when a node stored it stands in the journal's own block header, never here.
+/// A batch is an immutable run of consecutive records, sealed by the sequencer. It is the unit of journal writes,
+/// replication and execution. Its header is identical on every replica. Node-local storage details are in BlockHeader.
 ///
 ///      0       8           16           24          32            36              40
 ///     +-------+-----------+------------+-----------+-------------+---------------+-----------+
@@ -13,8 +12,8 @@
 ///     +-------------------+------------------------+-----------------------------+-----------+
 ///      48                  64                       80                            96         128
 ///
-/// The payload is the records, one behind the other (journal/format/record.hpp). A batch without records is a tick: it
-/// brings time only, and its two times are equal. Any thread; pure functions.
+/// The payload is the concatenated records (journal/format/record.hpp). A batch without records is a tick: it only
+/// advances time, and its two timestamps are equal. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>
@@ -27,42 +26,41 @@
 namespace lockstep {
 
 struct BatchHeader {
-  std::uint64_t index = 0;         ///< N in state(N): 1, 2, 3, … without gaps
-  std::uint64_t first_seq = 0;     ///< seq of the first record; of the next record to come when there is none
-  std::int64_t first_time_ns = 0;  ///< stamp of the first record, or of the tick
-  std::int64_t last_time_ns = 0;   ///< stamp of the last record, or of the tick
+  std::uint64_t index = 0;         ///< Log index; contiguous from 1.
+  std::uint64_t first_seq = 0;     ///< Sequence number of the first record (for a tick, of the next record).
+  std::int64_t first_time_ns = 0;  ///< Timestamp of the first record or of the tick.
+  std::int64_t last_time_ns = 0;   ///< Timestamp of the last record or of the tick.
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's .bfbs
-  Digest payload_digest;        ///< XXH3-128 of the payload
-  Digest prev_chain;            ///< chain of batch index - 1; zero before the first
-  Digest chain;                 ///< batch_chain(*this)
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's binary schema (.bfbs).
+  Digest payload_digest;        ///< XXH3-128 of the payload.
+  Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
+  Digest chain;                 ///< Equals batch_chain(*this).
   std::uint64_t zero[4] = {};
 };
 static_assert(sizeof(BatchHeader) == 128 && alignof(BatchHeader) == 8);
 static_assert(offsetof(BatchHeader, record_count) == 32 && offsetof(BatchHeader, schema_id) == 40);
 static_assert(offsetof(BatchHeader, payload_digest) == 48 && offsetof(BatchHeader, chain) == 80);
 
-/// The one formula of the chain: XXH3-128 over previous chain, first seq, both times, schema, record count,
-/// payload bytes and payload digest. Equal chain at N means equal history up to N.
+/// Computes the chain hash: XXH3-128 of the previous chain hash, first seq, both timestamps, schema id, record count,
+/// payload size and payload digest. Journals with the same chain hash at batch N are identical up to N.
 [[nodiscard]] Digest batch_chain(const BatchHeader& header);
 
-/// Where a piece of history ends: what the next batch must follow from.
+/// A point between two batches. It holds the values that the next batch continues from.
 struct JournalPosition {
-  std::uint64_t index = 0;   ///< of the last batch; 0 before the first
-  std::uint64_t seq = 0;     ///< of the last record
-  std::int64_t time_ns = 0;  ///< last stamp
+  std::uint64_t index = 0;   ///< Last batch index; 0 for an empty journal.
+  std::uint64_t seq = 0;     ///< Last sequence number.
+  std::int64_t time_ns = 0;  ///< Last timestamp.
   Digest chain;
 
   friend bool operator==(const JournalPosition&, const JournalPosition&) = default;
 };
 
-/// The position behind a batch.
 [[nodiscard]] JournalPosition position_after(const BatchHeader& batch);
-/// A batch without records at whose end a position is: what the next one follows from when the last is not at hand.
+/// Returns an empty batch that ends at `position`, as a substitute when the real batch is unavailable.
 [[nodiscard]] BatchHeader batch_at(const JournalPosition& position);
 
-/// What goes into a batch: records that follow one another, stamped from `first_time_ns` to `last_time_ns`.
+/// Input to seal_batch(): consecutive records with timestamps from `first_time_ns` to `last_time_ns`.
 struct BatchContent {
   std::span<const std::byte> payload;
   std::uint32_t record_count = 0;
@@ -70,23 +68,22 @@ struct BatchContent {
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
 };
-/// The header of the batch that follows `after`.
+/// Returns the header of the batch that follows `after`.
 [[nodiscard]] BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content);
 
-/// A batch somewhere in memory; valid as long as its owner says (a slab until every cursor has passed it, a reader
-/// until its next call).
+/// A non-owning view of a batch. A view into a slab is valid until every cursor has passed it. A view from a reader is
+/// valid until the reader's next call.
 struct BatchView {
   const BatchHeader* header = nullptr;
   std::span<const std::byte> payload;
 };
 
-/// One record of a batch.
 struct RecordView {
   const RecordHeader* header = nullptr;
   std::span<const std::byte> payload;
 };
 
-/// Walks a batch's records in order. It trusts nothing: a record that does not fit ends the walk with `damaged()`.
+/// Iterates over the records of an untrusted payload. Stops and sets corrupt() if a record overruns the payload.
 class RecordCursor {
  public:
   explicit RecordCursor(std::span<const std::byte> batch_payload) : rest_(batch_payload) {}
@@ -108,11 +105,11 @@ class RecordCursor {
   bool corrupt_ = false;
 };
 
-/// Checks a batch against its own header: digest, chain, record count, seq without gaps, stamps in order and in range,
-/// each record's check. Returns what is wrong, or nothing.
+/// Validates the digest, chain hash, record count, sequence numbers, timestamps and record checksums of a batch.
+/// Returns the first defect, if any.
 [[nodiscard]] std::optional<const char*> batch_defect(const BatchView& batch);
 
-/// Whether a batch is an order to skip, which has a batch for itself.
+/// Returns true if the batch consists of a single skip record.
 [[nodiscard]] bool is_skip(const BatchView& batch);
 
 }  // namespace lockstep

@@ -20,7 +20,7 @@ std::uint32_t sector_hash(std::span<const std::byte> sector) {
   return static_cast<std::uint32_t>(xxh3_64(sector));
 }
 
-/// A sector that a crash left behind: some piece of it was never written.
+/// Returns true if an aligned 512-byte piece of the sector is all zero, which indicates a torn write.
 bool has_zero_piece(std::span<const std::byte> sector) {
   for (std::size_t at = 0; at + device_piece_bytes <= sector.size(); at += device_piece_bytes)
     if (all_zero(sector.subspan(at, device_piece_bytes))) return true;
@@ -56,7 +56,7 @@ BlockExamination reject(BlockVerdict verdict, std::uint64_t bad_offset, std::str
   return result;
 }
 
-BlockExamination ask_for(std::size_t bytes) {
+BlockExamination need_bytes(std::size_t bytes) {
   BlockExamination result;
   result.verdict = BlockVerdict::incomplete;
   result.wanted_bytes = bytes;
@@ -66,11 +66,11 @@ BlockExamination ask_for(std::size_t bytes) {
 BlockExamination reject_header_bytes(std::span<const std::byte> header, std::uint64_t offset) {
   for (std::size_t at = 0; at < header.size(); at += disk_block_bytes)
     if (has_zero_piece(header.subspan(at, disk_block_bytes)))
-      return reject(BlockVerdict::old_content, offset + at, "a piece of the block header was never written");
-  return reject(BlockVerdict::garbage, offset, "the block header's checksum differs");
+      return reject(BlockVerdict::old_content, offset + at, "part of the block header was never written");
+  return reject(BlockVerdict::garbage, offset, "block header checksum mismatch");
 }
 
-/// Lengths of an intact header that cannot be true: a writer's bug or a forged checksum, never a reason to overrun.
+/// Validates the lengths in a header, so that a writer bug or a forged checksum cannot cause a buffer overrun.
 bool lengths_fit(const BlockHeader& header, std::uint64_t offset, const SegmentHeader& segment) {
   const bool is_inline = (header.flags & block_flag_inline) != 0;
   if (header.payload_bytes > batch_bytes_limit || offset + header.total_bytes > segment.segment_bytes) return false;
@@ -79,37 +79,37 @@ bool lengths_fit(const BlockHeader& header, std::uint64_t offset, const SegmentH
          header.total_bytes == block_total_bytes(header.payload_bytes);
 }
 
-/// Examines the header alone; `valid` means that the payload may be looked at.
+/// Validates only the header. A `valid` verdict means that the payload is safe to read.
 BlockExamination examine_header(std::span<const std::byte> image, std::uint64_t offset, const SegmentHeader& segment) {
-  if (image.size() < disk_block_bytes) return ask_for(disk_block_bytes);
+  if (image.size() < disk_block_bytes) return need_bytes(disk_block_bytes);
   const auto* header = reinterpret_cast<const BlockHeader*>(image.data());
   if (header->magic != block_magic || !plausible_header_bytes(header->header_bytes, segment))
     return reject_header_bytes(image.first(disk_block_bytes), offset);
-  if (image.size() < header->header_bytes) return ask_for(header->header_bytes);
+  if (image.size() < header->header_bytes) return need_bytes(header->header_bytes);
   const auto bytes = image.first(header->header_bytes);
   if (header->checksum != xxh3_128(bytes.subspan(checksum_bytes))) return reject_header_bytes(bytes, offset);
   if (header->version != journal_version || header->hash_algorithm != hash_xxh3 || !known_type(header->type) ||
       (header->flags & ~block_flag_inline) != 0 || header->zero0 != 0 ||
       !all_zero(std::as_bytes(std::span(header->zero))))
-    return reject(BlockVerdict::newer, offset, "the block is of a version, type or flag this program does not know");
+    return reject(BlockVerdict::newer, offset, "unsupported block version, type or flag");
   if (header->nonce != segment.nonce || header->segment_id != segment.segment_id)
     return reject(BlockVerdict::old_content, offset, "the block belongs to another segment");
   if (header->file_offset != offset || header->cluster_id != segment.cluster_id)
-    return reject(BlockVerdict::garbage, offset, "the block belongs to another place");
+    return reject(BlockVerdict::garbage, offset, "the block belongs to another offset or cluster");
   if (!lengths_fit(*header, offset, segment))
-    return reject(BlockVerdict::garbage, offset, "the block's lengths contradict one another");
+    return reject(BlockVerdict::garbage, offset, "inconsistent block lengths");
   BlockExamination result;
   result.verdict = BlockVerdict::valid;
   result.header = header;
   return result;
 }
 
-/// Says which sectors of a payload with a wrong digest or padding are bad, and how.
+/// Finds the first bad sector of an invalid payload and classifies the block as torn or corrupt.
 BlockExamination reject_payload(const BlockExamination& intact, std::span<const std::byte> block,
                                 std::uint64_t offset) {
   const BlockHeader& header = *intact.header;
   const auto sectors = block.subspan(header.header_bytes);
-  BlockExamination result = reject(BlockVerdict::garbage, offset, "the payload's digest or padding differs");
+  BlockExamination result = reject(BlockVerdict::garbage, offset, "payload digest or padding mismatch");
   bool found = false;
   bool all_old = true;
   for (std::size_t i = 0; i < sectors.size() / disk_block_bytes; ++i) {
@@ -123,7 +123,7 @@ BlockExamination reject_payload(const BlockExamination& intact, std::span<const 
   }
   if (found && all_old) {
     result.verdict = BlockVerdict::old_content;
-    result.cause = "a piece of the payload was never written";
+    result.cause = "part of the payload was never written";
   }
   result.header = &header;
   return result;
@@ -140,24 +140,24 @@ void finish_segment_header(SegmentHeader& header) {
 }
 
 std::optional<SegmentHeaderDefect> segment_header_defect(const SegmentHeader& header) {
-  if (header.magic != segment_magic) return SegmentHeaderDefect{false, "it is not a lockstep segment"};
+  if (header.magic != segment_magic) return SegmentHeaderDefect{false, "the file is not a lockstep segment"};
   if (header.endian == std::byteswap(endian_marker))
-    return SegmentHeaderDefect{true, "it was written on a machine of the other byte order"};
-  if (header.checksum != segment_checksum(header)) return SegmentHeaderDefect{false, "its header's checksum differs"};
+    return SegmentHeaderDefect{true, "the segment was written on a machine with a different byte order"};
+  if (header.checksum != segment_checksum(header)) return SegmentHeaderDefect{false, "segment header checksum mismatch"};
   if (header.version != journal_version || header.flags != 0 || header.block_bytes != disk_block_bytes ||
       !all_zero(std::as_bytes(std::span(header.zero))))
-    return SegmentHeaderDefect{true, "it was written by a newer version of lockstep"};
+    return SegmentHeaderDefect{true, "the segment was written by a newer version of lockstep"};
   if (header.endian != endian_marker || header.segment_bytes < min_segment_bytes ||
       header.segment_bytes > max_segment_bytes || header.segment_bytes % disk_block_bytes != 0 ||
       header.max_inflight == 0 || header.max_inflight > max_inflight_limit ||
       header.max_batch_bytes > batch_bytes_limit)
-    return SegmentHeaderDefect{false, "its header's limits make no sense"};
+    return SegmentHeaderDefect{false, "the segment header has invalid limits"};
   return std::nullopt;
 }
 
 void pad_for_journal(std::span<std::byte> buffer, std::size_t payload_bytes) {
   const std::size_t end = round_up_to_block(payload_bytes);
-  LOCKSTEP_ASSERT(end <= buffer.size(), "a batch's buffer must reach the next multiple of 4096");
+  LOCKSTEP_ASSERT(end <= buffer.size(), "batch buffer must extend to the next multiple of 4096");
   std::ranges::fill(buffer.subspan(payload_bytes, end - payload_bytes), journal_padding);
 }
 
@@ -171,7 +171,7 @@ void build_block(BlockHeader header, std::span<const std::byte> payload, std::sp
   header.total_bytes = block_total_bytes(payload.size());
   const bool is_inline = payload.size() <= inline_payload_bytes;
   header.flags = is_inline ? block_flag_inline : 0;
-  LOCKSTEP_ASSERT(block.size() >= header.header_bytes, "a block is built in a buffer that holds its header");
+  LOCKSTEP_ASSERT(block.size() >= header.header_bytes, "buffer must be large enough for the block header");
   block = block.first(header.header_bytes);
 
   std::size_t used = sizeof(BlockHeader);
@@ -225,7 +225,7 @@ BlockExamination examine_block(std::span<const std::byte> image, std::uint64_t o
   if (result.verdict != BlockVerdict::valid) return result;
   const BlockHeader& header = *result.header;
   if (image.size() < header.total_bytes) {
-    BlockExamination asked = ask_for(header.total_bytes);
+    BlockExamination asked = need_bytes(header.total_bytes);
     asked.header = &header;
     return asked;
   }
@@ -251,10 +251,10 @@ std::optional<std::string_view> continuity_defect(const JournalPosition& positio
   const bool is_batch = block.type == BlockType::batch;
   if (block.index != position.index + (is_batch ? 1 : 0)) return "batch indexes have a gap";
   if (block.first_seq != position.seq + 1) return "sequence numbers have a gap";
-  if (block.first_time_ns < position.time_ns || block.last_time_ns < block.first_time_ns) return "time runs back";
-  if (block.prev_chain != position.chain) return "the chain does not follow from the batch before";
+  if (block.first_time_ns < position.time_ns || block.last_time_ns < block.first_time_ns) return "timestamps decrease";
+  if (block.prev_chain != position.chain) return "chain hash does not continue from the previous batch";
   if (block.chain != (is_batch ? batch_chain(batch_header_of(block)) : position.chain))
-    return "the chain differs from the fields it covers";
+    return "chain hash does not match the block header";
   return std::nullopt;
 }
 

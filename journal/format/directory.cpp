@@ -48,42 +48,40 @@ Result<JournalFiles> list_journal(Disk& disk, const std::string& directory) {
 Result<void> require_journal(Disk& disk, const std::string& directory) {
   const auto files = list_journal(disk, directory);
   if (!files)
-    return fail(files.error().code, fmt::format("{} is no data directory: {}; name the one that a node was served with",
+    return fail(files.error().code, fmt::format("{} is not a data directory: {}; specify a node's data directory",
                                                 directory, files.error().message));
   if (files->has_hard_state) return {};
-  if (files->half_made())
+  if (files->is_incomplete())
     return fail(
         ErrorCode::corrupt,
-        fmt::format("{} has segments or snapshots but no {}: what a restore or a cut left when it was interrupted, "
-                    "which may be removed; else restore the directory from a backup",
+        fmt::format("{} has segments or snapshots but no {}; remove the directory if an interrupted restore or cut left it, otherwise restore it from a backup",
                     directory, hard_state_name));
   return fail(ErrorCode::usage,
-              fmt::format("{} holds no journal (there is no {} in it); name the directory that a node "
-                          "was served with",
+              fmt::format("{} contains no journal ({} is missing); specify a node's data directory",
                           directory, hard_state_name));
 }
 
 Result<void> make_data_directory(Disk& disk, const std::string& directory) {
   if (auto made = disk.make_directory(directory); !made)
-    return fail(made.error().code, fmt::format("{}; name another place for the data directory", made.error().message));
+    return fail(made.error().code, fmt::format("{}; choose another location for the data directory", made.error().message));
   const std::string parent = std::filesystem::path(directory).parent_path().string();
   return disk.sync_directory(parent.empty() ? "." : parent);
 }
 
-DirectoriesMade::DirectoriesMade(Disk& disk, const std::string& directory) : disk_(disk) {
+NewDirectoryGuard::NewDirectoryGuard(Disk& disk, const std::string& directory) : disk_(disk) {
   const auto names = disk.list(directory);
   was_empty_ = !names || names->empty();
   for (std::filesystem::path at(directory); !at.empty(); at = at.parent_path()) {
-    if (at == at.root_path()) break;   // its own parent
-    if (!at.has_filename()) continue;  // "a/b/" is "a/b"
+    if (at == at.root_path()) break;   // The root is its own parent.
+    if (!at.has_filename()) continue;  // Skip a trailing slash.
     if (disk.list(at.string())) break;
     missing_.push_back(at.string());
   }
 }
 
-DirectoriesMade::~DirectoriesMade() {
+NewDirectoryGuard::~NewDirectoryGuard() {
   for (const std::string& directory : missing_) {
-    const auto names = disk_.list(directory);  // what is no directory cannot be listed, and is not ours
+    const auto names = disk_.list(directory);  // Fails for a regular file, which must not be removed.
     if (!names || !names->empty() || !disk_.remove(directory)) break;
   }
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The files of a journal's directory: names of segments, and which ones there are. A name is only a hint; the header
-/// inside says what a file is. Names this program did not give are left alone.
+/// Names and lists the files of a data directory. A file is identified by its header; its name is only a hint.
+/// Unrecognized names are ignored.
 
 #include <cstdint>
 #include <optional>
@@ -15,45 +15,44 @@
 
 namespace lockstep {
 
-/// "seg-000000000000002a.jnl"
+/// Returns a name such as "seg-000000000000002a.jnl".
 [[nodiscard]] std::string segment_name(std::uint64_t segment_id);
 [[nodiscard]] std::optional<std::uint64_t> segment_id_of(std::string_view name);
 
 struct JournalFiles {
-  std::vector<std::uint64_t> segments;  ///< ids, ascending
-  std::vector<std::string> temporary;   ///< names of what a start or a roll left half made
+  std::vector<std::uint64_t> segments;  ///< Segment ids, ascending.
+  std::vector<std::string> temporary;   ///< Temporary files from an interrupted startup or segment roll.
   bool has_hard_state = false;
   bool has_snapshots = false;
 
-  /// Something is there, but not what is written last of a new directory.
-  [[nodiscard]] bool half_made() const { return !has_hard_state && (has_snapshots || !segments.empty()); }
+  /// Returns true if there are data files but no hard state, which is written last when a directory is created.
+  [[nodiscard]] bool is_incomplete() const { return !has_hard_state && (has_snapshots || !segments.empty()); }
 };
 [[nodiscard]] Result<JournalFiles> list_journal(Disk& disk, const std::string& directory);
 
-/// Refuses a directory that is missing, that is none, or that holds no journal, and says what to name instead: for
-/// those who are told where one is.
+/// Fails with a user-facing message unless `directory` exists and contains a journal.
 [[nodiscard]] Result<void> require_journal(Disk& disk, const std::string& directory);
-/// Makes a directory, unless it is there, so that a crash does not lose it.
+/// Durably creates the directory if it does not exist.
 [[nodiscard]] Result<void> make_data_directory(Disk& disk, const std::string& directory);
-/// The directories on the way to a new data directory that are made for it: noted before, and removed again at the end
-/// of scope, as far as they are empty, unless what was to be in them is kept.
-class DirectoriesMade {
+/// A scope guard for creating a data directory. The constructor records which path components are missing. The
+/// destructor removes them if they are empty, unless keep() was called.
+class NewDirectoryGuard {
  public:
-  DirectoriesMade(Disk& disk, const std::string& directory);
-  DirectoriesMade(const DirectoriesMade&) = delete;
-  DirectoriesMade& operator=(const DirectoriesMade&) = delete;
-  ~DirectoriesMade();
+  NewDirectoryGuard(Disk& disk, const std::string& directory);
+  NewDirectoryGuard(const NewDirectoryGuard&) = delete;
+  NewDirectoryGuard& operator=(const NewDirectoryGuard&) = delete;
+  ~NewDirectoryGuard();
   void keep() { missing_.clear(); }
-  /// Whether there was nothing in it, or no directory: then all that is in it now was made since.
+  /// Returns true if the directory was empty or missing at construction.
   [[nodiscard]] bool was_empty() const { return was_empty_; }
 
  private:
   Disk& disk_;
-  std::vector<std::string> missing_;  ///< deepest first
+  std::vector<std::string> missing_;  ///< Deepest first.
   bool was_empty_ = false;
 };
-/// Takes back what was made in a directory that was empty, so that a crash on the way leaves no hard state without the
-/// rest. What cannot be removed stays.
+/// Empties a directory after a failed initialization (best effort). Removes the hard state first, so that a crash
+/// cannot leave a hard state without its data.
 void clear_data_directory(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a small header was before it was damaged, when its checksum of 128 bits proves it: that something of it, put
-/// right in one way, has just this checksum is no chance. Pure functions, for headers of which most is the same in
-/// each, so that the caller can put that right beforehand.
+/// Corrects bit flips in small headers. A candidate correction is accepted if it matches the 128-bit checksum. The
+/// caller resets the header's constant fields first. All functions are pure.
 
 #include <bit>
 #include <cstddef>
@@ -14,23 +13,23 @@
 
 namespace lockstep {
 
-/// Whether a checksum that should be `right` was, and is a damaged one. By chance, one in 10^25 differs in so few bits.
+/// Returns true if `found` differs from `right` in at most 8 bits. Unrelated checksums do so with probability < 1e-25.
 [[nodiscard]] inline bool is_corrupt_checksum(const Digest& found, const Digest& right) {
   constexpr int corrupt_bits = 8;
   return std::popcount(found.low ^ right.low) + std::popcount(found.high ^ right.high) <= corrupt_bits;
 }
 
-/// `header` with the one bit of its bytes [from, to) turned over with which `proves(header)` holds.
-template <class Header, class Proves>
+/// Flips each bit in bytes [from, to) of `header` in turn. Returns the first candidate that satisfies the predicate.
+template <class Header, class Predicate>
 [[nodiscard]] std::optional<Header> without_flipped_bit(const Header& header, std::size_t from, std::size_t to,
-                                                        Proves&& proves) {
+                                                        Predicate&& is_valid) {
   for (std::size_t bit = from * 8; bit < to * 8; ++bit) {
     std::byte bytes[sizeof header];
     std::memcpy(bytes, &header, sizeof header);
     bytes[bit / 8] ^= static_cast<std::byte>(1 << bit % 8);
-    Header turned;
-    std::memcpy(&turned, bytes, sizeof turned);
-    if (proves(turned)) return turned;
+    Header corrected;
+    std::memcpy(&corrected, bytes, sizeof corrected);
+    if (is_valid(corrected)) return corrected;
   }
   return std::nullopt;
 }

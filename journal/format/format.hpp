@@ -1,20 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The journal's layout on disk, version 1. A journal is a directory:
+/// On-disk journal format, version 1. docs/reference/journal-format.md describes the whole data directory.
 ///
-///     hardstate                     what must survive beside the log (journal/format/hard_state.hpp)
-///     seg-0000000000000001.jnl ...  segments, ids without gaps
-///     snap-000000000000002a.snp ... the state at the end of a batch (journal/format/snapshot_format.hpp)
-///     breadcrumbs                   what a process was executing when it died (runtime/executor/crash_markers.hpp); no
-///     part of
-///                                   the history
-///     hashlog                       state roots and effect chains by batch (journal/format/hash_log.hpp)
-///     *.tmp                         half-made files: ignored, removed at start
-///     *.bad                         copies of what an operator chose to cut: never read
-///
-/// A segment is a preallocated, zero-filled file: its header, then blocks, then one SEAL. A block is a whole number of
-/// 4096-byte sectors, and a sector that holds acknowledged data is never written again.
+/// A segment is a preallocated, zero-filled file that holds a header, blocks and a final SEAL. A block is a whole
+/// number of 4096-byte sectors. A sector that holds acknowledged data is never rewritten.
 ///
 ///     0           4096
 ///     +-----------+--------+-------+-------+-----+-------+------+---------------+
@@ -22,27 +12,27 @@
 ///     | header    | block  |       |       |     |       |      | (not written) |
 ///     +-----------+--------+-------+-------+-----+-------+------+---------------+
 ///
-/// A block is its 256-byte header and a payload. Up to 3840 bytes of payload are INLINE, and the block is one sector:
+/// A block has a 256-byte header. A payload of up to 3840 bytes is stored INLINE, in the same sector:
 ///
 ///     0        256                    256 + payload             4096
 ///     +--------+----------------------+-------------------------+
 ///     | header | payload              | 0xA5 ...                |
 ///     +--------+----------------------+-------------------------+
 ///
-/// Otherwise the header is followed by one hash for each payload sector, and the payload starts on a sector:
+/// A larger payload starts on a sector boundary, after a table with one hash per payload sector:
 ///
 ///     0        256                        header_bytes                      total_bytes
 ///     +--------+---------------------+----+--------------------+------------+
 ///     | header | sector hashes, 4 B  |0xA5| payload            | 0xA5 ...   |
 ///     +--------+---------------------+----+--------------------+------------+
 ///
-/// Padding is 0xA5 and is verified, so that no 512-byte piece of a written block is all zero except inside a payload:
-/// a zero piece means "never written", anything else that does not verify means "corrupt". A block is accepted by its
-/// header's checksum, its payload's digest, its padding, and by following from the block and the batch before it; the
-/// sector hashes only tell where and how a refused block is bad.
+/// Padding is 0xA5, so a written block has no all-zero 512-byte piece outside its payload. In an invalid block, a zero
+/// piece indicates a torn write and anything else indicates corruption. A block is valid if its header checksum,
+/// payload digest and padding are correct and it continues from the previous block and batch. Sector hashes serve only
+/// to locate and classify errors.
 ///
-/// Everything is little-endian, naturally aligned, without implicit padding. Reserved bytes are zero; a reader refuses
-/// others, as it refuses a higher version, an unknown flag and an unknown block type without the ignorable bit.
+/// Integers are little-endian and naturally aligned, without implicit padding. Readers reject nonzero reserved bytes,
+/// higher versions, unknown flags, and unknown block types without the ignorable bit.
 
 #include <bit>
 #include <cstddef>
@@ -54,9 +44,9 @@
 
 namespace lockstep {
 
-static_assert(std::endian::native == std::endian::little, "the journal's integers are little-endian");
+static_assert(std::endian::native == std::endian::little, "the journal format requires a little-endian host");
 
-/// Names a cluster; random, drawn once when its first journal is made. All zero is none.
+/// A random id, generated with the cluster's first journal. Zero means unset.
 using ClusterId = Digest;
 
 inline constexpr std::uint16_t journal_version = 1;
@@ -64,7 +54,7 @@ inline constexpr std::uint32_t endian_marker = 0x01020304;
 inline constexpr std::uint8_t hash_xxh3 = 1;
 inline constexpr std::byte journal_padding{0xA5};
 
-/// Eight characters as the integer that has them in memory order.
+/// Packs eight characters into an integer in memory order.
 [[nodiscard]] constexpr std::uint64_t magic(const char (&text)[9]) {
   std::uint64_t value = 0;
   for (unsigned i = 0; i < 8; ++i) value |= std::uint64_t{static_cast<unsigned char>(text[i])} << (8 * i);
@@ -74,7 +64,7 @@ inline constexpr std::byte journal_padding{0xA5};
 inline constexpr std::uint64_t segment_magic = magic("LKSTSEG1");
 inline constexpr std::uint64_t block_magic = magic("LKSTBLK1");
 
-/// Limits a journal may be made with; what lies outside is refused as damage before it is used as a length.
+/// Format limits. A stored length outside these limits is rejected as corrupt before use.
 inline constexpr std::uint64_t min_segment_bytes = 64 << 10;
 inline constexpr std::uint64_t max_segment_bytes = 1 << 30;
 inline constexpr std::uint32_t max_inflight_limit = 64;
@@ -84,28 +74,27 @@ inline constexpr std::uint32_t batch_bytes_limit = 8 << 20;
 ///     +---------+-------+--------+------+--------+-----------+---------+-----------+------+-----------+
 ///     | checksum| magic | version| flags| endian | cluster id| replica | segment id| nonce| prev nonce|
 ///     +---------+-------+--------+------+--------+-----------+---------+-----------+------+-----------+
-///     | segment bytes | block bytes | max inflight | max batch | max record | incarnation | created | build id 32 |
-///     zero
-///     +---------------+-------------+--------------+-----------+------------+-------------+---------+-------------+---
-///      80              88            92             96          100          104           112       120           152
+///     | segment bytes| block bytes| max inflight| max batch| max record| incarnation| created| build id| zero |
+///     +--------------+------------+-------------+----------+-----------+------------+--------+---------+------+
+///      80             88           92            96         100         104          112      120       152
 struct SegmentHeader {
-  Digest checksum;  ///< XXH3-128 of [16, 4096)
+  Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = segment_magic;
   std::uint16_t version = journal_version;
-  std::uint16_t flags = 0;  ///< none defined
+  std::uint16_t flags = 0;  ///< Must be 0.
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
   std::uint64_t replica_id = 0;
-  std::uint64_t segment_id = 0;     ///< 1, 2, 3, … without gaps
-  std::uint64_t nonce = 0;          ///< random; stamped into each of the segment's blocks
-  std::uint64_t prev_nonce = 0;     ///< nonce of segment_id - 1; 0 before the first
-  std::uint64_t segment_bytes = 0;  ///< size of the file as it was made
+  std::uint64_t segment_id = 0;     ///< Contiguous from 1.
+  std::uint64_t nonce = 0;          ///< Random; repeated in every block of the segment.
+  std::uint64_t prev_nonce = 0;     ///< Nonce of the previous segment; 0 for the first.
+  std::uint64_t segment_bytes = 0;  ///< File size at creation.
   std::uint32_t block_bytes = disk_block_bytes;
-  std::uint32_t max_inflight = 0;  ///< K: block n was submitted only when block n - K was durable
+  std::uint32_t max_inflight = 0;  ///< K: block n is submitted only after block n - K is durable.
   std::uint32_t max_batch_bytes = 0;
   std::uint32_t max_record_bytes = 0;
-  std::uint64_t incarnation = 0;  ///< of the process that made it
-  std::int64_t created_ns = 0;    ///< for people only: nothing is decided by it
+  std::uint64_t incarnation = 0;  ///< HardState::incarnation at creation.
+  std::int64_t created_ns = 0;    ///< Informational only.
   std::uint8_t build_id[32] = {};
   std::uint8_t zero[disk_block_bytes - 152] = {};
 };
@@ -121,13 +110,13 @@ static_assert(offsetof(SegmentHeader, incarnation) == 104 && offsetof(SegmentHea
 static_assert(offsetof(SegmentHeader, build_id) == 120 && offsetof(SegmentHeader, zero) == 152);
 
 enum class BlockType : std::uint8_t {
-  batch = 1,     ///< payload: the batch's records
-  mark = 2,      ///< no payload; says that all before it is durable, written when nothing else would say so
-  truncate = 3,  ///< payload: TruncateTarget; a suffix that lost an election is taken back; never stand-alone
-  seal = 4,      ///< payload: SealSummary and its entries; the last block of a segment
-  schema = 5,    ///< payload: the .bfbs that explains the batches behind it
+  batch = 1,     ///< Payload: the batch's records.
+  mark = 2,      ///< No payload. Written when idle to record that all earlier blocks are durable.
+  truncate = 3,  ///< Payload: TruncateTarget. Discards an uncommitted suffix; cluster members only.
+  seal = 4,      ///< Payload: SealSummary and its entries. Ends a segment.
+  schema = 5,    ///< Payload: the binary schema (.bfbs) of the following batches.
 };
-/// A block type with this bit may be passed over by a reader that does not know it.
+/// A reader may skip an unknown block type that has this bit set.
 inline constexpr std::uint8_t ignorable_block_bit = 0x80;
 
 inline constexpr std::uint32_t block_flag_inline = 1;
@@ -144,37 +133,37 @@ inline constexpr std::uint32_t block_flag_inline = 1;
 ///     +-----------+---------------+--------------+----------------+------------+-------+-----------+------+
 ///      136         144             152            160              176          192     208         224    256
 ///
-/// The logical fields are those of BatchHeader, the others say where and when this node stored it. In a
-/// block that is no batch they repeat the position reached: index, next seq, time and chain of the last batch.
+/// Fields shared with BatchHeader are identical on all replicas. The others describe how this node stored the block. In
+/// non-BATCH blocks, the shared fields hold the current position: last index, next seq, timestamp and chain hash.
 struct BlockHeader {
-  Digest checksum;  ///< XXH3-128 of [16, header_bytes); of an INLINE block's payload and padding too
+  Digest checksum;  ///< XXH3-128 of bytes [16, header_bytes), which include an INLINE payload and its padding.
   std::uint64_t magic = block_magic;
   std::uint16_t version = journal_version;
   BlockType type = BlockType::batch;
   std::uint8_t hash_algorithm = hash_xxh3;
-  std::uint32_t header_bytes = 0;  ///< a multiple of 4096
+  std::uint32_t header_bytes = 0;  ///< A multiple of 4096.
   ClusterId cluster_id;
   std::uint64_t segment_id = 0;
   std::uint64_t nonce = 0;
-  std::uint64_t file_offset = 0;  ///< where it belongs: shows a misdirected write
-  std::uint32_t block_no = 0;     ///< 1, 2, 3, … in its segment
-  std::uint32_t flags = 0;        ///< block_flag_inline
-  std::uint32_t total_bytes = 0;  ///< a multiple of 4096
+  std::uint64_t file_offset = 0;  ///< The block's own offset; detects misdirected writes.
+  std::uint32_t block_no = 0;     ///< Contiguous from 1 within the segment.
+  std::uint32_t flags = 0;        ///< 0 or block_flag_inline.
+  std::uint32_t total_bytes = 0;  ///< A multiple of 4096.
   std::uint32_t payload_bytes = 0;
   std::uint64_t index = 0;
-  std::uint64_t term = 0;  ///< consensus' own; 0 in a stand-alone journal
+  std::uint64_t term = 0;  ///< Raft term; 0 on a standalone node.
   std::uint64_t first_seq = 0;
   std::uint32_t record_count = 0;
   std::uint32_t zero0 = 0;
   std::int64_t first_time_ns = 0;
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
-  std::uint64_t durable_block = 0;  ///< all blocks up to this one were durable when this one was submitted
-  std::uint64_t commit_index = 0;   ///< known committed then; 0 in a stand-alone journal
+  std::uint64_t durable_block = 0;  ///< All blocks up to this number were durable at submission.
+  std::uint64_t commit_index = 0;   ///< Commit index at submission; 0 on a standalone node.
   Digest payload_digest;
   Digest prev_chain;
   Digest chain;
-  Digest prev_block;  ///< checksum of the block before it, or of the segment header
+  Digest prev_block;  ///< Checksum of the previous block (for block 1, of the segment header).
   std::uint8_t zero[32] = {};
 };
 static_assert(sizeof(BlockHeader) == 256 && alignof(BlockHeader) == 8);
@@ -195,11 +184,11 @@ static_assert(offsetof(BlockHeader, prev_block) == 208 && offsetof(BlockHeader, 
 
 inline constexpr std::size_t inline_payload_bytes = disk_block_bytes - sizeof(BlockHeader);
 
-/// Payload of a SEAL: what the segment holds, then `entry_count` entries, ascending, at most one for each 1/128th of
-/// the segment, so that a reader can start near any batch.
+/// Start of a SEAL payload. A sparse index of `entry_count` ascending entries follows, at most one per 1/128 of the
+/// segment, so that a reader can seek close to any batch.
 struct SealSummary {
   std::uint64_t batches = 0;
-  std::uint64_t first_index = 0;  ///< last_index + 1 when there are no batches
+  std::uint64_t first_index = 0;  ///< Equals last_index + 1 if the segment has no batches.
   std::uint64_t last_index = 0;
   std::uint64_t last_seq = 0;
   std::int64_t last_time_ns = 0;
@@ -208,20 +197,19 @@ struct SealSummary {
   std::uint32_t zero = 0;
 };
 struct SealEntry {
-  std::uint64_t index = 0;   ///< of the batch at `sector`
-  std::uint32_t sector = 0;  ///< its block's file offset / 4096
-  std::uint32_t count = 0;   ///< batches from it to the next entry
+  std::uint64_t index = 0;   ///< Index of the batch at `sector`.
+  std::uint32_t sector = 0;  ///< File offset of the block / 4096.
+  std::uint32_t count = 0;   ///< Number of batches up to the next entry.
 };
 static_assert(sizeof(SealSummary) == 64 && offsetof(SealSummary, last_chain) == 40);
 static_assert(offsetof(SealSummary, entry_count) == 56);
 static_assert(sizeof(SealEntry) == 16 && offsetof(SealEntry, sector) == 8);
 inline constexpr std::size_t max_seal_entries = 128;
 static_assert(sizeof(SealSummary) + max_seal_entries * sizeof(SealEntry) <= inline_payload_bytes,
-              "a SEAL is one sector, which the writer keeps free for it");
+              "a SEAL must fit in the one sector that the writer reserves for it");
 inline constexpr std::uint64_t seal_block_bytes = disk_block_bytes;
 
-/// Payload of a TRUNCATE: where the history ends behind it. The block's own header says, as each does, where it ended
-/// before.
+/// Payload of a TRUNCATE block: the position after truncation. The block header holds the position before it.
 struct TruncateTarget {
   std::uint64_t last_index = 0;
   std::uint64_t last_seq = 0;
@@ -231,14 +219,14 @@ struct TruncateTarget {
 };
 static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chain) == 32);
 
-/// Header bytes of a block with this payload.
+/// Returns the size of the header area, including sector hashes and padding.
 [[nodiscard]] constexpr std::uint32_t block_header_bytes(std::size_t payload_bytes) {
   if (payload_bytes <= inline_payload_bytes) return disk_block_bytes;
   const std::size_t sectors = round_up_to_block(payload_bytes) / disk_block_bytes;
   return static_cast<std::uint32_t>(round_up_to_block(sizeof(BlockHeader) + sectors * sizeof(std::uint32_t)));
 }
 
-/// Bytes a payload takes in the journal, header included.
+/// Returns the on-disk size of a block, including its header.
 [[nodiscard]] constexpr std::uint32_t block_total_bytes(std::size_t payload_bytes) {
   if (payload_bytes <= inline_payload_bytes) return disk_block_bytes;
   return block_header_bytes(payload_bytes) + static_cast<std::uint32_t>(round_up_to_block(payload_bytes));

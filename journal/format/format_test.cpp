@@ -14,7 +14,7 @@ namespace {
 
 const std::vector<std::string> example_files{segment_name(1), hard_state_name, hash_log_name};
 
-/// A small history: schema, a batch INLINE, one of several sectors, a tick, MARK; then a start that seals it.
+/// A journal with a schema, an INLINE batch, a multi-sector batch, a tick and a MARK, sealed by recovery.
 struct Example {
   Example() {
     RecoveryOptions options;
@@ -54,7 +54,7 @@ struct Example {
   std::vector<std::byte> schema = std::vector<std::byte>(100, std::byte{0x42});
 };
 
-TEST_CASE("segment, hard state and hash log are written byte for byte as version 1 is") {
+TEST_CASE("segment, hard state and hash log match the version 1 golden files") {
   Example example;
   for (const std::string& name : example_files) {
     const auto bytes = example.file(name);
@@ -62,7 +62,7 @@ TEST_CASE("segment, hard state and hash log are written byte for byte as version
   }
 }
 
-TEST_CASE("T56: what version 1 wrote is read") {
+TEST_CASE("T56: the version 1 golden files are readable") {
   Example example;
   MemoryDisk disk;
   REQUIRE(disk.make_directory("data"));
@@ -79,10 +79,10 @@ TEST_CASE("T56: what version 1 wrote is read") {
   CHECK(recovered->schema_ids == std::vector{schema_id_of(example.schema)});
 }
 
-TEST_CASE("a block gives back the batch header it was made from") {
+TEST_CASE("a batch header round-trips through a block") {
   Example example;
   const auto segment = example.file(segment_name(1));
-  std::uint64_t at = sizeof(SegmentHeader) + disk_block_bytes;  // behind the schema
+  std::uint64_t at = sizeof(SegmentHeader) + disk_block_bytes;  // Skip the SCHEMA block.
   for (const BatchHeader& batch : example.history) {
     BlockHeader block;
     std::memcpy(&block, segment.data() + at, sizeof block);
@@ -92,7 +92,7 @@ TEST_CASE("a block gives back the batch header it was made from") {
   }
 }
 
-TEST_CASE("a payload is padded up to the next sector, and found wanting when it is not") {
+TEST_CASE("a payload is padded to the next sector and missing padding is detected") {
   AlignedBuffer buffer(3 * disk_block_bytes);
   pad_for_journal(buffer.span(), 5000);
   CHECK(buffer.span()[4999] == std::byte{0});

@@ -32,7 +32,7 @@ Result<void> write_copies(Disk& disk, FileId file, const HardState& state, Align
   return {};
 }
 
-/// The copy that does not hold `value`, after a store that was cut short or damage; nothing when both do.
+/// Returns the copy that differs from `value` because of an interrupted store or corruption, if any.
 std::optional<std::uint16_t> find_lagging_copy(Disk& disk, FileId file, HardState value, AlignedBuffer& sector) {
   for (std::uint16_t copy = 0; copy < 2; ++copy) {
     value.copy = copy;
@@ -67,7 +67,7 @@ Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& pa
     copies[copy] = state;
   }
   if (!copies[0] && !copies[1])
-    return fail(ErrorCode::corrupt, fmt::format("both copies in {} are damaged; restore it from a backup", path));
+    return fail(ErrorCode::corrupt, fmt::format("both copies in {} are corrupt; restore it from a backup", path));
   if (!copies[0] || !copies[1]) return copies[0] ? *copies[0] : *copies[1];
   const HardState& first = *copies[0];
   const HardState& second = *copies[1];
@@ -83,15 +83,15 @@ Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& pa
                           path, first.sequence, second.sequence));
 }
 
-Result<HardState> look_at_hard_state(Disk& disk, const std::string& directory) {
+Result<HardState> load_hard_state(Disk& disk, const std::string& directory) {
   const std::string path = directory + "/" + hard_state_name;
   auto file = disk.open(path, OpenMode::read);
   if (!file) {
-    auto there = require_journal(disk, directory);
-    return std::unexpected(there ? file.error() : there.error());
+    auto exists = require_journal(disk, directory);
+    return std::unexpected(exists ? file.error() : exists.error());
   }
   auto state = read_hard_state(disk, *file, path);
-  // Two copies read around a store may seem to contradict each other; once more, they will not.
+  // A concurrent store can make the copies appear inconsistent, so retry once.
   if (!state && state.error().code == ErrorCode::corrupt) state = read_hard_state(disk, *file, path);
   disk.close(*file);
   return state;
@@ -128,7 +128,7 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
   const std::string path = directory + "/" + hard_state_name;
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::write_direct));
   HardStateFile opened(disk, file);
-  // What is decided on must be what a crash leaves behind, not what only the page cache holds.
+  // Sync first, so that no decision depends on data that is only in the page cache.
   LOCKSTEP_TRY(disk.sync(file));
   auto value = LOCKSTEP_TRY(read_hard_state(disk, file, path));
   opened.value_ = value;
@@ -137,7 +137,7 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
 }
 
 Result<void> HardStateFile::store(HardState next) {
-  // The copy that lags comes first: the other may be the only good one, and must not fall two stores behind.
+  // Repair the stale copy first. The other copy may be the only valid one, and they may differ by at most one store.
   if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_, value_, *lagging_copy_, sector_));
   lagging_copy_.reset();
   next.sequence = value_.sequence + 1;

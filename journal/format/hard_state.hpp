@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Hard state: the few values of a node that must survive beside its log. Two copies of one 4096-byte sector, at 0 and
-/// 65536 of a file of fixed size, written one after the other, each made durable before the next step; what depends on
-/// a value (a vote, a spare segment's use) happens only when both copies hold it. So one torn or rotten copy never
-/// brings an older value back unnoticed, which alternating slots would.
+/// The hard state is a node's durable metadata outside the log. The fixed-size file holds two copies of one sector, at
+/// offsets 0 and 65536. A store writes and syncs each copy in turn. The node acts on a new value (sends a vote, uses a
+/// preallocated segment) only after both copies hold it. Unlike with alternating slots, one torn or corrupt copy
+/// therefore cannot silently restore an older value.
 ///
 ///      0         16      24       26    28     32          48       56        64      80    88         96
 ///     +---------+-------+--------+-----+------+-----------+--------+---------+-------+-----+----------+------------+
@@ -14,11 +14,11 @@
 ///     +----------------+----------------+-----------------------------------+-------------------+--------------------
 ///      104              112              120   128  136   152                168                 176            184
 ///     +---------------+------+------------+-------------+-----------+------+------------+------+
-///     | recovery state| zero | limbo index| config index| config len| zero | config 2048| zero |
+///     | recovery state| zero | target idx | config index| config len| zero | config 2048| zero |
 ///     +---------------+------+------------+-------------+-----------+------+------------+------+
 ///      200             201    208          216           224         228    232          2280   4096
 ///
-/// The file is also one of the two locks of a data directory. One thread at a time.
+/// The file also carries one of the two locks on a data directory. Not thread-safe.
 
 #include <optional>
 #include <string>
@@ -33,49 +33,49 @@ inline constexpr std::uint64_t hard_state_magic = magic("LKSTHARD");
 inline constexpr std::uint64_t hard_state_second_copy = 65536;
 inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + disk_block_bytes;
 
-/// Some batch of the journal holds a skip (journal/repair/skips.hpp).
+/// The journal contains a skip record (journal/repair/skips.hpp).
 inline constexpr std::uint32_t hard_state_has_skips = 1;
-/// Some segment may have a TRUNCATE block: whoever reads the history has to look ahead for it.
+/// The journal may contain TRUNCATE blocks, so readers must look ahead for them.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;
 inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | hard_state_has_truncates;
 
-/// What a start found of the log's end, and what a cluster's member may therefore not do: neither vote nor lead until
-/// the leader has proved that it holds all it may have acknowledged. Kept over starts.
+/// Records whether this member may have lost acknowledged batches. Such a member is restricted in voting and cannot
+/// lead until it has received them again. Persists across restarts.
 enum class RecoveryState : std::uint8_t {
   normal = 0,
   recovering =
-      1,  ///< a tail was cut, or the member is new: what it acknowledged, up to recovery_target_index, may be missing
-  repairing = 2,  ///< acknowledged batches are missing, to be had from other replicas
+      1,  ///< Truncated tail or new member: batches up to recovery_target_index may be missing.
+  repairing = 2,  ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
-/// The limbo index of a member that comes to a cluster: it cannot tell what one of its number acknowledged before.
+/// Recovery target of a joining member, which cannot know what an earlier member with the same id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 struct HardState {
-  Digest checksum;  ///< XXH3-128 of [16, 4096) with copy = 0
+  Digest checksum;  ///< XXH3-128 of bytes [16, 4096), computed with copy = 0.
   std::uint64_t magic = hard_state_magic;
   std::uint16_t version = journal_version;
-  std::uint16_t copy = 0;   ///< 0 or 1
-  std::uint32_t flags = 0;  ///< hard_state_has_…
+  std::uint16_t copy = 0;   ///< 0 or 1.
+  std::uint32_t flags = 0;  ///< The hard_state_has_* bits.
   ClusterId cluster_id;
   std::uint64_t replica_id = 0;
-  std::uint64_t sequence = 0;  ///< + 1 with each store
-  Digest parent;               ///< checksum of sequence - 1
+  std::uint64_t sequence = 0;  ///< Incremented by each store.
+  Digest parent;               ///< Checksum of the previous store.
   std::uint64_t term = 0;
-  std::uint64_t voted_for = 0;          ///< replica + 1; 0 is nobody
-  std::uint64_t incarnation = 0;        ///< starts of a process on this directory
-  std::uint64_t oldest_segment_id = 1;  ///< a lower id has been pruned
-  std::uint64_t newest_segment_id = 0;  ///< a journal without this segment has lost it
+  std::uint64_t voted_for = 0;          ///< Replica id + 1; 0 means no vote.
+  std::uint64_t incarnation = 0;        ///< Number of startups on this directory.
+  std::uint64_t oldest_segment_id = 1;  ///< Segments with lower ids have been pruned.
+  std::uint64_t newest_segment_id = 0;  ///< All segments up to this id must exist.
   std::uint64_t snapshot_index = 0;
   std::uint64_t snapshot_term = 0;
   Digest snapshot_chain;
   Digest snapshot_digest;
   std::uint64_t previous_snapshot_index = 0;
-  std::uint64_t durable_index = 0;  ///< some batch that was durable then; lags behind
+  std::uint64_t durable_index = 0;  ///< Lower bound on the last durable batch.
   Digest durable_chain;
   RecoveryState recovery_state = RecoveryState::normal;
   std::uint8_t zero0[7] = {};
-  std::uint64_t recovery_target_index = 0;  ///< the highest batch that may have been acknowledged here and is not there
+  std::uint64_t recovery_target_index = 0;  ///< Highest missing batch that may have been acknowledged.
   std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
@@ -97,22 +97,21 @@ static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, 
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
 static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, zero2) == 2280);
 
-/// The open hard state of a data directory. Closes its file, and so gives up its lock, when destroyed.
+/// An open hard state file. The destructor closes it, which releases its lock.
 class HardStateFile {
  public:
   HardStateFile(HardStateFile&& other) noexcept;
   HardStateFile& operator=(HardStateFile&&) = delete;
   ~HardStateFile();
 
-  /// Makes the file of a new directory with `first` in it: durable under its own name, or not there at all.
+  /// Creates the file atomically and durably, with the initial value `first`.
   [[nodiscard]] static Result<void> create(Disk& disk, const std::string& directory, HardState first);
-  /// Opens it for storing. Refuses what read_hard_state() refuses.
+  /// Opens the file for writing. Fails in the same cases as read_hard_state().
   [[nodiscard]] static Result<HardStateFile> open(Disk& disk, const std::string& directory);
 
   [[nodiscard]] const HardState& value() const { return value_; }
-  /// Stores `next` with the sequence, parent and checksum that follow; durable in both copies when it returns. After an
-  /// Error nothing may be decided on the new values, and the file is not written again. What a crash left of a store
-  /// before, or damage, is made good first.
+  /// Durably stores `next` in both copies, setting its sequence, parent and checksum. Repairs a stale or corrupt copy
+  /// first. After an error, the caller must neither act on the new values nor store again.
   [[nodiscard]] Result<void> store(HardState next);
   [[nodiscard]] FileId file() const { return file_; }
 
@@ -123,16 +122,16 @@ class HardStateFile {
   FileId file_;
   AlignedBuffer sector_;
   HardState value_;
-  std::optional<std::uint16_t> lagging_copy_;  ///< found at open: it does not hold value_
+  std::optional<std::uint16_t> lagging_copy_;  ///< The copy that did not match value_ at open().
 };
 
 inline constexpr const char* hard_state_name = "hardstate";
 
-/// The hard state of a directory, for those who only look; also while its node stores another.
-[[nodiscard]] Result<HardState> look_at_hard_state(Disk& disk, const std::string& directory);
+/// Reads a directory's hard state without locking. Safe while a node is running.
+[[nodiscard]] Result<HardState> load_hard_state(Disk& disk, const std::string& directory);
 
-/// Reads and judges both copies. Refuses: another size, both copies bad, two different states of one sequence, copies
-/// more than one sequence apart (corrupt); a newer version (incompatible).
+/// Reads and validates both copies. Fails with `corrupt` if the file size is wrong, both copies are invalid, or the
+/// copies are neither equal nor consecutive. Fails with `incompatible` for a newer version.
 [[nodiscard]] Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path);
 
 }  // namespace lockstep

@@ -36,7 +36,7 @@ void store_term(Disk& disk, std::uint64_t term) {
   REQUIRE(file->store(next));
 }
 
-/// Sets the checksum right after a change, as a newer program would have.
+/// Applies `change` to the stored state and recomputes the checksum.
 void rewrite(MemoryDisk& disk, const std::function<void(HardState&)>& change, bool second_copy_too) {
   HardState state;
   std::memcpy(&state, disk.bytes(path).data(), sizeof state);
@@ -47,7 +47,7 @@ void rewrite(MemoryDisk& disk, const std::function<void(HardState&)>& change, bo
   if (second_copy_too) disk.overwrite(path, hard_state_second_copy, std::as_bytes(std::span(&state, 1)));
 }
 
-TEST_CASE("what was stored is read again, with the sequence counted up") {
+TEST_CASE("a store persists the value and increments the sequence") {
   MemoryDisk disk = new_disk();
   store_term(disk, 7);
   const auto file = HardStateFile::open(disk, "data");
@@ -56,9 +56,9 @@ TEST_CASE("what was stored is read again, with the sequence counted up") {
   CHECK(file->value().sequence == 2);
 }
 
-TEST_CASE("T42: a power cut at any step of a store, and one lost or rotten copy, never forget an acknowledged value") {
+TEST_CASE("T42: an acknowledged value survives a power cut at any step plus one stale or corrupt copy") {
   std::uint64_t states = 0;
-  for (std::uint64_t nth = 1; nth <= 5; ++nth) {  // write, sync, write, sync; 5 is none
+  for (std::uint64_t nth = 1; nth <= 5; ++nth) {  // Steps 1-4: write, sync, write, sync. 5: no fault.
     for (std::uint64_t seed = 0; seed < 20; ++seed) {
       MemoryDisk disk = new_disk();
       store_term(disk, 2);
@@ -79,16 +79,16 @@ TEST_CASE("T42: a power cut at any step of a store, and one lost or rotten copy,
         if (fault < 2) after.overwrite(path, offset + 100, std::vector(1, std::byte{0x55}));
         if (fault >= 2 && fault < 4) after.overwrite(path, offset, old_copies[static_cast<std::size_t>(fault % 2)]);
         const auto file = HardStateFile::open(after, "data");
-        if (acknowledged) CHECK_MESSAGE((file && file->value().term == 3), "an acknowledged value was forgotten");
+        if (acknowledged) CHECK_MESSAGE((file && file->value().term == 3), "an acknowledged value was lost");
         if (file) CHECK(file->value().term >= 2);
-        if (fault == 4) CHECK_MESSAGE(file, "a power cut alone refuses nothing");
+        if (fault == 4) CHECK_MESSAGE(file, "the file must open after a power cut without corruption");
       }
     }
   }
   CHECK(states == 500);
 }
 
-TEST_CASE("T42: any number of stores cut short, one after the other, leaves a hard state that opens") {
+TEST_CASE("T42: the hard state opens after repeated interrupted stores") {
   for (std::uint64_t seed = 0; seed < 200; ++seed) {
     std::mt19937_64 random(seed);
     MemoryDisk disk = new_disk();
@@ -108,7 +108,7 @@ TEST_CASE("T42: any number of stores cut short, one after the other, leaves a ha
   }
 }
 
-TEST_CASE("T42: a damaged copy is written before the good one, so a crash then never leaves two bad ones") {
+TEST_CASE("T42: a corrupt copy is rewritten first, so a crash never leaves two invalid copies") {
   for (std::uint64_t corrupt = 0; corrupt < 2; ++corrupt) {
     for (std::uint64_t nth = 1; nth <= 7; ++nth) {
       for (std::uint64_t seed = 0; seed < 10; ++seed) {
@@ -133,7 +133,7 @@ TEST_CASE("T42: a damaged copy is written before the good one, so a crash then n
   }
 }
 
-TEST_CASE("T43: two bad copies, contradicting copies, a gap and a wrong size are refused as corrupt") {
+TEST_CASE("T43: two invalid copies, conflicting copies, a sequence gap and a wrong size are rejected as corrupt") {
   const auto rejected = [](MemoryDisk& disk) {
     const auto file = HardStateFile::open(disk, "data");
     return !file && file.error().code == ErrorCode::corrupt;
@@ -159,7 +159,7 @@ TEST_CASE("T43: two bad copies, contradicting copies, a gap and a wrong size are
   CHECK(rejected(longer));
 }
 
-TEST_CASE("a newer version and bytes this version keeps zero are refused as incompatible") {
+TEST_CASE("a newer version, unknown flags and nonzero reserved bytes are rejected as incompatible") {
   for (const auto& change :
        std::vector<std::function<void(HardState&)>>{[](HardState& state) { state.version = journal_version + 1; },
                                                     [](HardState& state) { state.flags = hard_state_known_flags + 1; },
@@ -172,7 +172,7 @@ TEST_CASE("a newer version and bytes this version keeps zero are refused as inco
   }
 }
 
-TEST_CASE("a failed store leaves the value to be decided on as it was") {
+TEST_CASE("a failed store leaves the in-memory value unchanged") {
   MemoryDisk disk = new_disk();
   auto file = HardStateFile::open(disk, "data");
   REQUIRE(file);

@@ -16,7 +16,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t piece_bytes = std::size_t{1} << 20;
-constexpr std::uint64_t entries_per_look = 512;
+constexpr std::uint64_t entries_per_read = 512;
 
 template <class T>
 Digest checksum_of(const T& object) {
@@ -29,8 +29,7 @@ std::uint64_t offset_of(std::uint64_t entry) {
 
 Result<void> check_header(const HashLogHeader& header, const std::string& path) {
   if (header.magic != hash_log_magic || header.checksum != checksum_of(header))
-    return fail(ErrorCode::corrupt, fmt::format("{}: its header is damaged; move the file away: the next start derives "
-                                                "again what the journal has the messages for",
+    return fail(ErrorCode::corrupt, fmt::format("{}: the header is corrupt; move the file away, and the next startup will rebuild it from the journal",
                                                 path));
   if (header.version != journal_version || header.flags != 0 || header.endian != endian_marker ||
       !all_zero(std::as_bytes(std::span(header.zero))))
@@ -38,7 +37,7 @@ Result<void> check_header(const HashLogHeader& header, const std::string& path) 
   return {};
 }
 
-/// What a damaged header was, when its checksum proves it: all but the cluster and the replica is the same in each.
+/// Reconstructs a corrupt header if the checksum confirms the result. Only the cluster and replica ids vary.
 std::optional<HashLogHeader> restored(const HashLogHeader& corrupt) {
   HashLogHeader header;
   header.cluster_id = corrupt.cluster_id;
@@ -50,19 +49,19 @@ std::optional<HashLogHeader> restored(const HashLogHeader& corrupt) {
                              [](const HashLogHeader& tried) { return tried.checksum == checksum_of(tried); });
 }
 
-/// Makes a damaged header what it was, when that can be known. It stays so in the file, which is only ever appended to.
+/// Corrects a corrupt header in memory, if possible. The append-only file is not modified.
 void restore(HashLogHeader& header) {
   if (header.magic == hash_log_magic && header.checksum == checksum_of(header)) return;
   header = restored(header).value_or(header);
 }
 
-/// The last entry that verifies and has all of `flags`, whatever is before or behind it.
+/// Returns the last valid entry that has all of `flags`, skipping corrupt entries.
 Result<std::optional<HashEntry>> last_entry_with(Disk& disk, FileId file, std::uint32_t flags) {
   const auto bytes = LOCKSTEP_TRY(disk.size(file));
   std::uint64_t end = (bytes - std::min<std::uint64_t>(bytes, sizeof(HashLogHeader))) / sizeof(HashEntry);
-  AlignedBuffer piece(entries_per_look * sizeof(HashEntry));
+  AlignedBuffer piece(entries_per_read * sizeof(HashEntry));
   while (end > 0) {
-    const std::uint64_t begin = end - std::min(end, entries_per_look);
+    const std::uint64_t begin = end - std::min(end, entries_per_read);
     const std::size_t got =
         read_past_errors(disk, file, offset_of(begin), piece.span().first((end - begin) * sizeof(HashEntry)));
     for (std::uint64_t i = got / sizeof(HashEntry); i > 0; --i) {
@@ -76,11 +75,11 @@ Result<std::optional<HashEntry>> last_entry_with(Disk& disk, FileId file, std::u
 }
 
 struct Beginning {
-  HashLogHeader header;  ///< as it is, or was
-  bool empty = false;    ///< neither a header nor an entry
+  HashLogHeader header;  ///< Corrected, if it had a bit flip.
+  bool empty = false;    ///< The file has no header and no entries.
 };
 
-/// A file without a header but with entries is damaged; without either, its making was cut short by a crash.
+/// Reads the header. A missing header means corruption if entries follow, and otherwise a crash during creation.
 Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& path) {
   Beginning beginning;
   const auto bytes = std::as_writable_bytes(std::span(&beginning.header, 1));
@@ -90,15 +89,14 @@ Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& pat
     beginning.empty = !last;
     if (last)
       return fail(ErrorCode::corrupt,
-                  fmt::format("{}: its header is damaged: zeros, with entries up to batch {} behind it; move the file "
-                              "away: the next start derives again what the journal has the messages for",
+                  fmt::format("{}: the header is corrupt (all zeros, followed by entries up to batch {}); move the file away, and the next startup will rebuild it from the journal",
                               path, last->index));
   }
   restore(beginning.header);
   return beginning;
 }
 
-/// The entries that verify, up to the first that does not.
+/// Returns the entries before the first invalid one.
 std::vector<HashEntry> read_entries(Disk& disk, FileId file) {
   std::vector<HashEntry> entries;
   AlignedBuffer piece(piece_bytes);
@@ -124,8 +122,8 @@ HashLog::HashLog(HashLog&& other) noexcept
       entries_(other.entries_),
       last_index_(other.last_index_),
       torn_bytes_(other.torn_bytes_),
-      cut_index_(other.cut_index_),
-      remade_(other.remade_) {}
+      truncated_index_(other.truncated_index_),
+      recreated_(other.recreated_) {}
 
 HashLog::~HashLog() {
   if (file_ != FileId::none) disk_->close(file_);
@@ -142,11 +140,11 @@ Result<HashLog> HashLog::open(Disk& disk, const std::string& directory, const Cl
   header.replica_id = replica_id;
   LOCKSTEP_TRY(log.start(header, last_index));
   LOCKSTEP_TRY(disk.sync_directory(directory));
-  log.remade_ = log.remade_ && existed;
+  log.recreated_ = log.recreated_ && existed;
   return log;
 }
 
-/// Durable before any entry is: entries without a header are damage.
+/// Syncs the header before any entry is written, because entries without a header count as corruption.
 Result<void> HashLog::write_header(HashLogHeader header) {
   header.checksum = checksum_of(header);
   LOCKSTEP_TRY(disk_->truncate(file_, 0));
@@ -156,13 +154,13 @@ Result<void> HashLog::write_header(HashLogHeader header) {
 
 Result<void> HashLog::start(const HashLogHeader& wanted, std::uint64_t last_index) {
   const auto beginning = LOCKSTEP_TRY(read_beginning(*disk_, file_, path_));
-  remade_ = beginning.empty;
+  recreated_ = beginning.empty;
   if (beginning.empty) return write_header(wanted);
   LOCKSTEP_TRY(check_header(beginning.header, path_));
   LOCKSTEP_TRY(check_owner(beginning.header, path_, wanted.cluster_id, wanted.replica_id));
   std::vector<HashEntry> entries = read_entries(*disk_, file_);
   const std::size_t good = entries.size();
-  if (!entries.empty() && entries.back().index > last_index) cut_index_ = entries.back().index;
+  if (!entries.empty() && entries.back().index > last_index) truncated_index_ = entries.back().index;
   while (!entries.empty() && entries.back().index > last_index) entries.pop_back();
   entries_ = entries.size();
   last_index_ = entries.empty() ? 0 : entries.back().index;
@@ -170,7 +168,7 @@ Result<void> HashLog::start(const HashLogHeader& wanted, std::uint64_t last_inde
   if (bytes == offset_of(entries_)) return {};
   torn_bytes_ = bytes - std::min(bytes, offset_of(good));
   LOCKSTEP_TRY(disk_->truncate(file_, offset_of(entries_)));
-  // Before anything is appended: a crash could else bring back entries of a history that was cut.
+  // Sync before appending, or a crash could bring back the truncated entries.
   return disk_->sync(file_);
 }
 
@@ -179,19 +177,18 @@ Result<void> HashLog::append(HashEntry entry) {
     auto stored = LOCKSTEP_TRY(find(entry.index));
     if (stored) {
       const HashEntry& before = *stored;
-      const char* what = before.chain != entry.chain             ? "history"
+      const char* what = before.chain != entry.chain             ? "chain"
                          : before.effects != entry.effects       ? "effects"
                          : before.state_root != entry.state_root ? "state"
                                                                  : nullptr;
       if (what == nullptr) return {};
       return fail(
           ErrorCode::diverged,
-          fmt::format("at batch {} the {} differs from what {} recorded (root {} then, {} now; effects {} then, "
-                      "{} now); run `replay verify` to see which of the two the journal gives",
+          fmt::format("at batch {} the {} hash differs from {} (root: recorded {}, computed {}; effects: recorded {}, computed {}); run `replay verify` to find out which is correct",
                       entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
                       before.effects.short_hex(), entry.effects.short_hex()));
     }
-    // A batch between recorded ones: a changed checkpoint interval, or a torn log. Order is all that find() needs.
+    // The batch falls between two entries (changed checkpoint interval or torn log). Drop it to keep the log sorted.
     return {};
   }
   entry.checksum = checksum_of(entry);
@@ -210,7 +207,7 @@ Result<std::optional<HashEntry>> HashLog::find(std::uint64_t index) {
     HashEntry entry;
     const auto got = LOCKSTEP_TRY(disk_->read(file_, offset_of(middle), std::as_writable_bytes(std::span(&entry, 1))));
     if (got < sizeof entry || entry.checksum != checksum_of(entry))
-      return fail(ErrorCode::corrupt, fmt::format("{}: offset {}: the entry is damaged", path_, offset_of(middle)));
+      return fail(ErrorCode::corrupt, fmt::format("{}: offset {}: the entry is corrupt", path_, offset_of(middle)));
     if (entry.index == index) return entry;
     if (entry.index < index) low = middle + 1;
     if (entry.index > index) high = middle;
@@ -237,8 +234,7 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
     entries = std::unexpected(beginning.error());
   } else if (beginning->empty) {
     entries = fail(ErrorCode::incomplete,
-                   fmt::format("{} holds nothing, not even a header, as a crash while it was made leaves it; starting "
-                               "a node on the directory makes it anew",
+                   fmt::format("{} is empty, probably after a crash during its creation; start a node on the directory to recreate it",
                                path));
   } else if (auto checked = check_header(beginning->header, path); !checked) {
     entries = std::unexpected(checked.error());
@@ -262,8 +258,8 @@ Result<bool> has_hash_log(Disk& disk, const std::string& directory) {
 
 Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                                                 std::uint64_t replica_id, std::uint64_t last_index) {
-  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!there) return std::vector<HashEntry>{};
+  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!exists) return std::vector<HashEntry>{};
   auto content = read_hash_log(disk, directory);
   if (!content && content.error().code == ErrorCode::incomplete) return std::vector<HashEntry>{};
   if (!content) return std::unexpected(content.error());
@@ -272,15 +268,15 @@ Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& d
   const bool reaches = !content->entries.empty() && content->entries.back().index >= last_index;
   if (content->torn_bytes != 0 && !reaches)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}; start the node once, which derives it again, or move the file away to go on without",
+                fmt::format("{}; start the node once to rebuild the file, or move it away to continue without it",
                             describe_torn(*content, directory)));
   return std::move(content->entries);
 }
 
 Result<void> check_hash_log(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                             std::uint64_t replica_id) {
-  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!there) return {};
+  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!exists) return {};
   const std::string path = directory + "/" + hash_log_name;
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   const auto beginning = read_beginning(disk, file, path);
@@ -295,33 +291,32 @@ Result<void> check_owner(const HashLogHeader& header, const std::string& path, c
                          std::uint64_t replica_id) {
   if (header.cluster_id == cluster_id && header.replica_id == replica_id) return {};
   return fail(ErrorCode::incompatible,
-              fmt::format("{} belongs to another cluster or replica: cluster {}, replica {}, and the directory to "
-                          "cluster {}, replica {}",
+              fmt::format("{} belongs to another cluster or replica: found cluster {}, replica {}; expected cluster {}, replica {}",
                           path, header.cluster_id.hex(), header.replica_id, cluster_id.hex(), replica_id));
 }
 
 Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
                                                    const ClusterId& cluster_id, std::uint64_t replica_id) {
-  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!there) return std::nullopt;
+  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
+  if (!exists) return std::nullopt;
   const std::string path = directory + "/" + hash_log_name;
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   HashLogHeader header;
   static_cast<void>(read_past_errors(disk, file, 0, std::as_writable_bytes(std::span(&header, 1))));
   restore(header);
-  // Behind a damaged header, entries still show what was there; a sound one may say that they are another's.
+  // Use the entries even if the header is corrupt. Ignore them only if it shows another owner or version.
   const auto checked = check_header(header, path);
-  const bool anothers =
+  const bool is_foreign =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;
   Result<std::optional<HashEntry>> root;
-  if (!anothers) root = last_entry_with(disk, file, hash_entry_durable);
+  if (!is_foreign) root = last_entry_with(disk, file, hash_entry_durable);
   disk.close(file);
   return root;
 }
 
 std::string describe_torn(const HashLogContent& content, const std::string& directory) {
   if (content.torn_bytes == 0) return {};
-  return fmt::format("{}/{}: its last {} bytes are damaged, behind batch {}; what they recorded is not known",
+  return fmt::format("{}/{}: the last {} bytes are corrupt; entries after batch {} are unreadable",
                      directory, hash_log_name, content.torn_bytes,
                      content.entries.empty() ? 0 : content.entries.back().index);
 }

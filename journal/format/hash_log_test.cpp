@@ -34,16 +34,16 @@ Result<HashLog> open_log(Disk& disk, std::uint64_t last_index = 1'000'000) {
   return HashLog::open(disk, "data", cluster, 0, last_index);
 }
 
-TEST_CASE("entries are found by batch, by the node and by tools, over reopening") {
+TEST_CASE("entries can be looked up by batch index after reopening") {
   MemoryDisk disk = new_disk();
-  for (std::uint64_t life = 0; life < 3; ++life) {
+  for (std::uint64_t run = 0; run < 3; ++run) {
     auto log = open_log(disk);
     REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->last_index() == life * 40);
-    for (std::uint64_t n = 1; n <= 20; ++n) REQUIRE(log->append(entry_at(life * 40 + 2 * n)));
-    REQUIRE(log->find(life * 40 + 6).value());
-    CHECK(log->find(life * 40 + 6).value()->last_seq == (life * 40 + 6) * 10);
-    CHECK_FALSE(log->find(life * 40 + 7).value());
+    CHECK(log->last_index() == run * 40);
+    for (std::uint64_t n = 1; n <= 20; ++n) REQUIRE(log->append(entry_at(run * 40 + 2 * n)));
+    REQUIRE(log->find(run * 40 + 6).value());
+    CHECK(log->find(run * 40 + 6).value()->last_seq == (run * 40 + 6) * 10);
+    CHECK_FALSE(log->find(run * 40 + 7).value());
     REQUIRE(log->sync());
   }
   const auto content = read_hash_log(disk, "data");
@@ -56,25 +56,25 @@ TEST_CASE("entries are found by batch, by the node and by tools, over reopening"
   CHECK(content->find(121) == nullptr);
 }
 
-TEST_CASE("what is derived again is compared, not appended") {
+TEST_CASE("a recomputed entry is compared instead of appended") {
   MemoryDisk disk = new_disk();
   auto log = open_log(disk);
   for (std::uint64_t n = 1; n <= 5; ++n) REQUIRE(log->append(entry_at(n)));
   CHECK(log->append(entry_at(3)));
   const std::pair<Digest HashEntry::*, const char*> members[] = {
-      {&HashEntry::state_root, "state"}, {&HashEntry::effects, "effects"}, {&HashEntry::chain, "history"}};
+      {&HashEntry::state_root, "state"}, {&HashEntry::effects, "effects"}, {&HashEntry::chain, "chain"}};
   for (const auto& [member, name] : members) {
     HashEntry other = entry_at(3);
     (other.*member).low ^= 1;
     const auto diverged = log->append(other);
     REQUIRE_FALSE(diverged);
     CHECK(diverged.error().code == ErrorCode::diverged);
-    CHECK(diverged.error().message.find(std::string("the ") + name + " differs") != std::string::npos);
+    CHECK(diverged.error().message.find(std::string("the ") + name + " hash differs") != std::string::npos);
   }
   CHECK(read_hash_log(disk, "data")->entries.size() == 5);
 }
 
-TEST_CASE("a tail torn by a power cut, and entries behind the recovered history, are cut at open") {
+TEST_CASE("open truncates a torn tail and entries past the end of the journal") {
   for (std::uint64_t seed = 1; seed < 100; ++seed) {
     MemoryDisk disk = new_disk();
     {
@@ -93,7 +93,7 @@ TEST_CASE("a tail torn by a power cut, and entries behind the recovered history,
   }
 }
 
-TEST_CASE("entries of a history that was cut do not come back behind those of the one that followed it") {
+TEST_CASE("truncated entries do not reappear after a power cut") {
   for (std::uint64_t seed = 1; seed < 100; ++seed) {
     MemoryDisk disk = new_disk();
     {
@@ -121,7 +121,7 @@ TEST_CASE("entries of a history that was cut do not come back behind those of th
   }
 }
 
-TEST_CASE("a log whose making was cut short is made again") {
+TEST_CASE("a partially created log is recreated") {
   for (std::size_t bytes : {std::size_t{0}, std::size_t{50}, sizeof(HashLogHeader)}) {
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
@@ -131,7 +131,7 @@ TEST_CASE("a log whose making was cut short is made again") {
   }
 }
 
-TEST_CASE("another cluster's log, a newer one and a damaged header are refused") {
+TEST_CASE("open rejects a foreign log, a newer version and a corrupt header") {
   MemoryDisk disk = new_disk();
   REQUIRE(open_log(disk));
   const auto other = HashLog::open(disk, "data", ClusterId{9, 9}, 0, 10);
@@ -150,13 +150,13 @@ TEST_CASE("another cluster's log, a newer one and a damaged header are refused")
   CHECK(open_log(disk).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("a header with one bit flipped, whichever, is read as it was") {
+TEST_CASE("a single flipped header bit is corrected") {
   MemoryDisk whole = new_disk();
   {
     auto log = open_log(whole);
     for (std::uint64_t n = 1; n <= 5; ++n) REQUIRE(log->append(entry_at(n)));
   }
-  // Each flip is looked for among all: a tenth of them, of every place in a byte and in a word.
+  // Correction is slow, so test every 11th bit. This still covers every position within a word.
   for (std::uint64_t bit = 0; bit < sizeof(HashLogHeader) * 8; bit += 11) {
     MemoryDisk disk = whole.copy();
     disk.flip_bit(path, bit);
@@ -170,20 +170,20 @@ TEST_CASE("a header with one bit flipped, whichever, is read as it was") {
   }
 }
 
-TEST_CASE("only a file that holds nothing is made anew: with an entry behind it, a header of zeros is damage") {
+TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is corrupt") {
   for (const std::size_t bytes : {std::size_t{0}, std::size_t{100}, sizeof(HashLogHeader), std::size_t{4096}}) {
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
     CHECK(read_hash_log(disk, "data").error().code == ErrorCode::incomplete);
     auto log = open_log(disk);
     REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->remade());
+    CHECK(log->recreated());
     CHECK(read_hash_log(disk, "data")->torn_bytes == 0);
   }
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);
-    CHECK_FALSE(log->remade());
+    CHECK_FALSE(log->recreated());
     REQUIRE(log->append(entry_at(7)));
   }
   disk.overwrite(path, 0, std::vector<std::byte>(sizeof(HashLogHeader)));
@@ -194,7 +194,7 @@ TEST_CASE("only a file that holds nothing is made anew: with an entry behind it,
   CHECK(rejected.error().message.find("batch 7") != std::string::npos);
 }
 
-TEST_CASE("the last durable root is found past damage, and neither in another's log nor among those without the flag") {
+TEST_CASE("last_durable_root skips corruption, foreign logs and entries without the durable flag") {
   MemoryDisk disk = new_disk();
   CHECK_FALSE(last_durable_root(disk, "data", cluster, 0).value());
   {
@@ -219,7 +219,7 @@ TEST_CASE("the last durable root is found past damage, and neither in another's 
 }
 
 TEST_CASE(
-    "a sector that cannot be read is as good as damaged: durable roots beside it count, and what is behind is cut") {
+    "an unreadable sector counts as corrupt: other durable entries are found and open truncates there") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);
@@ -244,28 +244,28 @@ TEST_CASE(
   CHECK(open_log(disk).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("whether a log would be opened can be asked without opening it") {
+TEST_CASE("check_hash_log predicts whether open succeeds") {
   MemoryDisk disk = new_disk();
   CHECK(check_hash_log(disk, "data", cluster, 0));
   CHECK(open_log(disk));
   CHECK(check_hash_log(disk, "data", cluster, 0));
   CHECK(check_hash_log(disk, "data", cluster, 1).error().code == ErrorCode::incompatible);
   disk.flip_bit(path, 77);
-  CHECK(check_hash_log(disk, "data", cluster, 0));  // restored, as open() does
+  CHECK(check_hash_log(disk, "data", cluster, 0));  // The bit flip is corrected, as in open().
 }
 
-TEST_CASE("what open() cuts behind the history is told") {
+TEST_CASE("open reports entries truncated past the end of the journal") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);
     for (std::uint64_t n = 1; n <= 10; ++n) REQUIRE(log->append(entry_at(n)));
   }
-  CHECK(open_log(disk, 10)->cut_index() == 0);
-  CHECK(open_log(disk, 6)->cut_index() == 10);
+  CHECK(open_log(disk, 10)->truncated_index() == 0);
+  CHECK(open_log(disk, 6)->truncated_index() == 10);
   CHECK(read_hash_log(disk, "data")->entries.size() == 6);
 }
 
-TEST_CASE("a damaged entry is an error, not an answer") {
+TEST_CASE("looking up a corrupt entry fails") {
   MemoryDisk disk = new_disk();
   auto log = open_log(disk);
   for (std::uint64_t n = 1; n <= 5; ++n) REQUIRE(log->append(entry_at(n)));

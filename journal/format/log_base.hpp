@@ -1,17 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LogBase: behind which batch the log of a cluster's member begins, once what is before it may have been pruned: that
-/// batch's term, and the members as of it, which the journal does not tell any more. It lies in the hard state's
-/// `config`, so it changes in the one store that names the snapshots and the oldest segment, and fits them after a
-/// crash at any point. The journal carries the members unread; `config_index` says which batch made them.
+/// The log base is the index, term and membership of the batch that precedes a member's compacted Raft log. It is
+/// stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
+/// treats the membership as opaque bytes. `config_index` is the batch that set the membership.
 ///
 ///     config:   0        8       16                 config_bytes
 ///              +--------+-------+----------------------+
 ///              | index  | term  | members ...          |
 ///              +--------+-------+----------------------+
-///
-/// Values and pure functions; any thread.
 
 #include <cstddef>
 #include <optional>
@@ -28,20 +25,20 @@ struct LogBaseHead {
 static_assert(sizeof(LogBaseHead) == 16 && offsetof(LogBaseHead, term) == 8);
 
 struct LogBase {
-  std::uint64_t index = 0;  ///< the log begins behind this batch; 0: with the first one
-  std::uint64_t term = 0;   ///< of that batch
+  std::uint64_t index = 0;  ///< The log starts after this batch; 0 if it starts at batch 1.
+  std::uint64_t term = 0;   ///< Term of batch `index`.
   std::uint64_t members_index = 0;
-  std::vector<std::byte> members;  ///< the newest at or below `index`, as batch `members_index` has them
+  std::vector<std::byte> members;  ///< Membership in effect at `index`, set by batch `members_index`.
 
   friend bool operator==(const LogBase&, const LogBase&) = default;
 };
 
-/// What members may take.
+/// Maximum size of the encoded membership.
 inline constexpr std::size_t log_base_members_bytes = sizeof(HardState::config) - sizeof(LogBaseHead);
 
-/// `base.members` is no longer than that.
+/// Encodes `base` into `state`. `base.members` must not exceed log_base_members_bytes.
 void put_log_base(const LogBase& base, HardState& state);
-/// Nothing where the log begins with its first batch. An Error (corrupt) when it makes no sense.
+/// Decodes the log base. Returns nullopt if the log starts at batch 1, and ErrorCode::corrupt if it is invalid.
 [[nodiscard]] Result<std::optional<LogBase>> log_base_of(const HardState& state);
 
 }  // namespace lockstep

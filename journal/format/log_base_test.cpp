@@ -7,13 +7,13 @@
 
 using namespace lockstep;
 
-TEST_CASE("what a hard state says of a log's begin is read as it was put") {
+TEST_CASE("a log base round-trips through the hard state") {
   HardState state;
   CHECK_FALSE(log_base_of(state).value());
   const LogBase base{70, 3, 12, {std::byte{1}, std::byte{2}, std::byte{3}}};
   put_log_base(base, state);
   CHECK(log_base_of(state).value() == base);
-  // The place of each value is what other versions read.
+  // These offsets are part of the disk format.
   std::uint64_t word = 0;
   std::memcpy(&word, state.config, sizeof word);
   CHECK(word == 70);
@@ -28,18 +28,18 @@ TEST_CASE("what a hard state says of a log's begin is read as it was put") {
   CHECK(state.config[17] == 0);
 }
 
-TEST_CASE("a log's begin that makes no sense is refused") {
-  const auto spoilt = [](auto spoil) {
+TEST_CASE("an invalid log base is rejected") {
+  const auto decode_modified = [](auto modify) {
     HardState state;
     put_log_base({70, 3, 12, std::vector<std::byte>(5)}, state);
-    spoil(state);
+    modify(state);
     return log_base_of(state);
   };
-  CHECK(spoilt([](HardState&) {}));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config_bytes = 15; }));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config_bytes = sizeof state.config + 1; }));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config_index = 71; }));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config_index = 0; }));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config[0] = 0; }));
-  CHECK_FALSE(spoilt([](HardState& state) { state.config[8] = 0; }));
+  CHECK(decode_modified([](HardState&) {}));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config_bytes = 15; }));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config_bytes = sizeof state.config + 1; }));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config_index = 71; }));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config_index = 0; }));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config[0] = 0; }));
+  CHECK_FALSE(decode_modified([](HardState& state) { state.config[8] = 0; }));
 }

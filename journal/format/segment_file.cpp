@@ -40,7 +40,7 @@ Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64
     const auto equal = LOCKSTEP_TRY(same_content(disk, path, directory + "/" + kept));
     if (equal) return disk.sync_directory(directory);
   }
-  // A crash must leave no part of a copy under the name of a whole one.
+  // Use a temporary name so that a crash cannot leave a partial copy under the final name.
   const std::string temporary = name + ".bad.tmp";
   LOCKSTEP_TRY(copy_corrupt_file(disk, path, directory, temporary));
   LOCKSTEP_TRY(disk.rename(directory + "/" + temporary, directory + "/" + kept));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Making a segment's file, and the SEAL that ends it. Blocking; off the write path.
+/// Creates segment files and builds SEAL payloads. The file operations block and must stay off the write path.
 
 #include <string>
 
@@ -11,24 +11,24 @@
 
 namespace lockstep {
 
-/// Makes `header.segment_id`'s file: zero-filled, its header in it, durable under its name, open for direct writing and
-/// locked: a write in flight keeps the file, and so its lock, when the process is killed, so the next process sees that
-/// it has not landed yet. Finishes the header's checksum. On an Error what was half made is removed again.
+/// Sets the header's checksum and durably creates a zero-filled segment. Returns the file locked and open for direct
+/// I/O. If the process is killed, the lock persists until in-flight writes complete, so the next process can wait for
+/// them. Removes the temporary file on error.
 [[nodiscard]] Result<FileId> make_segment(Disk& disk, const std::string& directory, SegmentHeader& header);
 
-/// Copies a segment's file, as it is, to its name with ".bad" behind it, or ".2.bad" and so on: older copies stay, and
-/// what is kept already is not copied again. Durable when this returns.
+/// Durably copies a segment to NAME.bad (or NAME.2.bad, and so on), unless an identical copy exists. Never overwrites
+/// an earlier copy.
 [[nodiscard]] Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64_t segment_id);
 
-/// Gathers what a SEAL says while a segment grows.
+/// Accumulates the SEAL payload as batches are appended to a segment.
 class SealBuilder {
  public:
   void start(const SegmentHeader& segment, const JournalPosition& before);
   void add_batch(const BatchHeader& batch, std::uint64_t offset);
-  /// The history ends at `position` again: batches behind it are taken back.
+  /// Records a truncation to `position`.
   void rewind_to(const JournalPosition& position);
   [[nodiscard]] std::uint64_t batches() const { return summary_.batches; }
-  /// The SEAL's payload; valid until the next call.
+  /// Returns the SEAL payload, valid until the next call.
   [[nodiscard]] std::span<const std::byte> payload();
 
  private:
@@ -39,7 +39,7 @@ class SealBuilder {
   alignas(16) std::byte bytes_[sizeof(SealSummary) + sizeof entries_];
 };
 
-/// Fields of a block that is no batch: the position reached, and where it lies.
+/// Returns the header of a non-BATCH block, with the segment identity and journal position set.
 [[nodiscard]] BlockHeader control_header(BlockType type, const SegmentHeader& segment, const JournalPosition& position);
 
 }  // namespace lockstep

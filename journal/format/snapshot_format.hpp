@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A snapshot's layout on disk, version 1: the whole state at the end of one batch, as one canonical stream, so that
-/// two replicas' files of one checkpoint are equal byte for byte. A file `snap-<batch, 16 hex digits>.snp` in the data
-/// directory; `snap-*.snp.tmp` until it is whole, durable and read back.
+/// On-disk snapshot format, version 1. A snapshot holds the whole state after one batch. The encoding is canonical, so
+/// replicas produce identical files. The file is named `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it
+/// has been synced and verified.
 ///
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
@@ -11,10 +11,9 @@
 ///     | 4096     | shard 1's, …; each padded to 4096       | padded to 4096            | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
-/// The images are what the header's state root is the root of (base/state_digest.hpp), and have no other checksum.
-/// Header and footer have their own; the footer holds the header's and the table's, and its own checksum names the
-/// snapshot. Padding is zero and is verified. Little-endian, naturally aligned; reserved bytes are zero, and a reader
-/// refuses others, a higher version and an unknown flag.
+/// The state root in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
+/// checksums of the header and table, and its own checksum identifies the snapshot. Integers are little-endian and
+/// naturally aligned. Readers reject nonzero padding or reserved bytes, higher versions and unknown flags.
 
 #include <cstddef>
 #include <cstdint>
@@ -40,26 +39,26 @@ inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 ///     +-------------+-------------+-------------+--------+--------+---------------+--------------+------+
 ///      128           136           144           152      160      164             168            2216  4096
 struct SnapshotHeader {
-  Digest checksum;  ///< XXH3-128 of [16, 4096)
+  Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
   std::uint16_t version = snapshot_version;
-  std::uint16_t flags = 0;  ///< none defined
+  std::uint16_t flags = 0;  ///< Must be 0.
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
-  std::uint64_t index = 0;        ///< the batch at whose end the state holds
-  std::uint64_t term = 0;         ///< consensus' own; 0 of a stand-alone node
-  std::uint64_t seq = 0;          ///< last sequence number up to it
-  std::int64_t time_ns = 0;       ///< last stamp up to it
-  Digest chain;                   ///< the journal's, at it
-  Digest root;                    ///< of the state
-  Digest effects;                 ///< of all that was emitted up to it
-  std::uint64_t image_bytes = 0;  ///< of all images, each padded to 4096
-  std::uint64_t table_bytes = 0;  ///< without its padding
-  std::uint64_t total_bytes = 0;  ///< of the file
+  std::uint64_t index = 0;        ///< Last included batch.
+  std::uint64_t term = 0;         ///< Raft term; 0 on a standalone node.
+  std::uint64_t seq = 0;          ///< Last included sequence number.
+  std::int64_t time_ns = 0;       ///< Last included timestamp.
+  Digest chain;                   ///< Chain hash of batch `index`.
+  Digest root;                    ///< State root.
+  Digest effects;                 ///< Hash of all effects emitted up to `index`.
+  std::uint64_t image_bytes = 0;  ///< Total size of the images, each padded to 4096.
+  std::uint64_t table_bytes = 0;  ///< Excludes padding.
+  std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
   std::uint32_t shard_count = 0;
   std::uint32_t genesis_bytes = 0;
-  std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< payload of the history's genesis record
+  std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< Payload of the genesis record.
   std::uint8_t zero[disk_block_bytes - 2216] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
@@ -74,21 +73,21 @@ static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotH
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
 static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, zero) == 2216);
 
-/// The table: one of these a shard, in order, then one SnapshotArena an arena, in the order of their images.
+/// The table holds one SnapshotShard per shard, then one SnapshotArena per arena, in image order.
 struct SnapshotShard {
-  Digest effects;  ///< running hash over the shard's effects
+  Digest effects;  ///< Running hash of the shard's effects.
   std::uint64_t arenas = 0;
   std::uint64_t zero = 0;
 };
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 
 struct SnapshotArena {
-  std::uint32_t actor_type = 0;  ///< 0 with key 0: the shard's own arena, the first of each shard
+  std::uint32_t actor_type = 0;  ///< Type 0 with key 0 is the shard's own arena, which comes first.
   std::uint32_t zero0 = 0;
   std::uint64_t actor_key = 0;
-  std::uint64_t image_bytes = 0;  ///< without padding; above 0
+  std::uint64_t image_bytes = 0;  ///< Excludes padding; never 0.
   std::uint64_t zero1 = 0;
-  Digest digest;  ///< of the image's pages
+  Digest digest;  ///< Digest of the image's pages.
 };
 static_assert(sizeof(SnapshotArena) == 48 && offsetof(SnapshotArena, actor_key) == 8);
 static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotArena, digest) == 32);
@@ -98,13 +97,13 @@ static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotAre
 ///     | checksum| magic | version| flags| endian| header checksum| table digest| total bytes| zero |
 ///     +---------+-------+--------+-----+-------+----------------+-------------+------------+------+
 struct SnapshotFooter {
-  Digest checksum;  ///< XXH3-128 of [16, 4096): the snapshot's digest
+  Digest checksum;  ///< XXH3-128 of bytes [16, 4096); also the snapshot's digest.
   std::uint64_t magic = snapshot_end_magic;
   std::uint16_t version = snapshot_version;
   std::uint16_t flags = 0;
   std::uint32_t endian = endian_marker;
   Digest header_checksum;
-  Digest table_digest;  ///< XXH3-128 of the table without its padding
+  Digest table_digest;  ///< XXH3-128 of the unpadded table.
   std::uint64_t total_bytes = 0;
   std::uint8_t zero[disk_block_bytes - 72] = {};
 };
@@ -112,7 +111,7 @@ static_assert(sizeof(SnapshotFooter) == 4096 && offsetof(SnapshotFooter, magic) 
 static_assert(offsetof(SnapshotFooter, header_checksum) == 32 && offsetof(SnapshotFooter, table_digest) == 48);
 static_assert(offsetof(SnapshotFooter, total_bytes) == 64 && offsetof(SnapshotFooter, zero) == 72);
 
-/// Header's or footer's checksum as it has to be.
+/// Computes the checksum of a header or footer.
 template <class Page>
 [[nodiscard]] Digest page_checksum(const Page& page) {
   return xxh3_128(object_bytes(page).subspan(sizeof(Digest)));
@@ -122,11 +121,11 @@ template <class Page>
   return {header.index, header.seq, header.time_ns, header.chain};
 }
 
-/// "snap-000000000000002a.snp"
+/// Returns a name such as "snap-000000000000002a.snp".
 [[nodiscard]] std::string snapshot_name(std::uint64_t index);
-/// The batch that a name of snapshot_name() names; nothing of any other.
+/// Parses the batch index from a snapshot file name. Returns nullopt for other names.
 [[nodiscard]] std::optional<std::uint64_t> snapshot_index_of(std::string_view name);
-/// Whether the name is that of a snapshot half made.
-[[nodiscard]] bool is_half_made_snapshot(std::string_view name);
+/// Returns true for `snap-*.snp.tmp`.
+[[nodiscard]] bool is_temporary_snapshot(std::string_view name);
 
 }  // namespace lockstep

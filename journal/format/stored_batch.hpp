@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StoredBatch: a batch, and what a journal keeps beside it that its chain does not tell. Values.
+/// A batch together with its Raft metadata, which the chain hash does not cover.
 
 #include <cstdint>
 
@@ -11,8 +11,8 @@ namespace lockstep {
 
 struct StoredBatch {
   BatchView batch;
-  std::uint64_t term = 0;    ///< consensus' own; 0 in a stand-alone journal
-  bool is_committed = true;  ///< as far as whoever gives it knows
+  std::uint64_t term = 0;    ///< Raft term; 0 on a standalone node.
+  bool is_committed = true;  ///< True if the source knows that the batch is committed.
 };
 
 }  // namespace lockstep

@@ -7,12 +7,12 @@
 
 namespace lockstep {
 
-Known known_of(const HardState& state, const std::optional<HashEntry>& durable_root) {
-  Known known{.state = state,
+DurabilityEvidence durability_evidence_of(const HardState& state, const std::optional<HashEntry>& durable_root) {
+  DurabilityEvidence known{.state = state,
               .anchors = {Anchor{state.snapshot_index, state.snapshot_chain, "the newest snapshot"},
-                          Anchor{state.durable_index, state.durable_chain, "the hard state's durable mark"},
-                          Anchor{0, {}, "the hash log's last root of a durable batch"}}};
-  // In limbo what was committed has taken, or will take, the place of what this member had.
+                          Anchor{state.durable_index, state.durable_chain, "the hard state's durable index"},
+                          Anchor{0, {}, "the hash log's last durable entry"}}};
+  // On a recovering member, the leader's committed batches may replace the local ones.
   known.anchors[1].may_be_replaced = state.recovery_state == RecoveryState::recovering;
   if (!durable_root) return known;
   known.anchors[2].index = durable_root->index;
@@ -24,21 +24,21 @@ Known known_of(const HardState& state, const std::optional<HashEntry>& durable_r
   return known;
 }
 
-Result<Known> look_at_known(Disk& disk, const std::string& directory, const HardState& state) {
+Result<DurabilityEvidence> load_durability_evidence(Disk& disk, const std::string& directory, const HardState& state) {
   const auto root = LOCKSTEP_TRY(last_durable_root(disk, directory, state.cluster_id, state.replica_id));
-  return known_of(state, root);
+  return durability_evidence_of(state, root);
 }
 
 std::uint64_t known_durable(const HardState& state) {
   return std::max(state.durable_index, state.snapshot_index);
 }
 
-void meet(std::span<Anchor> anchors, const JournalPosition& position) {
+void observe_position(std::span<Anchor> anchors, const JournalPosition& position) {
   for (Anchor& anchor : anchors)
-    if (anchor.index == position.index) anchor.met = position.chain;
+    if (anchor.index == position.index) anchor.observed_chain = position.chain;
 }
 
-std::vector<Finding> contradictions(std::span<const Anchor> anchors, const HardState& state, std::uint64_t first_index,
+std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state, std::uint64_t first_index,
                                     const JournalPosition& last, const std::string& directory) {
   std::vector<Finding> found;
   const auto add = [&](std::uint64_t index, std::string evidence) {
@@ -47,14 +47,13 @@ std::vector<Finding> contradictions(std::span<const Anchor> anchors, const HardS
   for (const Anchor& anchor : anchors) {
     if (anchor.index > last.index)
       add(last.index + 1,
-          fmt::format("the history ends before it, and {} is of batch {}", anchor.source, anchor.index));
+          fmt::format("the journal ends before this batch, but {} is at batch {}", anchor.source, anchor.index));
     if (anchor.is_contradicted())
-      add(anchor.index, fmt::format("its chain is {} here, and in {} {}: two histories were mixed",
-                                    anchor.met->short_hex(), anchor.source, anchor.chain.short_hex()));
+      add(anchor.index, fmt::format("the chain hash is {} in the journal, but {} has {}: the files come from different journals",
+                                    anchor.observed_chain->short_hex(), anchor.source, anchor.chain.short_hex()));
   }
   if (first_index > state.snapshot_index + 1)
-    add(first_index, fmt::format("the history begins here, and the newest snapshot is of batch {}: what is between "
-                                 "them is missing",
+    add(first_index, fmt::format("the journal starts at this batch, but the newest snapshot is at batch {}: the batches in between are missing",
                                  state.snapshot_index));
   return found;
 }

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Anchors: what is known of a history from outside its log: the batch of the newest snapshot, one that was durable
-/// when the hard state was stored, and one that was durable when its root was recorded in the hash log. A log that ends
-/// before them has lost data, however sound it looks; one with another chain there is another history. Pure functions,
-/// but for the one that reads the hash log.
+/// An anchor is the index and chain hash of a durable batch, recorded outside the segments. The newest snapshot, the
+/// hard state and the hash log each provide one. A journal that ends before an anchor has lost data, even if its tail
+/// looks clean. A different chain hash at an anchor means that the files come from different journals.
 
 #include <array>
 #include <optional>
@@ -22,35 +21,35 @@
 namespace lockstep {
 
 struct Anchor {
-  std::uint64_t index = 0;  ///< 0: none
+  std::uint64_t index = 0;  ///< 0 if there is no anchor.
   Digest chain;
   std::string_view source;
-  std::optional<Digest> met = std::nullopt;  ///< the log's chain at `index`
-  bool may_be_replaced = false;              ///< by a batch that won an election: another chain is no contradiction
+  std::optional<Digest> observed_chain = std::nullopt;  ///< The chain hash found in the journal at `index`.
+  bool may_be_replaced = false;              ///< A new leader may overwrite the batch, so a mismatch is allowed.
 
-  /// The log has another history there.
-  [[nodiscard]] bool is_contradicted() const { return index != 0 && met && *met != chain && !may_be_replaced; }
+  /// Returns true if the journal has a conflicting batch at `index`.
+  [[nodiscard]] bool is_contradicted() const { return index != 0 && observed_chain && *observed_chain != chain && !may_be_replaced; }
 };
 
-/// By what a log is judged.
-struct Known {
-  HardState state;  ///< its durable mark raised to the hash log's, where that is further
+/// The information from outside the segments that a journal is validated against.
+struct DurabilityEvidence {
+  HardState state;  ///< Its durable index is raised to that of the hash log, if higher.
   std::array<Anchor, 3> anchors;
-  std::string_view durable_source = "the hard state";  ///< who knows known_durable(state), for a finding
+  std::string_view durable_source = "the hard state";  ///< Source of known_durable(state), for messages.
 };
-[[nodiscard]] Known known_of(const HardState& state, const std::optional<HashEntry>& durable_root);
-/// With the root that the directory's hash log has. On a live journal, look before the log is read.
-[[nodiscard]] Result<Known> look_at_known(Disk& disk, const std::string& directory, const HardState& state);
+[[nodiscard]] DurabilityEvidence durability_evidence_of(const HardState& state, const std::optional<HashEntry>& durable_root);
+/// Combines `state` with the hash log's last durable entry. On a live journal, call this before reading segments.
+[[nodiscard]] Result<DurabilityEvidence> load_durability_evidence(Disk& disk, const std::string& directory, const HardState& state);
 
-/// A batch that was surely durable: all that a snapshot holds was.
+/// Returns the highest batch known to be durable: the maximum of the durable index and the snapshot index.
 [[nodiscard]] std::uint64_t known_durable(const HardState& state);
 
-/// Notes the chain at a position the log passes.
-void meet(std::span<Anchor> anchors, const JournalPosition& position);
+/// Records the journal's chain hash in each anchor at `position`.
+void observe_position(std::span<Anchor> anchors, const JournalPosition& position);
 
-/// What contradicts a log that holds the batches from `first_index` to `last`, all of it sound in itself and passed
-/// with meet(); also a beginning that no snapshot reaches.
-[[nodiscard]] std::vector<Finding> contradictions(std::span<const Anchor> anchors, const HardState& state,
+/// Reports anchors that conflict with a journal spanning `first_index` to `last`, and any gap between the snapshot and
+/// `first_index`. Call observe_position() for every position first.
+[[nodiscard]] std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state,
                                                   std::uint64_t first_index, const JournalPosition& last,
                                                   const std::string& directory);
 

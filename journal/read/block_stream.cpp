@@ -24,7 +24,7 @@ BlockStream& BlockStream::operator=(BlockStream&& other) noexcept {
   file_bytes_ = other.file_bytes_;
   header_ = other.header_;
   header_defect_ = other.header_defect_;
-  known_ = other.known_;
+  header_status_ = other.header_status_;
   buffer_ = std::move(other.buffer_);
   buffered_from_ = other.buffered_from_;
   buffered_bytes_ = std::exchange(other.buffered_bytes_, 0);
@@ -48,21 +48,21 @@ Result<void> BlockStream::open(const std::string& path) {
 }
 
 void BlockStream::read_header() {
-  // Nothing is taken for a block of a segment whose header is not known, and no length is taken from it.
+  // Until the header is validated, use defaults that match no block and contain no untrusted lengths.
   header_ = {};
   header_.max_batch_bytes = batch_bytes_limit;
-  known_ = Known::no;
+  header_status_ = HeaderStatus::unknown;
   SegmentHeader found;
   const auto bytes = window(0, sizeof found + sizeof(BlockHeader), 0);
   if (bytes.size() < sizeof found) {
-    header_defect_ = SegmentHeaderDefect{false, "it is shorter than its header"};
+    header_defect_ = SegmentHeaderDefect{false, "the file is shorter than a segment header"};
     return;
   }
   std::memcpy(&found, bytes.data(), sizeof found);
   header_defect_ = segment_header_defect(found);
   if (!header_defect_ || header_defect_->incompatible) {
     header_ = found;
-    if (!header_defect_) known_ = Known::intact;
+    if (!header_defect_) header_status_ = HeaderStatus::intact;
     return;
   }
   Digest stated;
@@ -70,13 +70,13 @@ void BlockStream::read_header() {
     std::memcpy(&stated, bytes.data() + sizeof found + offsetof(BlockHeader, prev_block), sizeof stated);
   if (const auto restored = restored_segment_header(found, stated)) {
     header_ = *restored;
-    known_ = Known::restored;
+    header_status_ = HeaderStatus::restored;
   }
 }
 
 void BlockStream::assume(const SegmentHeader& header) {
   header_ = header;
-  known_ = Known::assumed;
+  header_status_ = HeaderStatus::assumed;
   offset_ = sizeof header_;
   next_block_no_ = 1;
   last_checksum_ = header_.checksum;
@@ -118,18 +118,18 @@ BlockExamination BlockStream::examine() {
   if (result.verdict == BlockVerdict::incomplete) {
     result.verdict = BlockVerdict::garbage;
     result.bad_offset = std::max(offset_, file_bytes_);
-    result.cause = "the file ends within it";
+    result.cause = "the file ends inside the block";
   }
   if (result.verdict != BlockVerdict::valid) return result;
   if (result.header->block_no == next_block_no_ && result.header->prev_block == last_checksum_) return result;
   result.verdict = BlockVerdict::garbage;
   result.bad_offset = offset_;
-  result.cause = "the block does not follow from the block before";
+  result.cause = "the block does not continue from the previous block";
   return result;
 }
 
 void BlockStream::accept(const BlockExamination& block) {
-  LOCKSTEP_ASSERT(block.verdict == BlockVerdict::valid, "only a valid block is passed");
+  LOCKSTEP_ASSERT(block.verdict == BlockVerdict::valid, "only a valid block can be accepted");
   last_checksum_ = block.header->checksum;
   next_block_no_ = block.header->block_no + 1;
   offset_ += block.header->total_bytes;

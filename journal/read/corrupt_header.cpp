@@ -16,7 +16,7 @@ Digest checksum_of(SegmentHeader header) {
   return header.checksum;
 }
 
-/// A segment's header when its file has one that is sound or can be restored.
+/// Returns the header of segment `id` if it is valid or can be restored.
 std::optional<SegmentHeader> known_header(Disk& disk, const std::string& directory, std::uint64_t id,
                                           const HardState& state) {
   BlockStream segment(disk);
@@ -48,24 +48,24 @@ std::optional<SegmentHeader> restored_segment_header(const SegmentHeader& corrup
     finish_segment_header(found);
     return segment_header_defect(found) ? std::nullopt : std::optional(found);
   };
-  const Digest as_it_is = checksum_of(header);
-  if (as_it_is == stated || is_corrupt_checksum(corrupt.checksum, as_it_is)) return finished(header);
-  const auto turned =
+  const Digest computed = checksum_of(header);
+  if (computed == stated || is_corrupt_checksum(corrupt.checksum, computed)) return finished(header);
+  const auto corrected =
       without_flipped_bit(header, sizeof(Digest), offsetof(SegmentHeader, zero), [&](const SegmentHeader& tried) {
         const Digest checksum = checksum_of(tried);
         return checksum == corrupt.checksum || checksum == stated;
       });
-  return turned ? finished(*turned) : std::nullopt;
+  return corrected ? finished(*corrected) : std::nullopt;
 }
 
 std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::string& directory, std::uint64_t id,
-                                                    const HardState& state, bool made_up) {
+                                                    const HardState& state, bool generate_nonce) {
   const auto previous = known_header(disk, directory, id - 1, state);
   const auto next = known_header(disk, directory, id + 1, state);
   auto nonce = nonce_of_blocks(disk, directory, id, state);
   if (nonce && next && next->prev_nonce != *nonce) return std::nullopt;
   if (!nonce && next) nonce = next->prev_nonce;
-  if (!nonce && !(made_up && previous)) return std::nullopt;
+  if (!nonce && !(generate_nonce && previous)) return std::nullopt;
 
   SegmentHeader header = previous ? *previous : next.value_or(SegmentHeader{});
   header.cluster_id = state.cluster_id;
@@ -77,7 +77,7 @@ std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::strin
   if (BlockStream segment(disk); segment.open(directory + "/" + segment_name(id)))
     file_bytes = std::max(file_bytes, std::uint64_t{round_up_to_block(segment.file_bytes())});
   header.segment_bytes = std::clamp(std::max(header.segment_bytes, file_bytes), min_segment_bytes, max_segment_bytes);
-  // The smallest in-flight window lets damage pass for a crash least of all.
+  // Default to the smallest window, which is least likely to misclassify corruption as a torn write.
   header.max_inflight = std::max(header.max_inflight, 1U);
   header.max_batch_bytes = batch_bytes_limit;
   if (header.max_record_bytes == 0) header.max_record_bytes = batch_bytes_limit;

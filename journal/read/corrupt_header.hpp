@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A segment's header that does not verify: what it was. Restored, bit for bit, when its checksum (its own, or the copy
-/// in the first block) proves it; else derived from the segment's blocks and from the segments beside it, which is
-/// enough to read the blocks by. Reads only. One thread, blocking.
+/// Reconstructs corrupt segment headers. A header is restored exactly if its checksum, or the copy of it in block 1,
+/// confirms a correction. Otherwise a substitute is derived from the blocks and the adjacent segments, which is enough
+/// to read the blocks. Read-only, blocking and single-threaded.
 
 #include <optional>
 #include <string>
@@ -14,18 +14,16 @@
 
 namespace lockstep {
 
-/// The header that `damaged` was, when a checksum of 128 bits says so: after one flipped bit anywhere, or any change of
-/// what is the same in each header. `stated` is what the first block has as the checksum of what is before it.
+/// Restores a header after a single bit flip or any corruption of its constant fields. `stated` is the `prev_block`
+/// checksum of block 1. Returns nullopt if neither checksum confirms the result.
 [[nodiscard]] std::optional<SegmentHeader> restored_segment_header(const SegmentHeader& corrupt, const Digest& stated);
 
-/// A header that segment `id` may have in place of a lost one. Without `made_up`, only when the nonce, which says what
-/// blocks are the segment's, can be known.
+/// Derives a substitute header for segment `id`. Requires a recoverable nonce unless `generate_nonce` is set.
 [[nodiscard]] std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::string& directory,
                                                                   std::uint64_t id, const HardState& state,
-                                                                  bool made_up = false);
+                                                                  bool generate_nonce = false);
 
-/// Opens a segment so that its blocks can be read although its header may not verify: header_known() says whether they
-/// can, header_defect() what is wrong.
+/// Opens a segment, reconstructing its header if necessary. The blocks are readable if header_known() is true.
 [[nodiscard]] Result<void> open_past_header(BlockStream& segment, Disk& disk, const std::string& directory,
                                             std::uint64_t id, const HardState& state);
 

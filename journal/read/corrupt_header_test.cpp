@@ -22,35 +22,35 @@ std::string segment_path(std::uint64_t id) {
   return directory + "/" + segment_name(id);
 }
 
-/// A journal of 40 batches whose process was killed: sealed segments, one without a SEAL, two spares.
-struct Killed {
-  Killed() {
-    live(1, 40);
+/// A 40-batch journal left by a killed process: sealed segments, one unsealed and two preallocated.
+struct CrashedJournal {
+  CrashedJournal() {
+    run_writer(1, 40);
     const auto ids = list_journal(disk, directory)->segments;
     last_used = ids.back() - small_journal.preallocated_segments;
     REQUIRE(last_used >= 3);
   }
-  void live(std::uint64_t seed, int batches) {
+  void run_writer(std::uint64_t seed, int batches) {
     auto run = JournalRun::start(disk, directory, history, seed);
     REQUIRE_MESSAGE(run, run.error().message);
     for (int i = 0; i < batches; ++i) REQUIRE((*run)->append_random());
     REQUIRE((*run)->settle());
     (*run)->advance(10'000'000);
-    for (int turn = 0; turn < 10; ++turn) (*run)->poll();
+    for (int iteration = 0; iteration < 10; ++iteration) (*run)->poll();
   }
   [[nodiscard]] std::vector<std::byte> content(const std::string& path) const {
     const auto bytes = disk.bytes(path);
     return {bytes.begin(), bytes.end()};
   }
   void zero_header(std::uint64_t id) { disk.overwrite(segment_path(id), 0, std::vector<std::byte>(disk_block_bytes)); }
-  /// Starts; what was found is in findings. The refusal's code, or nothing.
+  /// Runs recovery, fills `findings`, and returns the error code, if any.
   [[nodiscard]] std::optional<ErrorCode> rejection() {
     const auto recovered = recover(disk, {.directory = directory}, &findings);
     if (!recovered) return recovered.error().code;
     CHECK(recovered->position.index == 40);
     return std::nullopt;
   }
-  void check_starts_whole() {
+  void check_recovers_all() {
     REQUIRE_FALSE(rejection());
     CHECK(read_and_compare(disk, directory, history).value() == 40);
     CHECK(inspect_journal(disk, directory, InspectDepth::records)->findings.empty());
@@ -62,8 +62,8 @@ struct Killed {
   std::uint64_t last_used = 0;
 };
 
-TEST_CASE("a header with any one bit flipped is restored as it was, and one of other fields is not made up") {
-  Killed journal;
+TEST_CASE("a header is restored after any single bit flip, but not after several variable fields change") {
+  CrashedJournal journal;
   SegmentHeader header;
   std::memcpy(&header, journal.disk.bytes(segment_path(2)).data(), sizeof header);
   for (std::size_t bit = 0; bit < sizeof header * 8; ++bit) {
@@ -88,10 +88,10 @@ TEST_CASE("a header with any one bit flipped is restored as it was, and one of o
   CHECK(std::memcmp(&*restored, &header, sizeof header) == 0);
 }
 
-TEST_CASE("damage of a segment that was made ahead is no loss behind one without a SEAL: a start says so and goes on") {
+TEST_CASE("recovery reports and tolerates a corrupt preallocated segment after an unsealed segment") {
   for (std::uint64_t nth = 1; nth <= small_journal.preallocated_segments; ++nth) {
     const auto start_after = [&](const auto& corruption) {
-      Killed journal;
+      CrashedJournal journal;
       const std::string file = segment_path(journal.last_used + nth);
       corruption(journal, file);
       const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
@@ -105,48 +105,48 @@ TEST_CASE("damage of a segment that was made ahead is no loss behind one without
       CHECK(journal.findings[0].file == file);
       CHECK(journal.findings[0].tail == TailClass::torn);
       CHECK(journal.findings[0].evidence.find("never used") != std::string::npos);
-      journal.check_starts_whole();
-      journal.live(2, 5);
+      journal.check_recovers_all();
+      journal.run_writer(2, 5);
       CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 45);
     };
     for (std::uint64_t bit = 3; bit < disk_block_bytes * 8; bit += 701)
-      start_after([&](Killed& journal, const std::string& file) { journal.disk.flip_bit(file, bit); });
-    start_after([](Killed& journal, const std::string& file) {
+      start_after([&](CrashedJournal& journal, const std::string& file) { journal.disk.flip_bit(file, bit); });
+    start_after([](CrashedJournal& journal, const std::string& file) {
       journal.disk.overwrite(file, 0, std::vector<std::byte>(disk_block_bytes));
     });
     for (const std::size_t bytes : {512U, 4096U, 9000U})
       for (const std::uint64_t at : {4096U, 8192U, 20480U})
-        start_after([&](Killed& journal, const std::string& file) {
+        start_after([&](CrashedJournal& journal, const std::string& file) {
           journal.disk.overwrite(file, at, std::vector<std::byte>(bytes, std::byte{0xa7}));
         });
-    start_after([](Killed& journal, const std::string& file) {
+    start_after([](CrashedJournal& journal, const std::string& file) {
       journal.disk.overwrite(file, 0, std::vector<std::byte>(3 * disk_block_bytes, std::byte{0xa7}));
     });
-    start_after([](Killed& journal, const std::string& file) {
+    start_after([](CrashedJournal& journal, const std::string& file) {
       journal.disk.overwrite(file, 4096, journal.content(segment_path(2)));
     });
-    start_after([](Killed& journal, const std::string& file) { REQUIRE(journal.disk.remove(file)); });
+    start_after([](CrashedJournal& journal, const std::string& file) { REQUIRE(journal.disk.remove(file)); });
     for (const std::size_t bytes : {0U, 100U, 4096U, 20000U})
-      start_after([&](Killed& journal, const std::string& file) {
+      start_after([&](CrashedJournal& journal, const std::string& file) {
         const auto whole = journal.content(file);
         journal.disk.put(file, {whole.begin(), whole.begin() + static_cast<std::ptrdiff_t>(bytes)});
       });
   }
 }
 
-TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it shows that itself") {
-  const auto sealed = [](Killed& journal) {
-    journal.live(2, 0);  // seals what was there and makes spares, of which none is used
+TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents prove it") {
+  const auto sealed = [](CrashedJournal& journal) {
+    journal.run_writer(2, 0);  // Seals the last segment and preallocates new ones.
     return journal.last_used + 1;
   };
-  SUBCASE("a flipped bit of its header") {
-    Killed journal;
+  SUBCASE("a flipped header bit is tolerated") {
+    CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.disk.flip_bit(segment_path(id), 70 * 8);
-    journal.check_starts_whole();
+    journal.check_recovers_all();
   }
-  SUBCASE("a lost header: the operator's word is asked for, and helps") {
-    Killed journal;
+  SUBCASE("a lost header requires --accept-tail") {
+    CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.zero_header(id);
     const auto corrupt = journal.content(segment_path(id));
@@ -158,10 +158,10 @@ TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it show
     CHECK(journal.content(segment_path(id)) == corrupt);
     CHECK(repair_journal(journal.disk, directory, true)->done.size() == 1);
     CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
-    journal.check_starts_whole();
+    journal.check_recovers_all();
   }
-  SUBCASE("a lost header, in a cluster: it may have acknowledged as much as a segment holds") {
-    Killed journal;
+  SUBCASE("a lost header makes a cluster member assume that a full segment was acknowledged") {
+    CrashedJournal journal;
     journal.zero_header(sealed(journal));
     const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
     REQUIRE_MESSAGE(recovered, recovered.error().message);
@@ -169,8 +169,8 @@ TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it show
     CHECK(recovered->hard_state.value().recovery_target_index >=
           40 + small_journal.segment_bytes / disk_block_bytes - 2);
   }
-  SUBCASE("bytes that are no block of it: the operator's word is asked for, and helps") {
-    Killed journal;
+  SUBCASE("invalid block data requires --accept-tail") {
+    CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.disk.overwrite(segment_path(id), 4096, std::vector<std::byte>(4096, std::byte{0xa7}));
     const auto corrupt = journal.content(segment_path(id));
@@ -183,20 +183,20 @@ TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it show
     CHECK(repair_journal(journal.disk, directory, false)->done.empty());
     CHECK(repair_journal(journal.disk, directory, true)->done.size() == 1);
     CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
-    journal.check_starts_whole();
+    journal.check_recovers_all();
   }
-  SUBCASE("behind a spare that is as it was made, anything") {
-    Killed journal;
+  SUBCASE("corruption after an intact preallocated segment is tolerated") {
+    CrashedJournal journal;
     const std::uint64_t id = sealed(journal) + 1;
     journal.disk.overwrite(segment_path(id), 4096, std::vector<std::byte>(512, std::byte{0xa7}));
     REQUIRE_FALSE(journal.rejection());
     REQUIRE(journal.findings.size() == 1);
     CHECK(journal.findings[0].file == segment_path(id));
     CHECK(journal.findings[0].tail == TailClass::torn);
-    journal.check_starts_whole();
+    journal.check_recovers_all();
   }
-  SUBCASE("a lost file") {
-    Killed journal;
+  SUBCASE("a missing file counts as corruption") {
+    CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     REQUIRE(journal.disk.remove(segment_path(id)));
     CHECK(journal.rejection() == ErrorCode::corrupt);
@@ -209,10 +209,10 @@ TEST_CASE("behind a SEAL a damaged segment is taken for unused only when it show
   }
 }
 
-TEST_CASE("a segment of another cluster, in a used one's or a spare's place, is incompatible to all who look at it") {
-  Killed other;
+TEST_CASE("recovery, inspection and repair reject a used or preallocated segment from another cluster") {
+  CrashedJournal other;
   for (const std::uint64_t id : {std::uint64_t{1}, other.last_used, other.last_used + 1}) {
-    Killed journal;
+    CrashedJournal journal;
     SegmentHeader header;
     const auto bytes = journal.content(segment_path(id));
     std::memcpy(&header, bytes.data(), sizeof header);
@@ -222,7 +222,7 @@ TEST_CASE("a segment of another cluster, in a used one's or a spare's place, is 
     const auto check = [&](const Error& error) {
       CHECK(error.code == ErrorCode::incompatible);
       CHECK(error.message.find(segment_path(id)) != std::string::npos);
-      CHECK(error.message.find("put the right file back") != std::string::npos);
+      CHECK(error.message.find("restore the correct file") != std::string::npos);
     };
     const auto started = recover(journal.disk, {.directory = directory});
     REQUIRE_FALSE(started);
@@ -238,8 +238,8 @@ TEST_CASE("a segment of another cluster, in a used one's or a spare's place, is 
   }
 }
 
-TEST_CASE("a last segment that lost all its blocks is a hole: repair does not send back to itself") {
-  Killed journal;
+TEST_CASE("repair reports a gap if the last segment has lost all its blocks") {
+  CrashedJournal journal;
   {
     auto hard_state = HardStateFile::open(journal.disk, directory);
     HardState next = hard_state->value();
@@ -261,10 +261,10 @@ TEST_CASE("a last segment that lost all its blocks is a hole: repair does not se
   }
 }
 
-TEST_CASE("a used segment's header with a flipped bit is named as the damage, and repair makes the file what it was") {
+TEST_CASE("a flipped bit in a used segment's header is reported and repair restores the original file") {
   for (const std::uint64_t from_end : {0U, 1U, 2U}) {
     for (std::uint64_t bit = 5; bit < disk_block_bytes * 8; bit += 997) {
-      Killed journal;
+      CrashedJournal journal;
       const std::string file = segment_path(journal.last_used - from_end);
       const auto before = journal.content(file);
       journal.disk.flip_bit(file, bit);
@@ -283,13 +283,13 @@ TEST_CASE("a used segment's header with a flipped bit is named as the damage, an
       CHECK(journal.content(file) == before);
       CHECK(journal.content(file + ".bad") == corrupt);
       CHECK(repair_journal(journal.disk, directory, false)->done.empty());
-      journal.check_starts_whole();
+      journal.check_recovers_all();
     }
   }
 }
 
-TEST_CASE("a second repair of a segment keeps the first one's damaged file too, and no file twice") {
-  Killed journal;
+TEST_CASE("repeated repairs keep one copy of each distinct corrupt file") {
+  CrashedJournal journal;
   const std::string file = segment_path(journal.last_used);
   std::vector<std::vector<std::byte>> corrupt;
   for (const std::uint64_t bit : {100U, 200U, 100U}) {
@@ -303,13 +303,13 @@ TEST_CASE("a second repair of a segment keeps the first one's damaged file too, 
   REQUIRE(names);
   CHECK(std::ranges::count_if(*names, [](const std::string& name) { return name.ends_with(".bad"); }) == 2);
   CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
-  journal.check_starts_whole();
+  journal.check_recovers_all();
 }
 
-TEST_CASE("a used segment whose header is gone is written anew from its blocks, and so are two side by side") {
+TEST_CASE("repair rebuilds lost headers from the blocks, even in two adjacent segments") {
   for (const std::vector<std::uint64_t>& lost :
        std::vector<std::vector<std::uint64_t>>{{1}, {2}, {0}, {1, 2}, {0, 1}}) {
-    Killed journal;
+    CrashedJournal journal;
     for (const std::uint64_t back : lost) {
       std::vector<std::byte> sector(disk_block_bytes, std::byte{back == 0 ? std::uint8_t{0} : std::uint8_t{0x6b}});
       journal.disk.overwrite(segment_path(journal.last_used - back), 0, sector);
@@ -323,12 +323,12 @@ TEST_CASE("a used segment whose header is gone is written anew from its blocks, 
     REQUIRE_MESSAGE(report, report.error().message);
     CHECK(report->done.size() == lost.size());
     CHECK(report->left.empty());
-    journal.check_starts_whole();
+    journal.check_recovers_all();
   }
 }
 
-TEST_CASE("a lost header is no reason to cut what may have been acknowledged") {
-  Killed journal;
+TEST_CASE("repairing a lost header does not truncate an ambiguous tail without --accept-tail") {
+  CrashedJournal journal;
   const std::string file = segment_path(journal.last_used);
   const auto bytes = journal.content(file);
   std::uint64_t end = bytes.size();
@@ -343,20 +343,20 @@ TEST_CASE("a lost header is no reason to cut what may have been acknowledged") {
   const auto report = repair_journal(journal.disk, directory, true);
   REQUIRE_MESSAGE(report, report.error().message);
   CHECK(report->left.empty());
-  journal.check_starts_whole();
+  journal.check_recovers_all();
 }
 
-TEST_CASE("a reader tells of a damaged header once and then gives every batch, wherever it begins") {
+TEST_CASE("a reader reports a corrupt header once and returns every batch from any start index") {
   for (const std::uint64_t from : {1U, 15U, 39U}) {
     for (const bool gone : {false, true}) {
-      Killed journal;
+      CrashedJournal journal;
       if (gone)
         journal.zero_header(2);
       else
         journal.disk.flip_bit(segment_path(2), 66 * 8 + 1);
       auto reader = JournalReader::open(journal.disk, directory, from);
       REQUIRE_MESSAGE(reader, reader.error().message);
-      int told = 0;
+      int errors = 0;
       for (std::uint64_t expected = from; expected <= 40;) {
         const auto batch = reader->next();
         if (batch) {
@@ -365,33 +365,33 @@ TEST_CASE("a reader tells of a damaged header once and then gives every batch, w
           continue;
         }
         CHECK(batch.error().message.find(segment_name(2)) != std::string::npos);
-        REQUIRE(++told == 1);
+        REQUIRE(++errors == 1);
         CHECK(reader->skip_corruption().value());
       }
       CHECK_FALSE(reader->next().value());
-      CHECK((told == 1 || from > 1));
+      CHECK((errors == 1 || from > 1));
     }
   }
 }
 
-TEST_CASE("a power cut at any step of a start that passes over a damaged spare is not refused afterwards") {
+TEST_CASE("recovery with a corrupt preallocated segment survives a power cut at any step") {
   for (std::uint64_t step = 1; step < 30; ++step) {
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
-      Killed journal;
+      CrashedJournal journal;
       journal.zero_header(journal.last_used + 1);
       journal.disk.fail_at(step, DiskFault::power_cut, EIO);
       static_cast<void>(journal.rejection());
       journal.disk = journal.disk.after_power_cut(seed);
       CAPTURE(step);
-      journal.check_starts_whole();
+      journal.check_recovers_all();
     }
   }
 }
 
-TEST_CASE("a power cut at any step of a header's repair leaves the damaged file or the repaired one") {
+TEST_CASE("header repair is atomic under a power cut at any step") {
   for (std::uint64_t step = 1; step < 30; ++step) {
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
-      Killed journal;
+      CrashedJournal journal;
       journal.disk.flip_bit(segment_path(2), 900);
       journal.disk.fail_at(step, DiskFault::power_cut, EIO);
       const bool done = repair_journal(journal.disk, directory, false).has_value();
@@ -400,7 +400,7 @@ TEST_CASE("a power cut at any step of a header's repair leaves the damaged file 
       REQUIRE_MESSAGE(again, again.error().message);
       CHECK((!done || again->done.empty()));
       CHECK(again->left.empty());
-      journal.check_starts_whole();
+      journal.check_recovers_all();
     }
   }
 }

@@ -14,7 +14,7 @@ namespace {
 
 class GapSearch {
  public:
-  GapSearch(Disk& disk, const std::string& directory, const Known& known)
+  GapSearch(Disk& disk, const std::string& directory, const DurabilityEvidence& known)
       : disk_(disk), directory_(directory), hard_state_(known.state), anchors_(known.anchors), segment_(disk) {}
 
   Result<std::vector<Gap>> run();
@@ -24,28 +24,28 @@ class GapSearch {
   Result<void> check_origin(const std::vector<std::uint64_t>& ids);
   Result<void> search(std::uint64_t id, bool last);
   Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
-  /// Takes a sound block into the history, closing a hole before it; false when it does not belong there.
+  /// Advances over a valid block and closes any open gap. Returns false if the block is out of sequence.
   bool take(std::uint64_t id, const BlockExamination& block);
   [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
   void note_committed(std::uint64_t id, const BlockHeader& header);
   void open_gap(std::uint64_t id, std::string_view cause);
   void close_gap(const JournalPosition& start);
-  void doubt_the_end();
+  void check_uncommitted_suffix();
 
   Disk& disk_;
   const std::string& directory_;
-  HardState hard_state_;  ///< as it is known, which the hash log may tell more of
+  HardState hard_state_;  ///< Includes the durable index from the hash log.
   std::array<Anchor, 3> anchors_;
   BlockStream segment_;
-  std::optional<JournalPosition> position_;  ///< nothing before the first block of a pruned journal
-  bool sealed_ = true;                       ///< the last segment walked has its SEAL; true before the first
-  bool is_end_ambiguous_ = false;            ///< of the last segment, and no hole by itself
+  std::optional<JournalPosition> position_;  ///< Unset before the first block of a pruned journal.
+  bool sealed_ = true;                       ///< The last scanned segment is sealed; initially true.
+  bool is_end_ambiguous_ = false;            ///< The last segment has an ambiguous tail, which alone is not a gap.
   struct Place {
     std::uint64_t segment_id = 0;
     JournalPosition position;
   };
-  std::deque<Place> uncommitted_;  ///< where batches ended that may still be taken back, ascending
-  Place committed_;                ///< and the last that may not
+  std::deque<Place> uncommitted_;  ///< End positions of uncommitted batches, ascending.
+  Place committed_;                ///< End position of the last committed batch.
   std::uint64_t commit_index_ = 0;
   std::optional<Gap> open_;
   std::vector<Gap> gaps_;
@@ -65,10 +65,10 @@ void GapSearch::close_gap(const JournalPosition& start) {
   open_->last_index = start.index;
   open_->chain = start.chain;
   gaps_.push_back(*std::exchange(open_, std::nullopt));
-  uncommitted_.clear();  // the hole may hide that they were taken back
+  uncommitted_.clear();  // The gap may hide a TRUNCATE of these batches.
 }
 
-/// What a block calls committed is the history up to that block, and never taken back behind it.
+/// Advances committed_ to the block's commit index. Later blocks never truncate those batches.
 void GapSearch::note_committed(std::uint64_t id, const BlockHeader& header) {
   const bool is_batch = header.type == BlockType::batch;
   const std::uint64_t kept = position_->index - (is_batch ? 1 : 0);
@@ -86,43 +86,43 @@ bool GapSearch::take(std::uint64_t id, const BlockExamination& block) {
   if (!position_ && !open_) position_ = start;
   if (position_) {
     const bool follows = !open_ && !continuity_defect(*position_, header);
-    const bool behind =
+    const bool after_gap =
         start.index > position_->index || (start.index == position_->index && start.chain == position_->chain && open_);
-    if (!follows && !behind) return false;
+    if (!follows && !after_gap) return false;
     if (!follows) open_gap(id, "batches are missing before this block");
   }
   if (open_) close_gap(start);
   position_ = position_following(start, block);
-  meet(anchors_, *position_);
+  observe_position(anchors_, *position_);
   if (header.type == BlockType::batch && !gaps_.empty() && gaps_.back().term_after == 0)
     gaps_.back().term_after = header.term;
   note_committed(id, header);
   return true;
 }
 
-/// Nothing is missing, and yet it is not the history that was known: its end lost an election, and the order that took
-/// it back is gone. What was committed is not in doubt.
-void GapSearch::doubt_the_end() {
-  const auto is_of_the_end = [&](const Anchor& anchor) {
+/// Opens a gap after the last committed batch if the uncommitted suffix conflicts with an anchor. This happens when a
+/// new leader replaced the suffix and the TRUNCATE block was lost.
+void GapSearch::check_uncommitted_suffix() {
+  const auto conflicts_with_suffix = [&](const Anchor& anchor) {
     return anchor.is_contradicted() && anchor.index > committed_.position.index;
   };
-  if (committed_.position.index == 0 || std::ranges::none_of(anchors_, is_of_the_end)) return;
+  if (committed_.position.index == 0 || std::ranges::none_of(anchors_, conflicts_with_suffix)) return;
   position_ = committed_.position;
-  open_gap(committed_.segment_id, "what follows is of another history than was known");
+  open_gap(committed_.segment_id, "the uncommitted batches do not match the recorded chain hash");
 }
 
 TailClass GapSearch::tail_from_here(const BlockExamination& bad) {
   ScanContext context;
   context.durable_index = known_durable(hard_state_);
   context.begins_journal = !position_;
-  return judge_end(segment_, bad, position_.value_or(JournalPosition{}), context).tail;
+  return classify_end(segment_, bad, position_.value_or(JournalPosition{}), context).tail;
 }
 
 Result<void> GapSearch::walk(std::uint64_t id, bool last, std::size_t gaps_before) {
   sealed_ = false;
   for (;;) {
     BlockExamination block = segment_.examine();
-    if (auto error = unusable(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
+    if (auto error = block_incompatibility(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
       return std::unexpected(std::move(*error));
     if (block.verdict == BlockVerdict::valid) {
       if (take(id, block)) {
@@ -132,15 +132,15 @@ Result<void> GapSearch::walk(std::uint64_t id, bool last, std::size_t gaps_befor
         if (sealed) return {};
         continue;
       }
-      block.cause = "the block does not belong here";
+      block.cause = "the block is out of sequence";
     }
     const TailClass tail = last && !open_ ? tail_from_here(block) : TailClass::corrupt;
-    const bool is_doubted = tail == TailClass::ambiguous && gaps_.size() > gaps_before;
+    const bool is_uncertain = tail == TailClass::ambiguous && gaps_.size() > gaps_before;
     is_end_ambiguous_ = tail == TailClass::ambiguous;
-    if (tail != TailClass::corrupt && !is_doubted) return {};
+    if (tail != TailClass::corrupt && !is_uncertain) return {};
     open_gap(id, block.cause);
-    open_->is_doubted = is_doubted;
-    if (is_doubted) return {};
+    open_->is_uncertain = is_uncertain;
+    if (is_uncertain) return {};
     if (!segment_.resume_after()) return {};
   }
 }
@@ -168,7 +168,7 @@ Result<void> GapSearch::search(std::uint64_t id, bool last) {
                      .header = segment_.header_restored() ? Gap::Header::restored : Gap::Header::derived});
   }
   if (header.segment_id != id) {
-    open_gap(id, "its header names another segment");
+    open_gap(id, "the header belongs to another segment");
     return {};
   }
   return walk(id, last, gaps_before);
@@ -177,7 +177,7 @@ Result<void> GapSearch::search(std::uint64_t id, bool last) {
 Result<void> GapSearch::check_origin(const std::vector<std::uint64_t>& ids) {
   for (const std::uint64_t id : ids) {
     LOCKSTEP_TRY(segment_.open(path_of(id)));
-    if (auto error = foreign(segment_, hard_state_)) return std::unexpected(std::move(*error));
+    if (auto error = segment_incompatibility(segment_, hard_state_)) return std::unexpected(std::move(*error));
   }
   return {};
 }
@@ -192,21 +192,21 @@ Result<std::vector<Gap>> GapSearch::run() {
   const std::uint64_t last_used = used == 0 ? hard_state_.oldest_segment_id - 1 : ids[used - 1];
   for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
     LOCKSTEP_TRY(search(id, id == last_used));
-  // What is gone behind a SEAL may have been used.
+  // A missing segment that follows a sealed one may have held batches.
   const std::uint64_t next = last_used + 1;
   const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
   if (is_next_missing && sealed_) {
     open_gap(next, "the segment is missing");
   } else if (is_next_missing && is_end_ambiguous_ && !open_) {
-    open_gap(last_used, "its end is missing, and the segment behind it");
-    open_->is_doubted = true;
+    open_gap(last_used, "the end of this segment and the next segment are missing");
+    open_->is_uncertain = true;
   }
   if (sealed_ && known_durable(hard_state_) > position_.value_or(JournalPosition{}).index)
-    open_gap(next, "nothing is left of its blocks");
-  if (gaps_.empty() && !open_) doubt_the_end();
+    open_gap(next, "all blocks of the segment are lost");
+  if (gaps_.empty() && !open_) check_uncommitted_suffix();
   if (open_) {
-    const std::uint64_t behind = segment_.scan_after().highest_index;
-    open_->last_index = std::max({known_durable(hard_state_), behind, open_->before.index + 1});
+    const std::uint64_t after_gap = segment_.scan_after().highest_index;
+    open_->last_index = std::max({known_durable(hard_state_), after_gap, open_->before.index + 1});
     gaps_.push_back(*open_);
   }
   return std::move(gaps_);
@@ -215,8 +215,8 @@ Result<std::vector<Gap>> GapSearch::run() {
 }  // namespace
 
 Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory) {
-  const auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
-  const auto known = LOCKSTEP_TRY(look_at_known(disk, directory, hard_state));
+  const auto hard_state = LOCKSTEP_TRY(load_hard_state(disk, directory));
+  const auto known = LOCKSTEP_TRY(load_durability_evidence(disk, directory, hard_state));
   return GapSearch(disk, directory, known).run();
 }
 

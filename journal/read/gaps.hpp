@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holes: what is missing in a damaged journal, as ranges of batches between sound ones, so that it can be asked for
-/// from somebody who has it. A hole without a batch in it is damage of what can be derived again: a SEAL, a MARK, a
-/// schema, a segment's header. Reads only; what a process writes meanwhile may be taken for a hole. One
-/// thread, blocking.
+/// Finds the ranges of batches missing from a corrupt journal, so that they can be fetched from a peer. An empty range
+/// marks corrupt metadata that can be rebuilt locally: a SEAL, MARK, schema or segment header. Concurrent writes may be
+/// misreported as gaps. Read-only, blocking and single-threaded.
 
 #include <optional>
 #include <string>
@@ -16,36 +15,34 @@
 namespace lockstep {
 
 struct Gap {
-  /// Whether it is the segment's header that is damaged, and what is known of it; the blocks behind are judged by
-  /// themselves.
+  /// State of the segment header. The segment's blocks are validated separately.
   enum class Header : std::uint8_t {
     valid,
-    restored,  ///< bit for bit: only the header is to be written
-    derived,   ///< the segment is to be written anew, since its first block names the lost header's checksum
+    restored,  ///< Restored exactly; only the header must be rewritten.
+    derived,   ///< The whole segment must be rewritten, because block 1 holds the lost header's checksum.
   };
 
-  std::uint64_t segment_id = 0;  ///< the segment that is to be made whole
-  JournalPosition before;        ///< what the first missing batch follows from
-  std::uint64_t last_index = 0;  ///< of the last missing batch; at least that when the end is not known
-  /// The chain at last_index, as what is behind the hole has it; nothing when the history's end is gone.
+  std::uint64_t segment_id = 0;  ///< The segment to repair.
+  JournalPosition before;        ///< Position before the first missing batch.
+  std::uint64_t last_index = 0;  ///< Last missing batch; a lower bound if the end is unknown.
+  /// Chain hash at last_index, taken from the block after the gap. Unset if the gap extends to the end of the journal.
   std::optional<Digest> chain;
-  std::uint64_t term_after = 0;  ///< consensus' own, of the first batch behind it
-  /// The last batch before it that a block before it calls committed, and the segment it is in; index 0: none does.
-  /// What is between may have lost an election.
+  std::uint64_t term_after = 0;  ///< Raft term of the first batch after the gap.
+  /// The last batch known to be committed from the blocks before the gap (index 0 if none), and its segment. Later
+  /// batches may have been truncated.
   JournalPosition committed;
   std::uint64_t committed_segment_id = 0;
   std::string cause;
   Header header = Header::valid;
-  /// The history's end, of which nobody can tell whether it was acknowledged: a hole since mending another one writes
-  /// its segment anew, and would cut it without a word.
-  bool is_doubted = false;
+  /// The gap is a tail that may have been acknowledged. It is reported because repairing another gap rewrites the
+  /// segment and would silently drop the tail.
+  bool is_uncertain = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }
 };
 
-/// In order. A tail that was never acknowledged is no hole, nor is one alone that may not have been: a start judges it.
-/// Where nothing is missing, and a member's history is not the one that was known, its end is one, from behind what was
-/// committed.
+/// Returns the gaps in order. A torn tail, or an ambiguous tail without other gaps, is left to recovery. An uncommitted
+/// suffix that conflicts with an anchor (journal/read/anchors.hpp) is reported if there is no other gap.
 [[nodiscard]] Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

@@ -9,26 +9,26 @@
 
 namespace lockstep {
 
-bool LookAhead::takes_back(BlockPlace batch, std::uint64_t index) {
+bool LookAhead::is_truncated(BlockLocation batch, std::uint64_t index) {
   while (commit_index_ < index && step()) {
   }
   std::erase_if(truncates_, [&](const Truncate& truncate) { return truncate.at < batch; });
   std::erase_if(corruptions_, [&](const Corruption& corruption) { return corruption.at < batch; });
-  const bool is_doubted = !corruptions_.empty() && corruptions_.front().commit_index < index;
-  doubt_ = is_doubted ? std::optional(corruptions_.front().error) : std::nullopt;
+  const bool is_uncertain = !corruptions_.empty() && corruptions_.front().commit_index < index;
+  corruption_ahead_ = is_uncertain ? std::optional(corruptions_.front().error) : std::nullopt;
   return std::ranges::any_of(truncates_, [&](const Truncate& truncate) { return truncate.last_index < index; });
 }
 
 bool LookAhead::step() {
-  if (is_passed_ && !open_next()) return false;
+  if (exhausted_ && !open_next()) return false;
   const BlockExamination block = segment_.examine();
-  if (block.verdict != BlockVerdict::valid) return pass(block);
+  if (block.verdict != BlockVerdict::valid) return skip_corrupt_block(block);
   const BlockHeader& header = *block.header;
   if (header.type == BlockType::truncate)
     if (const auto target = parse_truncate(block.payload))
       truncates_.push_back({{segment_id_, segment_.offset()}, target->index});
   if (!is_ignorable(header.type)) commit_index_ = std::max(commit_index_, header.commit_index);
-  is_passed_ = header.type == BlockType::seal;
+  exhausted_ = header.type == BlockType::seal;
   segment_.accept(block);
   return true;
 }
@@ -42,23 +42,23 @@ bool LookAhead::open_next() {
     if (!next.open(directory_ + "/" + segment_name(id)) || !next.header_known()) continue;
     segment_ = std::move(next);
     segment_id_ = id;
-    is_passed_ = false;
+    exhausted_ = false;
     return true;
   }
   return false;
 }
 
-/// What is behind damage takes back as much as ever.
-bool LookAhead::pass(const BlockExamination& bad) {
-  const BlockPlace here{segment_id_, segment_.offset()};
-  EndJudgement end;
+/// Skips a corrupt block, because later TRUNCATE blocks still apply. Returns false at the end of the journal.
+bool LookAhead::skip_corrupt_block(const BlockExamination& bad) {
+  const BlockLocation here{segment_id_, segment_.offset()};
+  EndClassification end;
   if (here != end_) {
     BlockStream next(*disk_);
     ScanContext context;
     context.later_segment_has_blocks = next.open(directory_ + "/" + segment_name(segment_id_ + 1)) && holds_block(next);
-    end = judge_end(segment_, bad, {}, context);
+    end = classify_end(segment_, bad, {}, context);
   }
-  // A writer may have gone on since the block was looked at.
+  // Reread the block: a concurrent writer may have completed it.
   segment_.refresh();
   if (segment_.examine().verdict == BlockVerdict::valid) return true;
   if (end.tail != TailClass::corrupt) {
@@ -66,7 +66,7 @@ bool LookAhead::pass(const BlockExamination& bad) {
     return false;
   }
   corruptions_.push_back({here, commit_index_, {ErrorCode::corrupt, describe(*end.finding)}});
-  is_passed_ = !segment_.resume_after();
+  exhausted_ = !segment_.resume_after();
   return true;
 }
 

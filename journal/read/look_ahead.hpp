@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LookAhead: which batches of a cluster's member were taken back. The order to do so, a TRUNCATE, stands behind them,
-/// so a reader has to know what is further on: as far as to a block that calls the batch committed, for then it never
-/// is. As a rule that is a few blocks. Of a live journal an order may still come. One thread.
+/// Determines whether a later TRUNCATE block discards a batch. It scans ahead until a block's commit index covers the
+/// batch, usually a few blocks. In a live journal, an uncommitted batch may still be truncated later. Single-threaded.
 
 #include <compare>
 #include <string>
@@ -13,49 +12,49 @@
 
 namespace lockstep {
 
-struct BlockPlace {
+struct BlockLocation {
   std::uint64_t segment_id = 0;
   std::uint64_t offset = 0;
-  auto operator<=>(const BlockPlace&) const = default;
+  auto operator<=>(const BlockLocation&) const = default;
 };
 
 class LookAhead {
  public:
-  /// From the first block of that segment on.
+  /// Starts at the first block of `segment_id`.
   LookAhead(Disk& disk, std::string directory, std::uint64_t segment_id)
       : disk_(&disk), directory_(std::move(directory)), segment_(disk), segment_id_(segment_id - 1) {}
 
-  /// Whether the batch with that index, whose block stands there, was taken back. Places ascend from call to call.
-  [[nodiscard]] bool takes_back(BlockPlace batch, std::uint64_t index);
-  /// Damage between the batch last asked for and what calls it committed: it may hide that it was taken back.
-  [[nodiscard]] const std::optional<Error>& doubt() const { return doubt_; }
+  /// Returns true if batch `index`, stored at `batch`, was truncated. Calls must be in ascending journal order.
+  [[nodiscard]] bool is_truncated(BlockLocation batch, std::uint64_t index);
+  /// Returns any corruption that could hide a TRUNCATE of the batch last queried.
+  [[nodiscard]] const std::optional<Error>& corruption_ahead() const { return corruption_ahead_; }
 
  private:
   struct Truncate {
-    BlockPlace at;
-    std::uint64_t last_index = 0;  ///< what is before it, with a higher index, is taken back
+    BlockLocation at;
+    std::uint64_t last_index = 0;  ///< Earlier blocks with a higher batch index are discarded.
   };
   struct Corruption {
-    BlockPlace at;
-    std::uint64_t commit_index = 0;  ///< as it was known before
+    BlockLocation at;
+    std::uint64_t commit_index = 0;  ///< Commit index known before the corrupt block.
     Error error;
   };
 
-  /// Goes on by a block; false at the end.
+  /// Advances by one block. Returns false at the end of the journal.
   [[nodiscard]] bool step();
   [[nodiscard]] bool open_next();
-  [[nodiscard]] bool pass(const BlockExamination& bad);
+  [[nodiscard]] bool skip_corrupt_block(const BlockExamination& bad);
 
   Disk* disk_;
   std::string directory_;
   BlockStream segment_;
   std::uint64_t segment_id_;
-  bool is_passed_ = true;  ///< the open segment has nothing more; or none is open yet
-  BlockPlace end_;         ///< where the journal was last found to end: judging reads the rest of the segment
+  bool exhausted_ = true;  ///< The open segment is exhausted, or none is open.
+  BlockLocation end_;         ///< Last known end of the journal; avoids rescanning the rest of the segment.
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;
   std::vector<Corruption> corruptions_;
-  std::optional<Error> doubt_;
+  std::optional<Error> corruption_ahead_;
 };
 
 }  // namespace lockstep

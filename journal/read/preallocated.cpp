@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Whether an opened segment with blocks ends so that no SEAL of it was ever durable.
+/// Returns true if the segment ends in a clean or torn tail without a SEAL, so that no SEAL was ever durable.
 bool surely_unsealed(BlockStream& segment, const HardState& state) {
   JournalPosition position;
   for (bool first = true;; first = false) {
@@ -22,7 +22,7 @@ bool surely_unsealed(BlockStream& segment, const HardState& state) {
     if (block.verdict != BlockVerdict::valid) {
       ScanContext context;
       context.durable_index = known_durable(state);
-      const TailClass tail = judge_end(segment, block, position, context).tail;
+      const TailClass tail = classify_end(segment, block, position, context).tail;
       return tail == TailClass::clean || tail == TailClass::torn;
     }
     if (block.header->type == BlockType::seal) return false;
@@ -38,11 +38,11 @@ Finding check_preallocated_segment(const PreallocationDefect& flaw, const HardSt
   const std::uint64_t durable = known_durable(state);
   if (!never_used && durable > last.index) {
     finding.tail = TailClass::corrupt;
-    finding.evidence += fmt::format("; batch {} was durable and is not before it", durable);
+    finding.evidence += fmt::format("; batch {} was durable but is not in an earlier segment", durable);
   } else if (finding.tail == TailClass::torn) {
-    finding.evidence += "; it was made ahead and never used, and the next start makes it anew";
+    finding.evidence += "; the segment was preallocated and never used, and startup recreates it";
   } else if (finding.tail == TailClass::ambiguous) {
-    finding.evidence += "; the segment before is sealed, so this one may have been used";
+    finding.evidence += "; the previous segment is sealed, so this one may have been used";
   }
   return finding;
 }
@@ -71,11 +71,11 @@ std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, st
     return PreallocationDefect{id, segment.path(), std::move(cause), if_used};
   };
   if (segment.header_known() && (header.segment_id != id || header.cluster_id != state.cluster_id))
-    return flaw("its header names another segment or cluster", TailClass::corrupt);
-  if (!is_blank(segment)) return flaw("it holds bytes that are no block of it", TailClass::ambiguous);
+    return flaw("the header belongs to another segment or cluster", TailClass::corrupt);
+  if (!is_blank(segment)) return flaw("the segment contains data but no valid block", TailClass::ambiguous);
   const auto& defect = segment.header_defect();
-  if (segment.cut_short() && (!defect || segment.header_restored()))
-    return flaw("the file is shorter than it was made", TailClass::ambiguous);
+  if (segment.is_short_file() && (!defect || segment.header_restored()))
+    return flaw("the file is shorter than its allocated size", TailClass::ambiguous);
   if (defect)
     return flaw(std::string(defect->cause), segment.header_restored() ? TailClass::torn : TailClass::ambiguous);
   return std::nullopt;
@@ -83,7 +83,7 @@ std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, st
 
 PreallocationDefect missing_preallocated(const std::string& directory, std::uint64_t id, const HardState& state) {
   return {id, directory + "/" + segment_name(id),
-          fmt::format("the segment is missing; the hard state names {} to {}", state.oldest_segment_id,
+          fmt::format("the segment is missing; the hard state lists segments {} to {}", state.oldest_segment_id,
                       state.newest_segment_id),
           TailClass::corrupt};
 }
@@ -93,7 +93,7 @@ std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect
   std::ranges::sort(flaws, {}, &PreallocationDefect::segment_id);
   std::vector<Finding> findings;
   for (const PreallocationDefect& flaw : flaws) {
-    // One that is as it was made has no SEAL either.
+    // An intact preallocated segment is unsealed, so no segment after it was used.
     const bool after_blank = flaw.segment_id - end.segment_id - 1 > findings.size();
     const bool never_used = end.unsealed || after_blank || flaw.segment_id > state.newest_segment_id;
     findings.push_back(check_preallocated_segment(flaw, state, end.position, never_used));

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Segments made ahead: which they are, and whether it is a loss that one is damaged or gone. A segment's first block
-/// is submitted only when the hard state names the segment and the SEAL of the one before is durable. So behind a
-/// segment that ends without a SEAL, and beyond what the hard state names, nothing was ever acknowledged whatever the
-/// bytes, and a start makes them anew. Behind a SEAL only the file itself can tell. Reads only.
+/// Identifies preallocated segments and decides whether a corrupt or missing one implies data loss. Read-only.
+///
+/// The writer uses a segment only after the hard state lists it and the previous segment's SEAL is durable. A segment
+/// that is unlisted or follows an unsealed segment therefore holds no acknowledged data, and startup recreates it.
+/// Directly after a SEAL, only the file's contents can prove that it was unused.
 
 #include <cstdint>
 #include <optional>
@@ -22,29 +23,29 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// The verdict when the segment may have been used: torn when its file shows by itself that it was not.
+  /// The classification if the writer could have reached the segment. `torn` if its contents prove it unused.
   TailClass if_used = TailClass::corrupt;
 };
 
-/// How many of the segments `ids`, ascending, are not mere spares: up to the last that holds a block; and one more when
-/// that one has its SEAL, or may have had it, and the next holds bytes that may have been blocks.
+/// Returns how many of the ascending `ids` were used: all up to the last segment with a block. The next segment also
+/// counts if it is not blank and its predecessor may have been sealed.
 [[nodiscard]] Result<std::size_t> count_used(Disk& disk, const std::string& directory,
                                              std::span<const std::uint64_t> ids, const HardState& state);
 
-/// What is wrong with an opened segment that was not used; nothing when it is as it was made.
+/// Validates an open, unused segment. Returns the defect, if any.
 [[nodiscard]] std::optional<PreallocationDefect> preallocation_defect(BlockStream& segment, std::uint64_t id,
                                                                       const HardState& state);
-/// The same for one that is not there.
+/// Returns the defect for a missing preallocated segment.
 [[nodiscard]] PreallocationDefect missing_preallocated(const std::string& directory, std::uint64_t id,
                                                        const HardState& state);
 
-/// Where the history ends, as far as segments hold it.
+/// The end of the used segments.
 struct UsedEnd {
-  std::uint64_t segment_id = 0;  ///< the last one used
+  std::uint64_t segment_id = 0;  ///< Last used segment.
   JournalPosition position;
-  bool unsealed = false;  ///< that segment surely has no SEAL
+  bool unsealed = false;  ///< The segment was certainly never sealed.
 };
-/// The flaws of all that is behind.
+/// Classifies the defects of the segments after `end`.
 [[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws,
                                                                const HardState& state, const UsedEnd& end);
 

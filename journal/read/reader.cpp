@@ -20,7 +20,7 @@ Result<JournalReader> JournalReader::open(Disk& disk, const std::string& directo
 }
 
 Result<JournalReader> JournalReader::begin(Disk& disk, const std::string& directory, std::uint64_t from_index) {
-  auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  auto hard_state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   JournalReader reader(disk, directory, hard_state, from_index);
   LOCKSTEP_TRY(reader.find_start());
   if ((reader.hard_state_.flags & hard_state_has_truncates) != 0)
@@ -39,16 +39,16 @@ Result<std::optional<JournalPosition>> JournalReader::start_of(std::uint64_t id)
 Result<void> JournalReader::find_start() {
   auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
   std::vector<std::uint64_t>& ids = files.segments;
-  // Read behind the listing: what it calls the oldest was there then, or is lost.
-  hard_state_ = LOCKSTEP_TRY(look_at_hard_state(*disk_, directory_));
+  // Read the hard state after listing, so that a concurrently pruned segment is not reported as lost.
+  hard_state_ = LOCKSTEP_TRY(load_hard_state(*disk_, directory_));
   std::erase_if(ids, [&](std::uint64_t id) { return id < hard_state_.oldest_segment_id; });
   std::uint64_t start = hard_state_.oldest_segment_id;
   if (!ids.empty() && ids.front() != start)
-    return fail(ErrorCode::corrupt, fmt::format("{}/{} is missing; the hard state names it as the oldest segment",
+    return fail(ErrorCode::corrupt, fmt::format("{}/{} is missing; the hard state lists it as the oldest segment",
                                                 directory_, segment_name(start)));
   position_known_ = start == 1;
-  // The last segment that begins at or before from_index_ is in [low, high). What a segment begins behind may have been
-  // taken back since: then the batch before from_index_ is to be passed, too.
+  // Binary search for the last segment that starts at or before from_index_. The batch preceding a segment may have
+  // been truncated later, so with TRUNCATE blocks the batch before from_index_ must also be read.
   const std::uint64_t passed = (hard_state_.flags & hard_state_has_truncates) != 0 ? 1 : 0;
   std::size_t low = 0;
   for (std::size_t high = ids.size(); from_index_ > 1 && high - low > 1;) {
@@ -63,8 +63,7 @@ Result<void> JournalReader::find_start() {
     if (position_known_) position_ = *before;
   }
   if (position_known_ && from_index_ != 0 && from_index_ <= position_.index)
-    return fail(ErrorCode::incomplete, fmt::format("{} begins at batch {}: what is before it was pruned; start from "
-                                                   "there, or from a snapshot",
+    return fail(ErrorCode::incomplete, fmt::format("{} begins at batch {}: earlier batches were pruned; start from that batch or from a snapshot",
                                                    directory_, position_.index + 1));
   begins_journal_ = start > 1 && start == hard_state_.oldest_segment_id;
   segment_ = BlockStream(*disk_);
@@ -73,12 +72,12 @@ Result<void> JournalReader::find_start() {
 }
 
 Result<bool> JournalReader::pass(std::uint64_t bytes) {
-  for (std::uint64_t done = 0; !met_ && position_.index + 1 < from_index_;) {
+  for (std::uint64_t done = 0; !pending_error_ && position_.index + 1 < from_index_;) {
     if (done >= bytes) return false;
     const auto passed = next_batch();
-    if (!passed && passed.error().code == ErrorCode::corrupt) met_ = passed.error();
-    if (!passed && !met_) return std::unexpected(passed.error());
-    if (met_ || !*passed) break;
+    if (!passed && passed.error().code == ErrorCode::corrupt) pending_error_ = passed.error();
+    if (!passed && !pending_error_) return std::unexpected(passed.error());
+    if (pending_error_ || !*passed) break;
     done += block_total_bytes((*passed)->payload.size());
   }
   return true;
@@ -89,45 +88,45 @@ Result<bool> JournalReader::open_segment(std::uint64_t id) {
   const SegmentHeader previous = segment_.header();
   if (auto opened = open_past_header(segment_, *disk_, directory_, id, hard_state_); !opened) {
     auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
-    // Read again: a restart takes back the segments that were made ahead.
-    auto hard_state = LOCKSTEP_TRY(look_at_hard_state(*disk_, directory_));
+    // Reread the hard state, because a restart removes preallocated segments.
+    auto hard_state = LOCKSTEP_TRY(load_hard_state(*disk_, directory_));
     if (id < hard_state.oldest_segment_id)
       return fail(ErrorCode::incomplete,
-                  fmt::format("{} was pruned while it was read; start again behind batch {}", path, position_.index));
+                  fmt::format("{} was pruned while being read; restart after batch {}", path, position_.index));
     const bool expected = id <= hard_state.newest_segment_id ||
                           std::ranges::any_of(files.segments, [&](std::uint64_t other) { return other >= id; });
     if (expected) return fail(ErrorCode::corrupt, fmt::format("{} is missing: {}", path, opened.error().message));
     return false;
   }
-  if (auto error = foreign(segment_, hard_state_)) return std::unexpected(std::move(*error));
-  if (const auto& defect = segment_.header_defect(); defect && excused_id_ != id)
+  if (auto error = segment_incompatibility(segment_, hard_state_)) return std::unexpected(std::move(*error));
+  if (const auto& defect = segment_.header_defect(); defect && reported_header_id_ != id)
     return fail(ErrorCode::corrupt, fmt::format("{}: {}", path, defect->cause));
   const SegmentHeader& header = segment_.header();
   const bool follows = previous.segment_id + 1 != id || header.prev_nonce == previous.nonce;
   if (header.segment_id != id || !follows)
-    return fail(ErrorCode::corrupt, fmt::format("{} does not follow from the segment before", path));
+    return fail(ErrorCode::corrupt, fmt::format("{} does not continue from the previous segment", path));
   return true;
 }
 
 Result<bool> JournalReader::next_segment() {
-  // Spare segments are made ahead, and removed or remade by a restart: only one with blocks is followed.
+  // Do not enter a blank preallocated segment, because a restart may remove or recreate it.
   BlockStream peeked(*disk_);
   const std::uint64_t next = segment_id_ + 1;
   const bool blank = peeked.open(directory_ + "/" + segment_name(next)) && peeked.header_known() &&
-                     peeked.header().segment_id == next && !peeked.cut_short() && is_blank(peeked);
+                     peeked.header().segment_id == next && !peeked.is_short_file() && is_blank(peeked);
   const bool was_used = known_durable(hard_state_) > position_.index || begins_journal_;
   if (blank && !was_used) return false;
   auto opened = open_segment(next);
   if (!opened || !*opened) return opened;
   segment_id_ = next;
   sealed_ = false;
-  judged_offset_ = 0;
+  classified_offset_ = 0;
   begins_journal_ = next > 1 && next == hard_state_.oldest_segment_id;
   return true;
 }
 
 Result<std::optional<BatchView>> JournalReader::next() {
-  if (met_) return std::unexpected(*met_);
+  if (pending_error_) return std::unexpected(*pending_error_);
   for (;;) {
     auto batch = next_batch();
     if (!batch || !*batch || (*batch)->header->index >= from_index_) return batch;
@@ -141,7 +140,7 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
       if (!opened) return std::nullopt;
     }
     const BlockExamination block = segment_.examine();
-    if (auto error = unusable(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
+    if (auto error = block_incompatibility(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) {
       const auto ended = LOCKSTEP_TRY(at_end(block));
@@ -160,30 +159,30 @@ Result<std::optional<BatchView>> JournalReader::next_batch() {
     const bool is_batch = header.type == BlockType::batch;
     if (is_batch) batch_ = batch_header_of(header), term_ = header.term;
     if (!is_ignorable(header.type)) commit_index_ = std::max(commit_index_, header.commit_index);
-    const bool taken_back = is_batch && ahead_ && ahead_->takes_back({segment_id_, segment_.offset()}, header.index);
+    const bool truncated = is_batch && ahead_ && ahead_->is_truncated({segment_id_, segment_.offset()}, header.index);
     if (!is_ignorable(header.type)) position_ = position_following(position_, block);
     segment_.accept(block);
     tail_.reset();
-    if (!is_batch || taken_back) continue;
+    if (!is_batch || truncated) continue;
     return BatchView{&batch_, block.payload};
   }
 }
 
 Result<bool> JournalReader::skip_corruption() {
-  met_.reset();
+  pending_error_.reset();
   tail_.reset();
-  judged_offset_ = 0;
-  const bool of_header = sealed_ && segment_.header_known() && segment_.header_defect() &&
-                         segment_.header().segment_id == segment_id_ + 1 && excused_id_ != segment_id_ + 1;
-  if (of_header) {
-    excused_id_ = segment_id_ + 1;
+  classified_offset_ = 0;
+  const bool is_header_error = sealed_ && segment_.header_known() && segment_.header_defect() &&
+                         segment_.header().segment_id == segment_id_ + 1 && reported_header_id_ != segment_id_ + 1;
+  if (is_header_error) {
+    reported_header_id_ = segment_id_ + 1;
     return true;
   }
   position_known_ = false;
   begins_journal_ = false;
-  if (std::exchange(gap_, false)) return true;  // the block itself is sound
+  if (std::exchange(gap_, false)) return true;  // The block itself is valid.
   if (!sealed_ && segment_.resume_after()) return true;
-  if (sealed_) ++segment_id_;  // the next one could not be opened
+  if (sealed_) ++segment_id_;  // Skip the segment that failed to open.
   sealed_ = true;
   auto files = LOCKSTEP_TRY(list_journal(*disk_, directory_));
   return !files.segments.empty() && files.segments.back() > segment_id_;
@@ -193,20 +192,20 @@ Result<bool> JournalReader::at_end(const BlockExamination& bad) {
   ScanContext context;
   context.durable_index = known_durable(hard_state_);
   context.begins_journal = begins_journal_;
-  const bool judged_before = std::exchange(judged_offset_, segment_.offset()) == segment_.offset();
-  EndJudgement end;
-  if (!judged_before) {
+  const bool already_classified = std::exchange(classified_offset_, segment_.offset()) == segment_.offset();
+  EndClassification end;
+  if (!already_classified) {
     context.later_segment_has_blocks = LOCKSTEP_TRY(later_segment_has_blocks());
-    end = judge_end(segment_, bad, position_, context);
+    end = classify_end(segment_, bad, position_, context);
   }
-  // A writer may have gone on since the block was looked at.
+  // Reread the block: a concurrent writer may have completed it.
   segment_.refresh();
   if (segment_.examine().verdict == BlockVerdict::valid) return false;
   if (end.tail == TailClass::corrupt) {
-    judged_offset_ = 0;  // asked again, it is damage again, and no end
+    classified_offset_ = 0;  // Make the next call report the corruption again.
     return fail(ErrorCode::corrupt, describe(*end.finding));
   }
-  if (!judged_before) tail_ = end.finding;
+  if (!already_classified) tail_ = end.finding;
   return true;
 }
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalReader: the batches of a journal, in order, each verified: its block's checksum, its payload's digest, the
-/// chain, and sequence numbers, indexes and times that follow. It never writes and takes no lock, so it works on a live
-/// journal too: at its end next() returns nothing and may be called again later. Damage that was once durable is an
-/// Error; a torn or ambiguous tail is an end, and tail() says so. A pruned history begins later than with batch 1.
-/// Batches that a cluster's member took back are not returned (journal/read/look_ahead.hpp); of its live journal, one
-/// that is taken back later may have been, and indexes then run back. One thread.
+/// Reads the batches of a journal in order. Verifies checksums, digests, the hash chain and the continuity of indexes,
+/// sequence numbers and timestamps. Corruption of durable data is an error. A torn or ambiguous tail ends the journal
+/// and is reported by tail(). Truncated batches are omitted (journal/read/look_ahead.hpp).
+///
+/// The reader never writes or locks, so it can follow a live journal: call next() again after it returns nullopt. On a
+/// live cluster member, a returned batch may be truncated later, and indexes then go backwards. Single-threaded.
 
 #include <algorithm>
 #include <optional>
@@ -22,41 +22,39 @@ namespace lockstep {
 
 class JournalReader {
  public:
-  /// Starts so that next() first returns batch `from_index`, or the oldest there is for 0: position() is then where the
-  /// batch before it ends, or the journal if that is earlier. What is passed over is verified too; damage there is the
-  /// first Error of next(). Refuses a directory that is no journal, or whose history begins later
-  /// (ErrorCode::incomplete).
+  /// Opens the journal and seeks to `from_index` (0: the oldest batch), or to the end if that comes first. Skipped
+  /// batches are verified, and the first next() reports any corruption in them. Fails if the directory has no journal,
+  /// or with ErrorCode::incomplete if the batch was pruned.
   [[nodiscard]] static Result<JournalReader> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t from_index = 1);
-  /// Likewise, but what is to be passed over is left to pass(): up to a segment.
+  /// Opens like open(), but only finds the segment. Call pass() to seek within it incrementally.
   [[nodiscard]] static Result<JournalReader> begin(Disk& disk, const std::string& directory, std::uint64_t from_index);
-  /// Passes over about `bytes` of it. True once nothing is left to pass.
+  /// Seeks about `bytes` towards `from_index`. Returns true when the seek is complete.
   [[nodiscard]] Result<bool> pass(std::uint64_t bytes);
 
-  /// The next batch, or nothing at the end. The view is valid until the next call.
+  /// Returns the next batch, or nullopt at the end. The view is valid until the next call.
   [[nodiscard]] Result<std::optional<BatchView>> next();
 
-  /// After an Error of damage: goes on behind it, at the next block that verifies, whose place in the history is then
-  /// taken from itself; false when nothing is behind it. Behind a damaged header that is the segment's first block, and
-  /// no batch is lost. For tools that show what is left: between position() at the Error and the next batch, whatever
-  /// indexes lack are the damaged range.
+  /// Resumes at the next valid block after a corruption error and trusts the position in that block. Returns false if
+  /// nothing follows. The lost batches are those between position() at the error and the next batch returned. A
+  /// reconstructible segment header loses no batches.
   [[nodiscard]] Result<bool> skip_corruption();
 
-  /// Of the batch that next() returns, if that comes.
+  /// Returns the index of the batch that next() is expected to return.
   [[nodiscard]] std::uint64_t next_index() const { return std::max(position_.index + 1, from_index_); }
-  /// Where the last batch returned ends, or the one before the first to come.
+  /// Returns the position after the last batch read or skipped.
   [[nodiscard]] const JournalPosition& position() const { return position_; }
-  /// Consensus' term of the last batch returned; 0 in a stand-alone journal.
+  /// Returns the Raft term of the last batch returned; 0 on a standalone node.
   [[nodiscard]] std::uint64_t term() const { return term_; }
-  /// The highest batch that a block passed so far calls committed; 0 in a stand-alone journal.
+  /// Returns the highest commit index read so far; 0 on a standalone node.
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
-  /// The .bfbs a batch's schema_id names; known from the first batch that has it. Empty for one that was not met.
+  /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read.
   [[nodiscard]] std::span<const std::byte> schema(std::uint64_t schema_id) const;
-  /// What is wrong behind the last batch, when next() has returned nothing and the end is not clean.
+  /// Describes a torn or ambiguous tail after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   [[nodiscard]] const HardState& hard_state() const { return hard_state_; }
-  /// Damage behind the last batch returned that may hide that it was taken back, of a cluster's member.
-  [[nodiscard]] std::optional<Error> doubt() const { return ahead_ ? ahead_->doubt() : std::nullopt; }
+  /// Returns any later corruption that could hide a TRUNCATE of the last batch returned.
+  [[nodiscard]] std::optional<Error> corruption_ahead() const { return ahead_ ? ahead_->corruption_ahead() : std::nullopt; }
 
  private:
   struct Schema {
@@ -72,7 +70,7 @@ class JournalReader {
         segment_(disk) {}
 
   [[nodiscard]] Result<void> find_start();
-  /// What a segment's first block follows from; nothing when there is none that tells.
+  /// Returns the position before the segment's first block, or nullopt if that block is not valid.
   [[nodiscard]] Result<std::optional<JournalPosition>> start_of(std::uint64_t id);
   [[nodiscard]] Result<std::optional<BatchView>> next_batch();
   [[nodiscard]] Result<bool> open_segment(std::uint64_t id);
@@ -88,19 +86,19 @@ class JournalReader {
   std::uint64_t from_index_;
   BlockStream segment_;
   std::uint64_t segment_id_ = 0;
-  bool sealed_ = true;               ///< the open segment's SEAL has been passed; or none is open yet
-  std::uint64_t judged_offset_ = 0;  ///< where the end was last judged: judging reads the rest of the segment
-  bool begins_journal_ = false;      ///< the open segment, or the next, is the oldest of a pruned journal
-  std::uint64_t excused_id_ = 0;     ///< the segment whose damaged header has been told of
-  std::optional<Error> met_;         ///< on the way to where reading starts: next() tells of it
-  bool gap_ = false;                 ///< the last error was of a sound block that does not follow
+  bool sealed_ = true;               ///< The open segment's SEAL has been read, or none is open.
+  std::uint64_t classified_offset_ = 0;  ///< Offset of the last classified tail; avoids rescanning it.
+  bool begins_journal_ = false;      ///< The open or next segment is the oldest of a pruned journal.
+  std::uint64_t reported_header_id_ = 0;     ///< Segment whose corrupt header was already reported.
+  std::optional<Error> pending_error_;         ///< Corruption found while seeking; next() returns it.
+  bool gap_ = false;                 ///< The last error was a valid block out of sequence.
   bool position_known_ = false;
   JournalPosition position_;
   BatchHeader batch_;
   std::uint64_t term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;
-  std::optional<LookAhead> ahead_;  ///< where batches were ever taken back
+  std::optional<LookAhead> ahead_;  ///< Set if the journal may contain TRUNCATE blocks.
   std::optional<Finding> tail_;
 };
 

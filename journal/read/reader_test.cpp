@@ -19,7 +19,7 @@ namespace {
 
 const std::string directory = "data";
 
-TEST_CASE("T65: a reader follows a live journal over rolls, and reads each batch as soon as it is written") {
+TEST_CASE("T65: a reader follows a live journal across segments and sees each batch once it is written") {
   const ScratchDirectory scratch;
   const std::string data = scratch.file("data");
   PosixDisk disk;
@@ -48,7 +48,7 @@ TEST_CASE("T65: a reader follows a live journal over rolls, and reads each batch
   }
 }
 
-TEST_CASE("a reader that waits at the end goes on into what the next process writes") {
+TEST_CASE("a reader at the end of the journal continues after the writer restarts") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   auto first = JournalRun::start(disk, directory, history, 1);
@@ -71,7 +71,7 @@ TEST_CASE("a reader that waits at the end goes on into what the next process wri
   CHECK((*batch)->header->index == 2);
 }
 
-TEST_CASE("reading may start at any batch") {
+TEST_CASE("a reader can start at any batch") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   auto run = JournalRun::start(disk, directory, history);
@@ -86,17 +86,17 @@ TEST_CASE("reading may start at any batch") {
     REQUIRE(batch);
     if (from <= 40) CHECK((*batch)->header->index == from);
     if (from == 41) CHECK_FALSE(*batch);
-    // What lies before it may be passed little by little.
-    auto patient = JournalReader::begin(disk, directory, from);
-    REQUIRE(patient);
+    // An incremental seek reaches the same position.
+    auto incremental = JournalReader::begin(disk, directory, from);
+    REQUIRE(incremental);
     std::uint64_t iterations = 1;
-    for (; !patient->pass(1).value(); ++iterations) CHECK(patient->next_index() == from);
+    for (; !incremental->pass(1).value(); ++iterations) CHECK(incremental->next_index() == from);
     CHECK(iterations <= from);
-    CHECK(patient->position() == position_before_next);
+    CHECK(incremental->position() == position_before_next);
   }
 }
 
-TEST_CASE("a torn tail is an end, with a note; damage before the end is an error") {
+TEST_CASE("a torn tail ends reading with a finding, and earlier corruption is an error") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   auto run = JournalRun::start(disk, directory, history);
@@ -127,7 +127,7 @@ TEST_CASE("a torn tail is an end, with a note; damage before the end is an error
   CHECK(corrupt.error().message.find("block 1, batch 1: corrupt") != std::string::npos);
 }
 
-TEST_CASE("T65: an inspection goes past damage and lists all of it") {
+TEST_CASE("T65: inspection reports every corrupt block") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   auto run = JournalRun::start(disk, directory, history);
@@ -162,7 +162,7 @@ TEST_CASE("T65: an inspection goes past damage and lists all of it") {
 }
 
 TEST_CASE(
-    "a segment cut down to its header is not one made ahead: reading ends there with a note, and no start takes it") {
+    "reader and recovery do not mistake a segment truncated to its header for a preallocated one") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -186,13 +186,13 @@ TEST_CASE(
   while (batch && *batch) batch = reader->next();
   CHECK(reader->position().index < history.size());
   REQUIRE((!batch || reader->tail()));
-  CHECK((batch ? reader->tail()->evidence : batch.error().message).find("shorter than it was made") !=
+  CHECK((batch ? reader->tail()->evidence : batch.error().message).find("shorter than its allocated size") !=
         std::string::npos);
   CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::records)->valid());
   CHECK_FALSE(JournalRun::start(disk, directory, history, 2));
 }
 
-TEST_CASE("T25: a reader misses the oldest segment, and is not content with an empty one in a used one's place") {
+TEST_CASE("T25: a reader detects a missing or replaced segment") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -202,7 +202,7 @@ TEST_CASE("T25: a reader misses the oldest segment, and is not content with an e
     REQUIRE((*run)->settle());
   }
   const auto ids = list_journal(disk, directory)->segments;
-  SUBCASE("the oldest is gone") {
+  SUBCASE("the oldest segment is missing") {
     REQUIRE(disk.remove(directory + "/" + segment_name(1)));
     for (const std::uint64_t from : {0U, 1U}) {
       const auto reader = JournalReader::open(disk, directory, from);
@@ -211,7 +211,7 @@ TEST_CASE("T25: a reader misses the oldest segment, and is not content with an e
       CHECK(reader.error().message.find(segment_name(1) + " is missing") != std::string::npos);
     }
   }
-  SUBCASE("a spare one took the last used one's name") {
+  SUBCASE("a preallocated segment replaces the last used one") {
     const std::uint64_t last_used = ids[ids.size() - 1 - small_journal.preallocated_segments];
     REQUIRE(disk.rename(directory + "/" + segment_name(ids.back()), directory + "/" + segment_name(last_used)));
     const auto read = read_and_compare(disk, directory, history);
@@ -220,12 +220,12 @@ TEST_CASE("T25: a reader misses the oldest segment, and is not content with an e
   }
 }
 
-TEST_CASE("a directory without a journal is refused by name") {
+TEST_CASE("the error for a directory without a journal names the directory") {
   MemoryDisk disk;
   REQUIRE(disk.make_directory(directory));
   const auto reader = JournalReader::open(disk, directory);
   REQUIRE_FALSE(reader);
-  CHECK(reader.error().message.find("data holds no journal") != std::string::npos);
+  CHECK(reader.error().message.find("data contains no journal") != std::string::npos);
   CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::blocks));
 }
 

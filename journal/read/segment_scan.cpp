@@ -11,15 +11,15 @@ namespace {
 std::optional<std::string_view> seal_defect(const SegmentScan& scan, std::span<const std::byte> payload,
                                             bool from_middle) {
   const auto seal = parse_seal(payload);
-  if (!seal) return "the SEAL's lengths contradict one another";
+  if (!seal) return "inconsistent SEAL lengths";
   const SealSummary& summary = *seal->summary;
   if ((summary.batches != scan.batches && !from_middle) || summary.last_index != scan.position.index ||
       summary.last_seq != scan.position.seq || summary.last_chain != scan.position.chain)
-    return "the SEAL does not tell what is before it";
+    return "the SEAL does not match the segment's contents";
   return std::nullopt;
 }
 
-/// What speaks against a block that is sound in itself.
+/// Checks an individually valid block against the blocks before it. Returns the defect, if any.
 std::optional<std::string_view> defect_in_sequence(const SegmentScan& scan, const BlockExamination& block,
                                                    const ScanContext& context) {
   const BlockHeader& header = *block.header;
@@ -29,7 +29,7 @@ std::optional<std::string_view> defect_in_sequence(const SegmentScan& scan, cons
   if (header.type == BlockType::truncate && context.uncommitted != nullptr) {
     const auto target = parse_truncate(block.payload);
     return target ? context.uncommitted->defect_of(*target)
-                  : std::optional<std::string_view>("its length does not fit");
+                  : std::optional<std::string_view>("invalid TRUNCATE payload length");
   }
   if (header.type != BlockType::batch || !context.check_records) return std::nullopt;
   const BatchHeader batch = batch_header_of(header);
@@ -62,17 +62,17 @@ void take(SegmentScan& scan, const BlockExamination& block, std::uint64_t offset
 std::string evidence_text(const TailEvidence& evidence, std::string_view cause, const ScanContext& context) {
   std::string text(cause);
   if (evidence.highest_durable >= evidence.bad_block)
-    text += fmt::format("; a later block states that block {} was durable", evidence.highest_durable);
+    text += fmt::format("; a later block records that block {} was durable", evidence.highest_durable);
   if (evidence.highest_block >= evidence.bad_block + evidence.max_inflight)
-    text += fmt::format("; block {} was submitted only when this one was durable", evidence.highest_block);
+    text += fmt::format("; block {} was submitted only after this one was durable", evidence.highest_block);
   if (evidence.later_segment_has_blocks) text += "; a later segment has blocks";
   if (evidence.hard_state_covers)
-    text += fmt::format("; {} knows batch {} as durable", context.durable_source, context.durable_index);
-  if (evidence.short_file) text += "; the file is shorter than it was made";
+    text += fmt::format("; {} records batch {} as durable", context.durable_source, context.durable_index);
+  if (evidence.short_file) text += "; the file is shorter than its allocated size";
   return text;
 }
 
-/// The block at the segment's offset, its meaning checked too; garbage with a cause when it does not fit.
+/// Validates the block at the current offset. Reports an out-of-sequence block as `garbage`.
 BlockExamination examine_in_sequence(BlockStream& segment, const SegmentScan& scan, const ScanContext& context) {
   BlockExamination block = segment.examine();
   if (block.verdict != BlockVerdict::valid) return block;
@@ -92,7 +92,7 @@ void start_journal(SegmentScan& scan, BlockStream& segment, const ScanContext& c
   }
   scan.before = scan.position;
   if (context.uncommitted != nullptr && !context.before) context.uncommitted->start(scan.position);
-  meet(context.anchors, scan.position);
+  observe_position(context.anchors, scan.position);
   scan.seal.start(segment.header(), scan.position);
 }
 
@@ -102,25 +102,25 @@ bool is_ignorable(BlockType type) {
   return (static_cast<std::uint8_t>(type) & ignorable_block_bit) != 0;
 }
 
-EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
+EndClassification classify_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
                        const ScanContext& context) {
-  const BlockStream::Remainder behind = segment.scan_after();
+  const BlockStream::Remainder remainder = segment.scan_after();
   TailEvidence evidence;
   evidence.bad_block = segment.next_block_no();
   evidence.max_inflight = segment.header().max_inflight;
-  evidence.highest_durable = behind.highest_durable;
-  evidence.highest_block = behind.highest_block;
+  evidence.highest_durable = remainder.highest_durable;
+  evidence.highest_block = remainder.highest_block;
   evidence.later_segment_has_blocks = context.later_segment_has_blocks;
   evidence.hard_state_covers =
       context.durable_index > position.index || (context.begins_journal && segment.next_block_no() == 1);
   evidence.garbage = bad.verdict == BlockVerdict::garbage;
   evidence.short_file = segment.file_bytes() < segment.header().segment_bytes;
-  evidence.data_follows = !behind.blank;
-  EndJudgement result;
-  result.tail = judge_tail(evidence);
-  result.blank = behind.blank;
+  evidence.data_follows = !remainder.blank;
+  EndClassification result;
+  result.tail = classify_tail(evidence);
+  result.blank = remainder.blank;
   if (result.tail == TailClass::clean) return result;
-  const std::string_view cause = behind.blank ? std::string_view("nothing is there") : bad.cause;
+  const std::string_view cause = remainder.blank ? std::string_view("the block is missing") : bad.cause;
   result.finding =
       Finding{segment.path(), std::max(bad.bad_offset, segment.offset()), segment.next_block_no(), position.index + 1,
               result.tail,    evidence_text(evidence, cause, context)};
@@ -132,14 +132,13 @@ JournalPosition position_before(const BlockHeader& block) {
   return {block.index - (is_batch ? 1 : 0), block.first_seq - 1, block.first_time_ns, block.prev_chain};
 }
 
-std::optional<Error> unusable(const BlockStream& segment, const BlockExamination& block, bool has_truncates) {
+std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block, bool has_truncates) {
   if (block.verdict == BlockVerdict::newer)
     return Error{ErrorCode::incompatible,
                  fmt::format("{}: offset {}: {}; use a newer lockstep", segment.path(), segment.offset(), block.cause)};
   if (block.verdict == BlockVerdict::valid && block.header->type == BlockType::truncate && !has_truncates)
     return Error{ErrorCode::incompatible,
-                 fmt::format("{}: offset {}: a TRUNCATE block, which the hard state knows nothing of: it is "
-                             "of a cluster's member",
+                 fmt::format("{}: offset {}: found a TRUNCATE block, but the hard state's truncate flag is not set; the segment comes from a cluster member",
                              segment.path(), segment.offset())};
   return std::nullopt;
 }
@@ -153,7 +152,7 @@ bool holds_block(BlockStream& segment) {
   return first == BlockVerdict::valid || first == BlockVerdict::newer || segment.scan_after().highest_block > 0;
 }
 
-std::optional<Error> foreign(const BlockStream& segment, const HardState& state) {
+std::optional<Error> segment_incompatibility(const BlockStream& segment, const HardState& state) {
   const auto& defect = segment.header_defect();
   if (defect && defect->incompatible)
     return Error{ErrorCode::incompatible, fmt::format("{}: {}", segment.path(), defect->cause)};
@@ -161,8 +160,7 @@ std::optional<Error> foreign(const BlockStream& segment, const HardState& state)
   if (!segment.header_known() || (header.cluster_id == state.cluster_id && header.replica_id == state.replica_id))
     return std::nullopt;
   return Error{ErrorCode::incompatible,
-               fmt::format("{} belongs to cluster {}, replica {}, and the hard state beside it to cluster {}, replica "
-                           "{}; put the right file back, or move a segment away that was never used here",
+               fmt::format("{} belongs to cluster {}, replica {}, but the hard state belongs to cluster {}, replica {}; restore the correct file, or move the segment away if this node never used it",
                            segment.path(), header.cluster_id.hex(), header.replica_id, state.cluster_id.hex(),
                            state.replica_id)};
 }
@@ -170,21 +168,21 @@ std::optional<Error> foreign(const BlockStream& segment, const HardState& state)
 Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& context) {
   SegmentScan scan;
   start_journal(scan, segment, context);
-  EndJudgement end;
+  EndClassification end;
   while (!scan.sealed) {
     BlockExamination block = examine_in_sequence(segment, scan, context);
     if (block.verdict == BlockVerdict::old_content || block.verdict == BlockVerdict::garbage) {
-      end = judge_end(segment, block, scan.position, context);
-      // A writer may have gone on between the looks at this block and at those behind it.
+      end = classify_end(segment, block, scan.position, context);
+      // Reread the block: a concurrent writer may have completed it during the scan.
       segment.refresh();
       block = examine_in_sequence(segment, scan, context);
     }
-    if (auto error = unusable(segment, block, context.uncommitted != nullptr))
+    if (auto error = block_incompatibility(segment, block, context.uncommitted != nullptr))
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) break;
     end = {};
     take(scan, block, segment.offset(), context.uncommitted);
-    meet(context.anchors, scan.position);
+    observe_position(context.anchors, scan.position);
     segment.accept(block);
   }
   scan.end_offset = segment.offset();

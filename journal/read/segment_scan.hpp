@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Scanning a segment from its header to its end: what it holds, where its good part ends, and what the decision table
-/// says of that end. Recovery and `journal verify` stand on it. Reads only.
+/// Scans a segment, summarizes its valid prefix and classifies its tail (journal/read/verdict.hpp). Used by recovery
+/// and `journal verify`. Read-only.
 
 #include <optional>
 #include <span>
@@ -17,18 +17,17 @@
 namespace lockstep {
 
 struct ScanContext {
-  /// Where the segment before ended; taken from the first block when it is not known, and then that block must be
-  /// there.
+  /// End position of the previous segment. If unset, it is taken from the first block, which must then exist.
   std::optional<JournalPosition> before;
-  std::uint64_t durable_index = 0;  ///< known_durable() of what is known
+  std::uint64_t durable_index = 0;  ///< See known_durable().
   std::string_view durable_source = "the hard state";
-  bool begins_journal = false;  ///< the oldest segment of a pruned journal, which always holds a durable block
+  bool begins_journal = false;  ///< Oldest segment of a pruned journal; it must hold a durable block.
   bool later_segment_has_blocks = false;
-  bool from_middle = false;    ///< the scan begins behind damage, and so does what is counted
-  bool check_records = false;  ///< each record by its own check too, not only each batch
+  bool from_middle = false;    ///< The scan resumes after corruption, so its counts are partial.
+  bool check_records = false;  ///< Also verify each record's checksum.
   UncommittedPositions* uncommitted =
-      nullptr;                ///< where TRUNCATE blocks may occur: kept over the segments of a history
-  std::span<Anchor> anchors;  ///< those passed are met
+      nullptr;                ///< Shared across segments; null forbids TRUNCATE blocks.
+  std::span<Anchor> anchors;  ///< Updated with the chain hashes that the scan finds.
 };
 
 struct SegmentScan {
@@ -36,50 +35,50 @@ struct SegmentScan {
   std::uint64_t batches = 0;
   std::uint64_t records = 0;
   std::uint64_t payload_bytes = 0;
-  std::uint64_t first_index = 0;  ///< 0 without batches
+  std::uint64_t first_index = 0;  ///< 0 if there are no batches.
   bool sealed = false;
-  bool blank = false;            ///< no block, nor a trace of one
-  bool has_skips = false;        ///< some batch is an order to skip
-  std::uint64_t end_offset = 0;  ///< behind the last good block
+  bool blank = false;            ///< Only zeros follow the segment header.
+  bool has_skips = false;        ///< The segment contains a skip record.
+  std::uint64_t end_offset = 0;  ///< Offset after the last valid block.
   std::uint32_t next_block_no = 1;
-  Digest last_checksum;  ///< of the last good block, or of the segment header
+  Digest last_checksum;  ///< Checksum of the last valid block, or of the segment header.
   JournalPosition before;
   JournalPosition position;
-  SealBuilder seal;  ///< what a SEAL at end_offset would say
+  SealBuilder seal;  ///< The SEAL to write at end_offset.
   std::vector<std::uint64_t> schema_ids;
   TailClass tail = TailClass::clean;
-  std::optional<Finding> finding;  ///< when the tail is not clean
+  std::optional<Finding> finding;  ///< Set if the tail is not clean.
 };
 
-/// Scans an opened segment whose header is known. An Error means that it is intact but not for this program.
+/// Scans an open segment with a known header. Fails only if a block is intact but incompatible.
 [[nodiscard]] Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& context);
 
-/// What the decision table says of a history that ends at `position` because `bad` was found at segment.offset().
-struct EndJudgement {
+/// Classification of a journal that ends at `position` because the block at segment.offset() is invalid.
+struct EndClassification {
   TailClass tail = TailClass::clean;
-  bool blank = false;              ///< nothing but zeros from there on
-  std::optional<Finding> finding;  ///< when the tail is not clean
+  bool blank = false;              ///< The rest of the segment is all zero.
+  std::optional<Finding> finding;  ///< Set if the tail is not clean.
 };
-[[nodiscard]] EndJudgement judge_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
+[[nodiscard]] EndClassification classify_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
                                      const ScanContext& context);
 
-/// True when there is neither a block nor a trace of one behind the header, as in a segment made ahead. Whether one was
-/// lost, of a file whose header is damaged or which is shorter than it was made, journal/read/preallocated.hpp judges.
+/// Returns true if only zeros follow the header. journal/read/preallocated.hpp decides whether a blank segment with a
+/// corrupt header or a short file has lost data.
 [[nodiscard]] bool is_blank(BlockStream& segment);
-/// True when some block of it verifies, be it behind damage.
+/// Returns true if the segment has a valid block header anywhere, even after corruption.
 [[nodiscard]] bool holds_block(BlockStream& segment);
 
-/// Why an opened segment is not one of this directory, or not for this program, whatever its blocks are.
-[[nodiscard]] std::optional<Error> foreign(const BlockStream& segment, const HardState& state);
+/// Returns an error if the segment belongs to another cluster or replica, or has an unsupported format.
+[[nodiscard]] std::optional<Error> segment_incompatibility(const BlockStream& segment, const HardState& state);
 
-/// Why an intact block cannot be used here, as an Error; nothing when it can.
-[[nodiscard]] std::optional<Error> unusable(const BlockStream& segment, const BlockExamination& block,
+/// Returns an error if the block has an unsupported format or is an unexpected TRUNCATE.
+[[nodiscard]] std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
                                             bool has_truncates);
 
-/// True for a block of an unknown type that may be passed over.
+/// Returns true if readers may skip this block type.
 [[nodiscard]] bool is_ignorable(BlockType type);
 
-/// The position a segment's first block follows from, as that block states it.
+/// Returns the journal position before a block, according to its header.
 [[nodiscard]] JournalPosition position_before(const BlockHeader& block);
 
 }  // namespace lockstep

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Trail: where a history passed since what is known committed: so that a TRUNCATE, which takes back batches that lost
-/// an election, can be held against what it takes back, and never reaches what was committed. One thread.
+/// Tracks the journal positions since the last committed batch in order to validate TRUNCATE blocks. A TRUNCATE must
+/// target one of these positions. Single-threaded.
 
 #include <cstdint>
 #include <deque>
@@ -16,15 +16,15 @@ namespace lockstep {
 class UncommittedPositions {
  public:
   void start(const JournalPosition& before);
-  /// Passes a batch that ends at `position`, stored when `commit_index` was known committed.
+  /// Records a batch that ends at `position`. `commit_index` comes from its block header.
   void pass(const JournalPosition& position, std::uint64_t commit_index);
-  /// What speaks against going back to `target`; nothing when it is a place the history passed.
+  /// Returns the reason why `target` is not a valid truncation point, if any.
   [[nodiscard]] std::optional<std::string_view> defect_of(const JournalPosition& target) const;
   void rewind_to(const JournalPosition& target);
 
  private:
-  std::deque<JournalPosition> positions_;  // ascending; the first is committed, or where the history begins
-  bool begins_open_ = false;  ///< what was pruned before the first may have lost an election, and that one too
+  std::deque<JournalPosition> positions_;  // Ascending. The first is committed or starts the journal.
+  bool begins_open_ = false;  ///< The first position may be uncommitted, so a TRUNCATE may target a pruned batch.
 };
 
 }  // namespace lockstep

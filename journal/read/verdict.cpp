@@ -19,7 +19,7 @@ const char* name_of(TailClass tail) {
   return "unknown";
 }
 
-TailClass judge_tail(const TailEvidence& evidence) {
+TailClass classify_tail(const TailEvidence& evidence) {
   const bool was_durable = evidence.highest_durable >= evidence.bad_block ||
                            evidence.highest_block >= evidence.bad_block + evidence.max_inflight ||
                            evidence.later_segment_has_blocks || evidence.hard_state_covers;

@@ -6,24 +6,24 @@
 namespace lockstep {
 namespace {
 
-// Block 5 is the first bad one, four may be in flight.
+// Block 5 is the first invalid block, and up to four blocks can be in flight.
 constexpr TailEvidence unacknowledged{.bad_block = 5, .max_inflight = 4, .highest_durable = 4, .highest_block = 8};
 
-TEST_CASE("each row of the decision table") {
+TEST_CASE("without evidence of durability a tail is clean, torn or ambiguous") {
   TailEvidence row = unacknowledged;
-  CHECK(judge_tail(row) == TailClass::clean);
+  CHECK(classify_tail(row) == TailClass::clean);
   row.data_follows = true;
-  CHECK(judge_tail(row) == TailClass::torn);
+  CHECK(classify_tail(row) == TailClass::torn);
   row.garbage = true;
-  CHECK(judge_tail(row) == TailClass::ambiguous);
+  CHECK(classify_tail(row) == TailClass::ambiguous);
   row.garbage = false;
   row.short_file = true;
-  CHECK(judge_tail(row) == TailClass::ambiguous);
+  CHECK(classify_tail(row) == TailClass::ambiguous);
   row.data_follows = false;
-  CHECK(judge_tail(row) == TailClass::ambiguous);
+  CHECK(classify_tail(row) == TailClass::ambiguous);
 }
 
-TEST_CASE("any one proof that the bad block was durable makes it corrupt, whatever it looks like") {
+TEST_CASE("any evidence that the invalid block was durable makes the tail corrupt") {
   for (int proof = 0; proof < 4; ++proof) {
     for (int looks = 0; looks < 8; ++looks) {
       TailEvidence row = unacknowledged;
@@ -34,15 +34,15 @@ TEST_CASE("any one proof that the bad block was durable makes it corrupt, whatev
       if (proof == 1) row.highest_block = 9;
       if (proof == 2) row.later_segment_has_blocks = true;
       if (proof == 3) row.hard_state_covers = true;
-      CHECK(judge_tail(row) == TailClass::corrupt);
+      CHECK(classify_tail(row) == TailClass::corrupt);
     }
   }
 }
 
 TEST_CASE("a finding names file, offset, block, batch, class and evidence in one line") {
-  const Finding finding{"seg-1.jnl", 8192, 2, 17, TailClass::torn, "a piece of the block header was never written"};
+  const Finding finding{"seg-1.jnl", 8192, 2, 17, TailClass::torn, "part of the block header was never written"};
   CHECK(describe(finding) ==
-        "seg-1.jnl: offset 8192, block 2, batch 17: torn: a piece of the block header was never written");
+        "seg-1.jnl: offset 8192, block 2, batch 17: torn: part of the block header was never written");
 }
 
 }  // namespace

@@ -29,8 +29,8 @@ class Inspection {
   [[nodiscard]] std::uint64_t last_used_id() const {
     return used_ == 0 ? info_.hard_state.oldest_segment_id - 1 : ids_[used_ - 1];
   }
-  Result<void> look_at_hash_log();
-  void judge_hash_log();
+  Result<void> scan_hash_log();
+  void add_hash_log_findings();
   Result<void> list_segments();
   Result<void> scan(std::size_t at);
   Result<void> scan_used(BlockStream& segment, SegmentInfo& info, std::size_t at);
@@ -42,10 +42,10 @@ class Inspection {
     info_.findings.push_back({path, 0, 0, info_.last.index + 1, TailClass::corrupt, std::move(evidence)});
   }
 
-  /// What comes is not held against what was before it.
-  void lose_position() {
+  /// Disables the continuity check between the previous segment and the next.
+  void reset_position() {
     before_.reset();
-    undamaged_ = false;
+    intact_ = false;
     unsealed_ = false;
   }
 
@@ -54,25 +54,25 @@ class Inspection {
   InspectDepth depth_;
   JournalInfo info_;
   std::vector<std::uint64_t> ids_;
-  std::size_t used_ = 0;  ///< of ids_, up to the last with blocks
+  std::size_t used_ = 0;  ///< Entries of ids_ up to the last segment with blocks.
   std::optional<JournalPosition> before_;
-  bool undamaged_ = true;
-  bool unsealed_ = false;  ///< the last used segment ends without a SEAL
-  std::vector<PreallocationDefect> flaws_;
+  bool intact_ = true;
+  bool unsealed_ = false;  ///< The last used segment has no SEAL.
+  std::vector<PreallocationDefect> defects_;
   bool has_skips_ = false;
-  Known known_;
-  std::vector<Finding> of_hash_log_;
-  std::uint64_t recorded_index_ = 0;  ///< the last batch the hash log has a root of
+  DurabilityEvidence known_;
+  std::vector<Finding> hash_log_findings_;
+  std::uint64_t recorded_index_ = 0;  ///< Last batch with a state root in the hash log.
   UncommittedPositions uncommitted_;
 };
 
-/// Before the segments: what a live node records meanwhile may be of batches that were not there when those were read.
-Result<void> Inspection::look_at_hash_log() {
-  known_ = LOCKSTEP_TRY(look_at_known(disk_, directory_, info_.hard_state));
-  const auto there = LOCKSTEP_TRY(has_hash_log(disk_, directory_));
-  if (!there) return {};
+/// Must run before the segment scan. Otherwise a running node could record roots for batches that the scan did not see.
+Result<void> Inspection::scan_hash_log() {
+  known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, directory_, info_.hard_state));
+  const auto exists = LOCKSTEP_TRY(has_hash_log(disk_, directory_));
+  if (!exists) return {};
   const auto add = [&](TailClass tail, const std::string& evidence) {
-    of_hash_log_.push_back({directory_ + "/" + hash_log_name, 0, 0, recorded_index_, tail, evidence});
+    hash_log_findings_.push_back({directory_ + "/" + hash_log_name, 0, 0, recorded_index_, tail, evidence});
   };
   const auto content = read_hash_log(disk_, directory_);
   if (!content) {
@@ -85,26 +85,25 @@ Result<void> Inspection::look_at_hash_log() {
   const auto own = check_owner(content->header, directory_ + "/" + hash_log_name, state.cluster_id, state.replica_id);
   if (!own) add(TailClass::corrupt, own.error().message);
   if (content->torn_bytes != 0)
-    add(TailClass::torn, describe_torn(*content, directory_) + "; the next start derives it again");
+    add(TailClass::torn, describe_torn(*content, directory_) + "; the next startup rebuilds it");
   return {};
 }
 
-/// What it holds beyond the end was never known to be durable: else the history's end is damage.
-void Inspection::judge_hash_log() {
+/// Reports roots beyond the journal end as torn. Roots marked durable have already been reported as corruption.
+void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
-    of_hash_log_.push_back({directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
-                            fmt::format("it has roots up to batch {}, and the history ends at {}; they do not say that "
-                                        "those batches were durable, so the next start cuts them",
+    hash_log_findings_.push_back({directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
+                            fmt::format("hash log has roots up to batch {}, but the journal ends at batch {}; the extra roots are not marked durable, so the next startup removes them",
                                         recorded_index_, info_.last.index)});
-  std::ranges::copy(of_hash_log_, std::back_inserter(info_.findings));
+  std::ranges::copy(hash_log_findings_, std::back_inserter(info_.findings));
 }
 
 Result<void> Inspection::list_segments() {
   auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
   ids_ = std::move(files.segments);
-  // A live node may have pruned since the first look; what it made since is looked at next time.
-  auto now = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  // A running node may have pruned since the hard state was read. Other changes to the hard state are ignored.
+  auto now = LOCKSTEP_TRY(load_hard_state(disk_, directory_));
   info_.hard_state.oldest_segment_id = now.oldest_segment_id;
   std::erase_if(ids_, [&](std::uint64_t id) { return id < info_.hard_state.oldest_segment_id; });
   used_ = LOCKSTEP_TRY(count_used(disk_, directory_, ids_, known_.state));
@@ -114,7 +113,7 @@ Result<void> Inspection::list_segments() {
     if (std::ranges::binary_search(ids_, id)) continue;
     const PreallocationDefect missing = missing_preallocated(directory_, id, info_.hard_state);
     if (id > last_used)
-      flaws_.push_back(missing);
+      defects_.push_back(missing);
     else
       corrupt(missing.file, missing.cause);
   }
@@ -133,8 +132,8 @@ void Inspection::add(SegmentInfo& info, const SegmentScan& scan) {
   info_.schema_ids.insert(info_.schema_ids.end(), scan.schema_ids.begin(), scan.schema_ids.end());
   has_skips_ = has_skips_ || scan.has_skips;
   if (scan.finding) info_.findings.push_back(*scan.finding);
-  if (undamaged_) info_.last = scan.position;
-  if (scan.finding) undamaged_ = false;
+  if (intact_) info_.last = scan.position;
+  if (scan.finding) intact_ = false;
 }
 
 Result<void> Inspection::scan_after_corruption(BlockStream& segment, SegmentInfo& info, ScanContext context) {
@@ -171,8 +170,8 @@ Result<void> Inspection::scan_used(BlockStream& segment, SegmentInfo& info, std:
 Result<void> Inspection::scan(std::size_t at) {
   BlockStream segment(disk_);
   if (auto opened = open_past_header(segment, disk_, directory_, ids_[at], info_.hard_state); !opened) {
-    // A live node may have pruned it meanwhile.
-    const auto now = look_at_hard_state(disk_, directory_);
+    // A running node may have pruned the segment since it was listed.
+    const auto now = load_hard_state(disk_, directory_);
     return now && ids_[at] < now->oldest_segment_id ? Result<void>{} : opened;
   }
   const SegmentHeader& header = segment.header();
@@ -181,24 +180,23 @@ Result<void> Inspection::scan(std::size_t at) {
   info.segment_id = ids_[at];
   info.file_bytes = segment.file_bytes();
   info.incarnation = header.incarnation;
-  info.spare = at >= used_;
+  info.preallocated = at >= used_;
   const auto& defect = segment.header_defect();
-  if (auto error = foreign(segment, info_.hard_state)) return std::unexpected(std::move(*error));
-  if (at > 0 && ids_[at] != ids_[at - 1] + 1 && !info.spare) lose_position();
-  if (info.spare) {
-    const auto flaw = preallocation_defect(segment, ids_[at], info_.hard_state);
-    segment.refresh();  // a live node may have begun to use it since the used ones were counted
-    if (flaw && !holds_block(segment)) flaws_.push_back(*flaw);
+  if (auto error = segment_incompatibility(segment, info_.hard_state)) return std::unexpected(std::move(*error));
+  if (at > 0 && ids_[at] != ids_[at - 1] + 1 && !info.preallocated) reset_position();
+  if (info.preallocated) {
+    const auto unused_defect = preallocation_defect(segment, ids_[at], info_.hard_state);
+    segment.refresh();  // A running node may have started using the segment since count_used().
+    if (unused_defect && !holds_block(segment)) defects_.push_back(*unused_defect);
   } else if (!segment.header_known()) {
-    corrupt(segment.path(), std::string(defect->cause) + "; nothing in it can be read");
-    lose_position();
+    corrupt(segment.path(), std::string(defect->cause) + "; the segment is unreadable");
+    reset_position();
   } else if (header.segment_id != ids_[at]) {
-    corrupt(segment.path(), fmt::format("its header says segment {}", header.segment_id));
-    lose_position();
+    corrupt(segment.path(), fmt::format("header has the wrong segment id {}", header.segment_id));
+    reset_position();
   } else {
     if (defect)
-      corrupt(segment.path(), fmt::format("{}; 'lockstep journal repair {}' writes it anew, and its blocks are judged "
-                                          "by themselves",
+      corrupt(segment.path(), fmt::format("{}; run 'lockstep journal repair {}' to rewrite the header; the blocks are verified separately",
                                           defect->cause, directory_));
     LOCKSTEP_TRY(scan_used(segment, info, at));
   }
@@ -209,11 +207,10 @@ Result<void> Inspection::scan(std::size_t at) {
 void Inspection::check_flags() {
   if (!has_skips_ || (info_.hard_state.flags & hard_state_has_skips) != 0) return;
   info_.findings.push_back({fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
-                            "it knows of no skip, and the journal holds one: it is older than the journal; the next "
-                            "start mends that"});
+                            "hard state is stale: the journal has a skip record, but the skip flag is not set; the next startup sets it"});
 }
 
-/// Whether a start has a state to go on from.
+/// Checks that the state can be rebuilt, either from a snapshot or from the first batch.
 Result<void> Inspection::check_snapshots() {
   const auto choice = choose_snapshot(disk_, directory_);
   if (choice) return {};
@@ -223,20 +220,20 @@ Result<void> Inspection::check_snapshots() {
 }
 
 Result<JournalInfo> Inspection::run() {
-  auto hard_state = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  auto hard_state = LOCKSTEP_TRY(load_hard_state(disk_, directory_));
   info_.hard_state = hard_state;
-  LOCKSTEP_TRY(look_at_hash_log());
+  LOCKSTEP_TRY(scan_hash_log());
   LOCKSTEP_TRY(list_segments());
   if (info_.hard_state.oldest_segment_id == 1) before_ = JournalPosition{};
   uncommitted_.start({});
   for (std::size_t i = 0; i < ids_.size(); ++i) LOCKSTEP_TRY(scan(i));
   std::ranges::move(
-      check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), info_.last, unsealed_}),
+      check_preallocated_segments(std::move(defects_), known_.state, {last_used_id(), info_.last, unsealed_}),
       std::back_inserter(info_.findings));
   if (std::ranges::find(info_.findings, TailClass::corrupt, &Finding::tail) == info_.findings.end())
-    std::ranges::copy(contradictions(known_.anchors, hard_state, info_.first_index, info_.last, directory_),
+    std::ranges::copy(anchor_conflicts(known_.anchors, hard_state, info_.first_index, info_.last, directory_),
                       std::back_inserter(info_.findings));
-  judge_hash_log();
+  add_hash_log_findings();
   check_flags();
   if (depth_ == InspectDepth::state && info_.valid()) LOCKSTEP_TRY(check_snapshots());
   std::ranges::sort(info_.schema_ids);

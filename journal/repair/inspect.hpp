@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Inspecting a whole journal, for tools: what it holds, and everything that is wrong with it. It goes past damage to
-/// what can be read behind it, never writes, takes no lock and works on a live journal, where the last segment may look
-/// torn for the moment.
+/// Reports the contents and defects of a whole journal, continuing past corruption. Inspection is read-only and takes
+/// no lock. On a running node, the last segment may briefly appear torn.
 
 #include <string>
 #include <vector>
@@ -17,37 +16,37 @@ struct SegmentInfo {
   std::string file;
   std::uint64_t segment_id = 0;
   std::uint64_t file_bytes = 0;
-  std::uint64_t used_bytes = 0;  ///< up to the end of the last good block
+  std::uint64_t used_bytes = 0;  ///< End offset of the last valid block.
   std::uint64_t blocks = 0;
   std::uint64_t batches = 0;
   std::uint64_t records = 0;
   std::uint64_t payload_bytes = 0;
-  std::uint64_t first_index = 0;  ///< 0 without batches
+  std::uint64_t first_index = 0;  ///< 0 if the segment has no batches.
   std::uint64_t last_index = 0;
   std::uint64_t incarnation = 0;
   bool sealed = false;
-  bool spare = false;  ///< made ahead, not used yet
+  bool preallocated = false;  ///< Created in advance and still unused.
 };
 
 struct JournalInfo {
   HardState hard_state;
   std::vector<SegmentInfo> segments;
-  std::uint64_t first_index = 1;  ///< of the first batch there is: more than 1 when what was before it was pruned
+  std::uint64_t first_index = 1;  ///< First retained batch. Greater than 1 after pruning.
   std::uint64_t first_seq = 1;
-  JournalPosition last;  ///< where the undamaged history ends
+  JournalPosition last;  ///< End of the valid prefix of the journal.
   std::vector<std::uint64_t> schema_ids;
   std::vector<Finding> findings;
-  /// No finding, or none but what a start would cut or make anew: a torn tail, of the hash log too.
+  /// Returns true if startup can fix all findings automatically, such as a torn journal or hash log tail.
   [[nodiscard]] bool valid() const;
 };
 
 enum class InspectDepth {
   blocks,
-  records,  ///< each record too
-  state,    ///< and the snapshots: whether there is a state that the history goes on from
+  records,  ///< Also verify each record.
+  state,    ///< Also verify that a usable snapshot exists, if one is needed.
 };
 
-/// Reads every segment. An Error when there is no journal, or what is there is of a newer version or another cluster.
+/// Scans every segment. Fails if the journal is missing, has a newer format or contains another cluster's files.
 [[nodiscard]] Result<JournalInfo> inspect_journal(Disk& disk, const std::string& directory, InspectDepth depth);
 
 }  // namespace lockstep

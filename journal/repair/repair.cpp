@@ -24,19 +24,18 @@ std::string path_of(const std::string& directory, std::uint64_t id) {
   return directory + "/" + segment_name(id);
 }
 
-/// The header a segment is written anew with.
+/// Returns the header for a rewritten segment: the original if usable, otherwise a reconstruction.
 Result<SegmentHeader> header_for(Disk& disk, const std::string& directory, std::uint64_t id, const HardState& state) {
   BlockStream segment(disk);
   const bool own = segment.open(path_of(directory, id)) && segment.header_known() &&
                    segment.header().segment_id == id && segment.header().cluster_id == state.cluster_id;
   if (own) return segment.header();
   if (const auto header = derived_segment_header(disk, directory, id, state, true)) return *header;
-  return fail(ErrorCode::corrupt, fmt::format("nothing in {} tells what the header of {} was; restore {} from a backup "
-                                              "or another replica",
+  return fail(ErrorCode::corrupt, fmt::format("{}: cannot reconstruct the header of {}; restore {} from a backup or another replica",
                                               directory, segment_name(id), directory));
 }
 
-/// Makes the file that is ready under `temporary` the segment, and keeps a copy of the one it replaces.
+/// Renames `temporary` over the segment, after saving a *.bad copy of the old file.
 Result<void> replace_segment(Disk& disk, const std::string& directory, std::uint64_t id, const std::string& temporary) {
   const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   if (std::ranges::binary_search(files.segments, id)) LOCKSTEP_TRY(keep_bad_copy(disk, directory, id));
@@ -44,7 +43,7 @@ Result<void> replace_segment(Disk& disk, const std::string& directory, std::uint
   return disk.sync_directory(directory);
 }
 
-/// The segment as it is, but for its header.
+/// Replaces the segment's header and leaves its blocks unchanged.
 Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_t id, const SegmentHeader& header) {
   const std::string name = segment_name(id) + ".tmp";
   LOCKSTEP_TRY(copy_corrupt_file(disk, path_of(directory, id), directory, name));
@@ -59,25 +58,25 @@ Result<void> write_header(Disk& disk, const std::string& directory, std::uint64_
   return result;
 }
 
-class Filling {
+class GapFiller {
  public:
-  Filling(Disk& disk, const std::string& directory, const Gap& gap, std::span<const StoredBatch> batches)
+  GapFiller(Disk& disk, const std::string& directory, const Gap& gap, std::span<const StoredBatch> batches)
       : disk_(disk), directory_(directory), gap_(gap), batches_(batches) {}
   Result<std::size_t> run();
 
  private:
-  /// A sound block of the damaged segment that is worth keeping.
-  struct Kept {
+  /// A valid block to copy from the corrupt segment.
+  struct KeptBlock {
     std::uint64_t offset = 0;
     BlockHeader header;
     JournalPosition after;
-    bool is_behind = false;  ///< the hole
+    bool is_after_gap = false;
   };
   Result<void> check_batches() const;
-  Result<void> gather();
+  Result<void> collect_valid_blocks();
   [[nodiscard]] std::size_t find_gap() const;
   Result<void> write_file(SegmentBuilder& file, std::size_t& filled);
-  Result<void> add_kept(SegmentBuilder& file, const Kept& kept);
+  Result<void> add_kept(SegmentBuilder& file, const KeptBlock& kept);
   Result<void> add_schema(SegmentBuilder& file);
 
   Disk& disk_;
@@ -85,41 +84,41 @@ class Filling {
   const Gap& gap_;
   std::span<const StoredBatch> batches_;
   HardState state_;
-  JournalPosition before_;  ///< what the segment's first block follows from
-  std::vector<Kept> kept_;
-  std::uint64_t bytes_behind_ = 0;
+  JournalPosition before_;  ///< Position before the segment's first block.
+  std::vector<KeptBlock> kept_;
+  std::uint64_t bytes_after_gap_ = 0;
 };
 
-Result<void> Filling::check_batches() const {
+Result<void> GapFiller::check_batches() const {
   JournalPosition position = gap_.before;
   for (const auto& [batch, term, is_committed] : batches_) {
     const BatchHeader& header = *batch.header;
     const auto reject = [&](std::string_view why) {
       return fail(ErrorCode::diverged,
-                  fmt::format("batch {} does not fill the hole behind batch {} of {}/{}: {}", header.index,
+                  fmt::format("batch {} does not fit the gap after batch {} in {}/{}: {}", header.index,
                               position.index, directory_, segment_name(gap_.segment_id), why));
     };
-    if (header.index != position.index + 1) return reject("its index does not follow");
-    if (header.first_seq != position.seq + 1) return reject("its sequence numbers do not follow");
-    if (header.prev_chain != position.chain) return reject("its chain does not follow");
+    if (header.index != position.index + 1) return reject("index is not contiguous");
+    if (header.first_seq != position.seq + 1) return reject("sequence numbers are not contiguous");
+    if (header.prev_chain != position.chain) return reject("chain hash does not match the previous batch");
     if (const auto defect = batch_defect(batch)) return reject(*defect);
     position = position_after(header);
-    if (gap_.chain && header.index > gap_.last_index) return reject("the hole ends before it");
+    if (gap_.chain && header.index > gap_.last_index) return reject("index is beyond the end of the gap");
     if (gap_.chain && header.index == gap_.last_index && header.chain != *gap_.chain)
-      return reject("its chain differs from what follows the hole");
-    if (gap_.term_after != 0 && term > gap_.term_after) return reject("what follows the hole is of an earlier term");
+      return reject("chain hash does not match the block after the gap");
+    if (gap_.term_after != 0 && term > gap_.term_after) return reject("term is higher than that of the batch after the gap");
   }
   return {};
 }
 
-Result<void> Filling::gather() {
+Result<void> GapFiller::collect_valid_blocks() {
   before_ = gap_.before;
   BlockStream segment(disk_);
   if (!open_past_header(segment, disk_, directory_, gap_.segment_id, state_) || !segment.header_known()) return {};
   do {
     for (;;) {
       const BlockExamination block = segment.examine();
-      if (auto error = unusable(segment, block, true)) return std::unexpected(std::move(*error));
+      if (auto error = block_incompatibility(segment, block, true)) return std::unexpected(std::move(*error));
       if (block.verdict != BlockVerdict::valid) break;
       const JournalPosition before =
           is_ignorable(block.header->type) && !kept_.empty() ? kept_.back().after : position_before(*block.header);
@@ -127,24 +126,24 @@ Result<void> Filling::gather() {
       segment.accept(block);
     }
   } while (segment.resume_after());
-  const auto behind = kept_.begin() + static_cast<std::ptrdiff_t>(find_gap());
-  if (behind != kept_.begin()) before_ = position_before(kept_.front().header);
-  // Where the history's end is gone, what is still there belongs to none.
+  const auto after_gap = kept_.begin() + static_cast<std::ptrdiff_t>(find_gap());
+  if (after_gap != kept_.begin()) before_ = position_before(kept_.front().header);
+  // An open-ended gap has no chain hash to link later blocks to, so drop them.
   if (!gap_.chain)
-    kept_.erase(behind, kept_.end());
+    kept_.erase(after_gap, kept_.end());
   else
-    for (Kept& kept : std::ranges::subrange(behind, kept_.end())) kept.is_behind = true;
-  std::erase_if(kept_, [](const Kept& kept) {
+    for (KeptBlock& kept : std::ranges::subrange(after_gap, kept_.end())) kept.is_after_gap = true;
+  std::erase_if(kept_, [](const KeptBlock& kept) {
     return kept.header.type == BlockType::mark || kept.header.type == BlockType::seal;
   });
-  for (const Kept& kept : kept_) bytes_behind_ += kept.is_behind ? kept.header.total_bytes : 0;
+  for (const KeptBlock& kept : kept_) bytes_after_gap_ += kept.is_after_gap ? kept.header.total_bytes : 0;
   return {};
 }
 
-/// How many of the blocks stand before the hole: it is where they cease to follow one another, at the batch before it.
-/// An index alone does not tell, since it runs back where batches were taken back. A history without an end goes on
-/// behind that batch, whatever else followed.
-std::size_t Filling::find_gap() const {
+/// Returns the number of kept blocks before the gap. The gap starts where continuity breaks at `gap_.before`. An index
+/// alone is not enough, because indexes repeat after a TRUNCATE. An open-ended gap starts at `gap_.before` even if the
+/// next block is contiguous.
+std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::intact || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
     if (kept_[i - 1].after == gap_.before &&
@@ -154,12 +153,12 @@ std::size_t Filling::find_gap() const {
   return !kept_.empty() && kept_.back().after == gap_.before ? kept_.size() : 0;
 }
 
-/// Batches explain themselves by the schema before them; another segment has it too.
-Result<void> Filling::add_schema(SegmentBuilder& file) {
+/// Copies the SCHEMA block from another segment if this segment lost its own.
+Result<void> GapFiller::add_schema(SegmentBuilder& file) {
   const std::uint64_t wanted = !kept_.empty()      ? kept_.front().header.schema_id
                                : !batches_.empty() ? batches_.front().batch.header->schema_id
                                                    : 0;
-  const bool has_one = std::ranges::any_of(kept_, [](const Kept& k) { return k.header.type == BlockType::schema; });
+  const bool has_one = std::ranges::any_of(kept_, [](const KeptBlock& k) { return k.header.type == BlockType::schema; });
   if (wanted == 0 || has_one) return {};
   auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
   for (const std::uint64_t id : files.segments) {
@@ -168,7 +167,7 @@ Result<void> Filling::add_schema(SegmentBuilder& file) {
     const BlockExamination block = segment.examine();
     const bool found = block.verdict == BlockVerdict::valid && block.header->type == BlockType::schema &&
                        block.header->schema_id == wanted;
-    if (!found || block.header->total_bytes + bytes_behind_ > file.room()) continue;
+    if (!found || block.header->total_bytes + bytes_after_gap_ > file.remaining_bytes()) continue;
     BlockHeader header = control_header(BlockType::schema, segment.header(), before_);
     header.schema_id = wanted;
     return file.add(header, block.payload);
@@ -176,7 +175,7 @@ Result<void> Filling::add_schema(SegmentBuilder& file) {
   return {};
 }
 
-Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
+Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
   auto source = LOCKSTEP_TRY(disk_.open(path_of(directory_, gap_.segment_id), OpenMode::read));
   AlignedBuffer block(kept.header.total_bytes);
   const auto got = disk_.read(source, kept.offset, block.span());
@@ -186,37 +185,37 @@ Result<void> Filling::add_kept(SegmentBuilder& file, const Kept& kept) {
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
   if (*got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
     return fail(ErrorCode::io,
-                fmt::format("{} reads differently each time; check its disk", path_of(directory_, gap_.segment_id)));
+                fmt::format("repeated reads of {} returned different data; check the disk", path_of(directory_, gap_.segment_id)));
   return file.add(kept.header, payload.first(kept.header.payload_bytes));
 }
 
-Result<void> Filling::write_file(SegmentBuilder& file, std::size_t& filled) {
+Result<void> GapFiller::write_file(SegmentBuilder& file, std::size_t& filled) {
   LOCKSTEP_TRY(file.start());
   LOCKSTEP_TRY(add_schema(file));
-  for (const Kept& kept : kept_)
-    if (!kept.is_behind) LOCKSTEP_TRY(add_kept(file, kept));
+  for (const KeptBlock& kept : kept_)
+    if (!kept.is_after_gap) LOCKSTEP_TRY(add_kept(file, kept));
   for (; filled < batches_.size(); ++filled) {
     const auto& [batch, term, is_committed] = batches_[filled];
-    if (block_total_bytes(batch.payload.size()) + bytes_behind_ > file.room()) break;
+    if (block_total_bytes(batch.payload.size()) + bytes_after_gap_ > file.remaining_bytes()) break;
     BlockHeader header = batch_block(*batch.header);
     header.term = term;
     header.commit_index = term == 0 || !is_committed ? 0 : batch.header->index;
     LOCKSTEP_TRY(file.add(header, batch.payload));
   }
-  for (const Kept& kept : kept_)
-    if (kept.is_behind) LOCKSTEP_TRY(add_kept(file, kept));
+  for (const KeptBlock& kept : kept_)
+    if (kept.is_after_gap) LOCKSTEP_TRY(add_kept(file, kept));
   return file.finish();
 }
 
-Result<std::size_t> Filling::run() {
+Result<std::size_t> GapFiller::run() {
   LOCKSTEP_TRY(check_batches());
-  state_ = LOCKSTEP_TRY(look_at_hard_state(disk_, directory_));
+  state_ = LOCKSTEP_TRY(load_hard_state(disk_, directory_));
   const auto header = LOCKSTEP_TRY(header_for(disk_, directory_, gap_.segment_id, state_));
   if (gap_.header == Gap::Header::restored) {
     LOCKSTEP_TRY(write_header(disk_, directory_, gap_.segment_id, header));
     return 0;
   }
-  LOCKSTEP_TRY(gather());
+  LOCKSTEP_TRY(collect_valid_blocks());
 
   const std::string temporary = path_of(directory_, gap_.segment_id) + ".tmp";
   std::size_t filled = 0;
@@ -236,32 +235,32 @@ std::string range_text(const Gap& gap) {
                    : fmt::format("batches {} to {} at least", gap.before.index + 1, gap.last_index);
 }
 
-/// What a hole's repair did, in a line.
-std::string done_text(const Gap& gap) {
+/// Returns a one-line description of a completed repair.
+std::string describe_repair(const Gap& gap) {
   const std::string name = segment_name(gap.segment_id);
   return gap.header == Gap::Header::restored
              ? fmt::format(
-                   "{}: its header is what it was again ({}); the damaged file is kept, with .bad behind its name",
+                   "{}: header restored ({}); the corrupt file is kept with the suffix .bad",
                    name, gap.cause)
              : fmt::format(
-                   "{}: written anew from its sound blocks ({}); the damaged file is kept, with .bad behind its name",
+                   "{}: rebuilt from its valid blocks ({}); the corrupt file is kept with the suffix .bad",
                    name, gap.cause);
 }
 
-/// Writing a segment anew ends it where its sound blocks end: not to be done over what only an operator gives up, nor
-/// over an end that is known to have been there.
-bool may_be_written(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
+/// Returns true if `gap` can be repaired without other data. Rebuilding seals a segment after its last valid block, so
+/// it must not hide missing batches, or drop an ambiguous tail without `accept_tail`.
+bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
   if (gap.lacks_batches()) return false;
   if (gap.header == Gap::Header::restored) return true;
   return std::ranges::none_of(gaps, [&](const Gap& other) {
     if (other.segment_id != gap.segment_id || !other.lacks_batches()) return false;
-    return other.is_doubted ? !accept_tail : !other.chain || gap.header == Gap::Header::derived;
+    return other.is_uncertain ? !accept_tail : !other.chain || gap.header == Gap::Header::derived;
   });
 }
 
-/// Which hole needs no other data, the first of them; holes.size() when none does.
-std::size_t find_derivable(std::span<const Gap> gaps, bool accept_tail) {
-  const auto found = std::ranges::find_if(gaps, [&](const Gap& gap) { return may_be_written(gaps, gap, accept_tail); });
+/// Returns the index of the first gap that can be repaired without other data, or gaps.size() if there is none.
+std::size_t find_locally_repairable(std::span<const Gap> gaps, bool accept_tail) {
+  const auto found = std::ranges::find_if(gaps, [&](const Gap& gap) { return is_locally_repairable(gaps, gap, accept_tail); });
   return static_cast<std::size_t>(found - gaps.begin());
 }
 
@@ -274,21 +273,21 @@ std::string describe(const Gap& gap) {
 
 Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                              std::span<const StoredBatch> batches) {
-  return Filling(disk, directory, gap, batches).run();
+  return GapFiller(disk, directory, gap, batches).run();
 }
 
 Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap) {
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   const auto header = header_for(disk, directory, gap.segment_id, state);
   return header ? Result<std::uint64_t>(header->segment_bytes) : std::unexpected(header.error());
 }
 
-/// The state that says so comes first, then the segments behind from the last one on: a crash at any step leaves the
-/// hole, or the journal that ends before it.
+/// Updates the hard state first, then removes the later segments, newest first. A crash at any step leaves either the
+/// gap or a journal that ends before it.
 Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state, const Gap& gap) {
   HardState next = state.value();
   LOCKSTEP_ASSERT(gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
-                  "a journal would end before what is known to be there");
+                  "truncating at a gap requires a recovering member and a gap after the newest snapshot");
   next.newest_segment_id = gap.segment_id;
   LOCKSTEP_TRY(state.store(next));
   const auto files = LOCKSTEP_TRY(list_journal(disk, directory));
@@ -309,11 +308,11 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   LOCKSTEP_TRY(require_journal(disk, directory));
   RepairReport report;
   {
-    LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+    const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
     for (std::optional<Gap> last;;) {
       auto gaps = LOCKSTEP_TRY(find_gaps(disk, directory));
-      const std::size_t derivable = find_derivable(gaps, accept_tail);
-      const Gap* next = derivable < gaps.size() ? &gaps[derivable] : nullptr;
+      const std::size_t repairable = find_locally_repairable(gaps, accept_tail);
+      const Gap* next = repairable < gaps.size() ? &gaps[repairable] : nullptr;
       const bool no_progress = next != nullptr && last && last->segment_id == next->segment_id &&
                                last->before == next->before && last->header == next->header;
       if (next == nullptr || no_progress) {
@@ -322,12 +321,12 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
       }
       LOCKSTEP_TRY(fill_gap(disk, directory, *next, {}));
       last = *next;
-      report.done.push_back(done_text(*next));
+      report.done.push_back(describe_repair(*next));
     }
   }
   if (!report.left.empty() || !accept_tail) return report;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, directory, InspectDepth::blocks));
-  // Without one there is nothing to give up, and all else is the next start's.
+  // Only an ambiguous tail needs truncating here. The next startup handles everything else.
   if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
   std::vector<Finding> findings;
   const auto recovered =
@@ -335,9 +334,9 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   for (const Finding& finding : findings)
     report.done.push_back(
         finding.tail == TailClass::ambiguous
-            ? fmt::format("{}; cut: the history ends at batch {}; the file is kept as it was with .bad behind its name",
+            ? fmt::format("{}; truncated: the journal ends at batch {}; the original file is kept with the suffix .bad",
                           describe(finding), recovered.position.index)
-            : fmt::format("{}; cut, or left out, as a start does", describe(finding)));
+            : fmt::format("{}; truncated or discarded, as on a normal startup", describe(finding)));
   return report;
 }
 

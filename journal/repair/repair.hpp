@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Repair: makes a damaged journal whole again, one segment at a time: the segment is written anew from its sound
-/// blocks and what fills its hole, made durable beside the damaged one, which is first copied to *.bad, and takes its
-/// name in one step. So a crash at any step leaves the damaged journal or the repaired one, and repairing again goes on
-/// from there. What fills a hole must match it: batch by batch the chain, and at its end the chain of what is behind.
+/// Repairs a corrupt journal one segment at a time. A replacement file is built from the segment's valid blocks and the
+/// missing batches, synced, and renamed over the original, which is first copied to *.bad. A crash leaves either the
+/// corrupt or the repaired segment, so a repair can be rerun. The supplied batches must continue the hash chain and
+/// link up with the block after the gap.
 ///
-/// The caller holds the directory's lock, and no process writes to it. One thread, blocking.
+/// The caller must hold the directory lock, and no writer may be open. Single-threaded and blocking.
 
 #include <span>
 #include <string>
@@ -18,34 +18,34 @@
 
 namespace lockstep {
 
-/// Writes the hole's segment anew with `batches` in it, which begin with the first missing one, and says how many of
-/// them it had room for: the others belong to the segments behind, whose hole find_gaps() shows then. None for a hole
-/// that lacks none. Refuses a batch that does not belong there (ErrorCode::diverged) and changes nothing then.
+/// Rewrites the gap's segment with `batches`, which start at the first missing index (empty if none is missing).
+/// Returns how many fit; find_gaps() then reports the rest as a gap in a later segment. Fails with ErrorCode::diverged,
+/// changing nothing, if a batch does not match the gap.
 [[nodiscard]] Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                                            std::span<const StoredBatch> batches);
 
-/// How large the segment is that fill_gap() would write: more than that does not go into it. An Error when nothing
-/// tells what the segment was.
+/// Returns the capacity of the segment that fill_gap() would write. Fails if its header cannot be reconstructed.
 [[nodiscard]] Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap);
 
-/// Of a cluster's member that is in limbo for all it may have acknowledged: takes away what stands behind the hole, so
-/// that the history has no end any more. What is known as durable stays, and so this journal a damaged one. A copy of
-/// each file that changes is kept. `state` is the directory's own; not for a hole that begins before the newest
-/// snapshot.
+/// Removes everything after the gap, which becomes open-ended. Changed files are kept as *.bad. The recorded durable
+/// index is unchanged, so the journal still counts as corrupt.
+///
+/// The member must be recovering, with a target that covers every batch it may have acknowledged. `state` is the hard
+/// state of `directory`. The gap must not start before the newest snapshot.
 [[nodiscard]] Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state,
                                           const Gap& gap);
 
-/// One line: "seg-…: batches 17 to 19 are missing: …".
+/// Returns one line, such as "seg-…: batches 17 to 19 are missing: …".
 [[nodiscard]] std::string describe(const Gap& gap);
 
 struct RepairReport {
-  std::vector<std::string> done;  ///< what was changed, one line each
-  std::vector<Gap> left;          ///< what only a copy of the data fills
+  std::vector<std::string> done;  ///< One line per change made.
+  std::vector<Gap> left;          ///< Gaps that need another copy of the data.
 };
 
-/// What can be done without other copies of the data: writes anew the segments that have lost only what can be derived,
-/// and, on an operator's word, cuts a tail of which it cannot be told whether it was acknowledged. Takes the locks of
-/// the directory itself. A journal that needs nothing is left as it is.
+/// Performs the repairs that need no other copy of the data: rebuilds segments that lost only metadata and, with
+/// `accept_tail`, truncates a corrupt tail that may have been acknowledged. Locks the directory itself. Leaves a valid
+/// journal unchanged.
 [[nodiscard]] Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bool accept_tail);
 
 }  // namespace lockstep

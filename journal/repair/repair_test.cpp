@@ -21,9 +21,9 @@ std::string segment_path(std::uint64_t id) {
   return directory + "/" + segment_name(id);
 }
 
-/// A journal of 60 batches whose process is gone, and a peer's copy of its batches.
-struct Corrupt {
-  Corrupt() {
+/// A stopped journal of 60 batches, plus a peer's copy of them.
+struct JournalFixture {
+  JournalFixture() {
     auto run = JournalRun::start(disk, directory, history);
     REQUIRE_MESSAGE(run, run.error().message);
     for (int i = 0; i < 60; ++i) {
@@ -31,11 +31,11 @@ struct Corrupt {
       if (i % 7 != 0) continue;
       REQUIRE((*run)->settle());
       (*run)->advance(10'000'000);
-      for (int turn = 0; turn < 5; ++turn) (*run)->poll();
+      for (int iteration = 0; iteration < 5; ++iteration) (*run)->poll();
     }
     REQUIRE((*run)->settle());
     (*run)->advance(10'000'000);
-    for (int turn = 0; turn < 5; ++turn) (*run)->poll();
+    for (int iteration = 0; iteration < 5; ++iteration) (*run)->poll();
     auto reader = JournalReader::open(disk, directory);
     REQUIRE(reader);
     while (const auto batch = reader->next().value())
@@ -50,7 +50,7 @@ struct Corrupt {
       batches.push_back({{&history[index - 1], payloads[index - 1]}});
     return batches;
   }
-  /// Offset and header of a segment's n-th block of a type.
+  /// Returns the offset and header of the segment's nth block of the given type.
   [[nodiscard]] std::pair<std::uint64_t, BlockHeader> block(std::uint64_t id, BlockType type, int nth = 0) {
     const auto bytes = disk.bytes(segment_path(id));
     for (std::uint64_t at = sizeof(SegmentHeader); at < bytes.size();) {
@@ -67,7 +67,7 @@ struct Corrupt {
     const std::byte was = disk.bytes(segment_path(id))[offset];
     disk.overwrite(segment_path(id), offset, std::vector(1, was ^ std::byte{0x10}));
   }
-  /// Fills holes until there are none; the batches it took.
+  /// Fills all gaps. Returns the number of batches used.
   std::size_t fill_all() {
     std::size_t taken = 0;
     for (int round = 0; round < 20; ++round) {
@@ -82,7 +82,7 @@ struct Corrupt {
     REQUIRE(false);
     return 0;
   }
-  void check_whole() {
+  void check_repaired() {
     const auto recovered = start_as_member();
     REQUIRE_MESSAGE(recovered, recovered.error().message);
     CHECK(recovered->gaps.empty());
@@ -99,8 +99,8 @@ struct Corrupt {
 };
 
 TEST_CASE(
-    "a member with a damaged batch starts repairing, names what it lacks, and is whole again with a peer's bytes") {
-  Corrupt journal;
+    "a member reports a corrupt batch as a gap and repairs it with a peer's copy") {
+  JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
@@ -115,14 +115,14 @@ TEST_CASE(
     CHECK(std::ranges::equal(before, journal.disk.bytes(segment_path(2))));
   }
   CHECK(journal.fill_all() == 1);
-  CHECK(look_at_hard_state(journal.disk, directory)->recovery_state == RecoveryState::repairing);
-  journal.check_whole();
-  CHECK(look_at_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
+  CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::repairing);
+  journal.check_repaired();
+  CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
   CHECK(std::ranges::equal(before, journal.disk.bytes(segment_path(2) + ".bad")));
 }
 
-TEST_CASE("a sector that cannot be read is mended like a damaged one, and what can be read of its segment is kept") {
-  Corrupt journal;
+TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readable sectors") {
+  JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   journal.disk.make_unreadable(segment_path(2), offset + 700);
@@ -131,40 +131,40 @@ TEST_CASE("a sector that cannot be read is mended like a damaged one, and what c
   REQUIRE(gaps->size() == 1);
   const auto filled = fill_gap(journal.disk, directory, gaps->front(), journal.peer(header.index, header.index));
   REQUIRE_MESSAGE(filled, filled.error().message);
-  journal.disk.faults().mend();  // the new file lies elsewhere
-  journal.check_whole();
+  journal.disk.faults().clear_unreadable();  // The new file occupies other sectors.
+  journal.check_repaired();
   const std::span kept = journal.disk.bytes(segment_path(2) + ".bad");
   REQUIRE(kept.size() == before.size());
-  const std::size_t behind = offset + disk_block_bytes;
+  const std::size_t sector_end = offset + disk_block_bytes;
   CHECK(std::ranges::equal(kept.first(offset), std::span(before).first(offset)));
-  CHECK(std::ranges::equal(kept.subspan(behind), std::span(before).subspan(behind)));
+  CHECK(std::ranges::equal(kept.subspan(sector_end), std::span(before).subspan(sector_end)));
 }
 
-TEST_CASE("a writer is not opened on a journal with holes") {
-  Corrupt journal;
+TEST_CASE("a writer cannot open a journal with gaps") {
+  JournalFixture journal;
   journal.flip(1, journal.block(1, BlockType::batch, 2).first + 700);
   auto repairing = journal.start_as_member();
   REQUIRE(repairing);
   const auto writer = JournalWriter::open(journal.disk, std::move(*repairing), small_journal, {});
   REQUIRE_FALSE(writer);
-  CHECK(writer.error().message.find("fill its holes first") != std::string::npos);
+  CHECK(writer.error().message.find("repair the journal first") != std::string::npos);
 }
 
-TEST_CASE("several holes, a lost header and a lost segment are filled one after the other") {
-  Corrupt journal;
+TEST_CASE("multiple gaps are repaired one at a time") {
+  JournalFixture journal;
   const auto ids = list_journal(journal.disk, directory)->segments;
   REQUIRE(ids.size() >= 5);
   journal.flip(1, journal.block(1, BlockType::batch, 1).first + 300);
   journal.flip(1, journal.block(1, BlockType::batch, 4).first + 300);
-  std::size_t least = 5;
-  SUBCASE("a header, whose blocks are all there") {
+  std::size_t min_batches = 5;
+  SUBCASE("corrupt segment header with intact blocks") {
     journal.flip(2, 100);
-    least = 2;
+    min_batches = 2;
   }
-  SUBCASE("a file") {
+  SUBCASE("missing segment file") {
     REQUIRE(journal.disk.remove(segment_path(2)));
   }
-  SUBCASE("a run of blocks over the end of a segment") {
+  SUBCASE("corruption across a segment boundary") {
     const std::uint64_t from = journal.block(2, BlockType::batch, 3).first;
     const std::uint64_t bytes = journal.disk.bytes(segment_path(2)).size() - from;
     journal.disk.overwrite(segment_path(2), from, std::vector<std::byte>(bytes));
@@ -172,12 +172,12 @@ TEST_CASE("several holes, a lost header and a lost segment are filled one after 
     journal.disk.overwrite(segment_path(3), sizeof(SegmentHeader),
                            std::vector<std::byte>(to - sizeof(SegmentHeader), std::byte{0x33}));
   }
-  CHECK(journal.fill_all() >= least);
-  journal.check_whole();
+  CHECK(journal.fill_all() >= min_batches);
+  journal.check_repaired();
 }
 
-TEST_CASE("a hole takes only the batches that belong there, and nothing is changed by others") {
-  Corrupt journal;
+TEST_CASE("fill_gap rejects mismatched batches and leaves the segment unchanged") {
+  JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
   const auto gaps = find_gaps(journal.disk, directory);
@@ -205,7 +205,7 @@ TEST_CASE("a hole takes only the batches that belong there, and nothing is chang
   CHECK(journal.fill_all() == 1);
 }
 
-/// In limbo, as a member is before it gives anything up.
+/// Marks the member as recovering, as end_before_gap() requires.
 void begin_recovering(MemoryDisk& disk, std::uint64_t recovery_target_index) {
   auto state = HardStateFile::open(disk, directory);
   REQUIRE(state);
@@ -215,13 +215,13 @@ void begin_recovering(MemoryDisk& disk, std::uint64_t recovery_target_index) {
   REQUIRE(state->store(next));
 }
 
-TEST_CASE("what stands behind a hole is taken away, whatever step power is cut at, and the rest can be had anew") {
+TEST_CASE("the journal stays repairable after a power cut at any step of end_before_gap") {
   int ended = 0;
   int still_there = 0;
   for (std::uint64_t step = 1; ended == 0; ++step) {
     REQUIRE(step < 200);
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
-      Corrupt journal;
+      JournalFixture journal;
       journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
       const Gap gap = find_gaps(journal.disk, directory)->front();
       begin_recovering(journal.disk, 60);
@@ -247,8 +247,8 @@ TEST_CASE("what stands behind a hole is taken away, whatever step power is cut a
   CHECK(still_there > 5);
 }
 
-TEST_CASE("T66: a power cut at any step of a repair leaves the damage or the repaired segment, and repairing goes on") {
-  Corrupt journal;
+TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
+  JournalFixture journal;
   journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
   const auto gaps = find_gaps(journal.disk, directory);
   REQUIRE(gaps);
@@ -258,7 +258,7 @@ TEST_CASE("T66: a power cut at any step of a repair leaves the damage or the rep
   for (std::uint64_t step = 1; repaired == 0 || still_corrupt < 5; ++step) {
     REQUIRE(step < 100);
     for (std::uint64_t seed = 1; seed <= 6; ++seed) {
-      Corrupt attempt;
+      JournalFixture attempt;
       attempt.flip(2, attempt.block(2, BlockType::batch, 3).first + 700);
       attempt.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool done =
@@ -275,13 +275,13 @@ TEST_CASE("T66: a power cut at any step of a repair leaves the damage or the rep
         CHECK(left->front().before == gap.before);
       }
       attempt.fill_all();
-      attempt.check_whole();
+      attempt.check_repaired();
     }
   }
 }
 
-TEST_CASE("what can be derived is written anew without a peer, once") {
-  Corrupt journal;
+TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair is idempotent") {
+  JournalFixture journal;
   SUBCASE("a SEAL") {
     journal.flip(1, journal.block(1, BlockType::seal).first + 300);
   }
@@ -298,11 +298,11 @@ TEST_CASE("what can be derived is written anew without a peer, once") {
   const auto again = repair_journal(journal.disk, directory, false);
   REQUIRE(again);
   CHECK(again->done.empty());
-  journal.check_whole();
+  journal.check_repaired();
 }
 
-TEST_CASE("a stand-alone repair leaves lost batches alone and says which they are") {
-  Corrupt journal;
+TEST_CASE("a standalone repair reports missing batches and changes nothing") {
+  JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
   const auto report = repair_journal(journal.disk, directory, true);
@@ -313,9 +313,9 @@ TEST_CASE("a stand-alone repair leaves lost batches alone and says which they ar
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
 }
 
-/// A journal whose last batch is damaged, and nothing shows whether it was acknowledged.
-struct Ambiguous {
-  Ambiguous() {
+/// A journal whose last batch is corrupt and may or may not have been acknowledged.
+struct AmbiguousTailFixture {
+  AmbiguousTailFixture() {
     auto run = JournalRun::start(disk, directory, history);
     REQUIRE_MESSAGE(run, run.error().message);
     for (int i = 0; i < 6; ++i) REQUIRE((*run)->append((*run)->maker().make({100})));
@@ -328,9 +328,9 @@ struct Ambiguous {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("T44: a member cuts an ambiguous tail, and stays in limbo over starts until the leader's proof") {
-  Ambiguous journal;
-  for (int life = 0; life < 3; ++life) {
+TEST_CASE("T44: a member truncates an ambiguous tail and stays recovering across restarts until end_recovering") {
+  AmbiguousTailFixture journal;
+  for (int run_number = 0; run_number < 3; ++run_number) {
     const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
     REQUIRE_MESSAGE(recovered, recovered.error().message);
     CHECK(recovered->position.index == 5);
@@ -345,11 +345,11 @@ TEST_CASE("T44: a member cuts an ambiguous tail, and stays in limbo over starts 
   (*writer)->end_recovering();
   for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
   CHECK((*writer)->hard_state().recovery_state == RecoveryState::normal);
-  CHECK(look_at_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
+  CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
-TEST_CASE("a member in limbo starts from a history that replaced a batch which lost an election, and was durable") {
-  Corrupt journal;
+TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted batch was replaced") {
+  JournalFixture journal;
   const auto store = [&](RecoveryState recovery_state) {
     auto state = HardStateFile::open(journal.disk, directory);
     REQUIRE(state);
@@ -366,17 +366,17 @@ TEST_CASE("a member in limbo starts from a history that replaced a batch which l
   auto recovered = journal.start_as_member();
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   CHECK(recovered->position.index == 60);
-  // Once it has left limbo, what is durable is compared again.
+  // After end_recovering(), startup verifies the durable chain hash again.
   auto writer = JournalWriter::open(journal.disk, std::move(*recovered), small_journal, {});
   REQUIRE(writer);
   (*writer)->end_recovering();
   for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
   writer->reset();
-  journal.check_whole();
-  CHECK(look_at_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
+  journal.check_repaired();
+  CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
-TEST_CASE("an end that may have been acknowledged is not cut by the repair of what is before it") {
+TEST_CASE("a member with an ambiguous tail stays recovering after an earlier gap is filled") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -390,12 +390,12 @@ TEST_CASE("an end that may have been acknowledged is not cut by the repair of wh
   const auto read = reader->next().value();
   const std::vector<std::byte> payload(read->payload.begin(), read->payload.end());
   const StoredBatch third{{&history[2], payload}};
-  const auto corruption = [&](std::uint64_t batch) {
+  const auto corrupt_batch = [&](std::uint64_t batch) {
     disk.overwrite(segment_path(1), sizeof(SegmentHeader) + (batch - 1) * disk_block_bytes + 300,
                    std::vector(1, std::byte{0xee}));
   };
-  corruption(3);
-  corruption(12);
+  corrupt_batch(3);
+  corrupt_batch(12);
   {
     const auto corrupt = recover(disk, {.directory = directory, .cluster = true});
     REQUIRE_MESSAGE(corrupt, corrupt.error().message);
@@ -405,7 +405,7 @@ TEST_CASE("an end that may have been acknowledged is not cut by the repair of wh
     CHECK_FALSE(corrupt->gaps[1].chain);
     REQUIRE(fill_gap(disk, directory, corrupt->gaps[0], {&third, 1}));
   }
-  // Whatever becomes of the member now: it knows that it may have had more.
+  // The hard state must still record that the member may have lost batch 12.
   const auto again = recover(disk, {.directory = directory, .cluster = true});
   REQUIRE_MESSAGE(again, again.error().message);
   CHECK(again->position.index == 11);
@@ -413,11 +413,11 @@ TEST_CASE("an end that may have been acknowledged is not cut by the repair of wh
   CHECK(again->hard_state.value().recovery_target_index >= 12);
 }
 
-TEST_CASE("a power cut at any step of entering limbo never leaves a cut log without it") {
+TEST_CASE("a power cut never leaves an ambiguous tail truncated without the recovering state") {
   int cut_logs = 0;
   for (std::uint64_t step = 1; step < 40; ++step) {
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
-      Ambiguous journal;
+      AmbiguousTailFixture journal;
       journal.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool started = recover(journal.disk, {.directory = directory, .cluster = true}).has_value();
       MemoryDisk after = journal.disk.after_power_cut(seed);
@@ -432,14 +432,14 @@ TEST_CASE("a power cut at any step of entering limbo never leaves a cut log with
   CHECK(cut_logs > 0);
 }
 
-TEST_CASE("an operator's word for a cut changes nothing where there is nothing to give up") {
+TEST_CASE("accept_tail changes nothing if the tail is not ambiguous") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   bool closed = false;
-  SUBCASE("of a journal that was closed") {
+  SUBCASE("after a clean shutdown") {
     closed = true;
   }
-  SUBCASE("of one that was killed") {}
+  SUBCASE("after the process was killed") {}
   {
     auto run = JournalRun::start(disk, directory, history, 1);
     REQUIRE(run);
@@ -455,8 +455,8 @@ TEST_CASE("an operator's word for a cut changes nothing where there is nothing t
   CHECK(left.has_files_of(before));
 }
 
-TEST_CASE("a stand-alone node is refused an ambiguous tail until an operator accepts the cut") {
-  Ambiguous journal;
+TEST_CASE("a standalone node with an ambiguous tail starts only after a repair with accept_tail") {
+  AmbiguousTailFixture journal;
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
   const auto asked = repair_journal(journal.disk, directory, false);
   REQUIRE(asked);
@@ -465,7 +465,7 @@ TEST_CASE("a stand-alone node is refused an ambiguous tail until an operator acc
   const auto report = repair_journal(journal.disk, directory, true);
   REQUIRE_MESSAGE(report, report.error().message);
   REQUIRE(report->done.size() == 1);
-  CHECK(report->done[0].find("the history ends at batch 5") != std::string::npos);
+  CHECK(report->done[0].find("the journal ends at batch 5") != std::string::npos);
   CHECK(repair_journal(journal.disk, directory, true)->done.empty());
   CHECK_FALSE(journal.disk.bytes(segment_path(1) + ".bad").empty());
   CHECK(recover(journal.disk, {.directory = directory})->position.index == 5);

@@ -6,7 +6,7 @@
 namespace lockstep {
 
 Result<void> SegmentBuilder::start() {
-  static_cast<void>(disk_.remove(path_));  // left by an attempt that did not get further
+  static_cast<void>(disk_.remove(path_));  // An interrupted attempt may have left this file.
   file_ = LOCKSTEP_TRY(disk_.open(path_, OpenMode::create_direct));
   AlignedBuffer sector(sizeof header_);
   std::memcpy(sector.data(), &header_, sizeof header_);

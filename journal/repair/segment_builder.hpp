@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SegmentBuilder: writes a whole segment's file, block by block and SEAL included, from what others hold: for repair
-/// and for slices, where nothing is in flight and each block may state that all before it is durable. The file is no
-/// longer than its blocks, and has its name only by its user's doing. One thread, blocking.
+/// SegmentBuilder writes a complete, sealed segment file for a repair or a slice. The caller publishes the file only
+/// after finish(), so each block can mark all earlier blocks as durable. The file is not padded to the segment size.
+/// Single-threaded and blocking.
 
 #include <span>
 #include <string>
@@ -28,10 +28,10 @@ class SegmentBuilder {
   SegmentBuilder& operator=(const SegmentBuilder&) = delete;
 
   Result<void> start();
-  /// `header` has the block's meaning; where it lies is filled in here.
+  /// Appends a block, filling in the location and checksum fields of `header`.
   Result<void> add(BlockHeader header, std::span<const std::byte> payload);
   Result<void> finish();
-  [[nodiscard]] std::uint64_t room() const { return header_.segment_bytes - offset_ - seal_block_bytes; }
+  [[nodiscard]] std::uint64_t remaining_bytes() const { return header_.segment_bytes - offset_ - seal_block_bytes; }
   [[nodiscard]] const JournalPosition& position() const { return position_; }
 
  private:

@@ -19,17 +19,17 @@ bool holds(const BatchHeader& batch, std::uint64_t seq) {
   return batch.first_seq <= seq && seq < batch.first_seq + batch.record_count;
 }
 
-/// What a skip needs to know of the journal it is added to.
-struct Surroundings {
-  std::uint64_t batch = 0;  ///< that holds the sequence number; 0 when none does
+/// Journal facts needed to validate and append a skip record.
+struct SkipContext {
+  std::uint64_t batch = 0;  ///< Batch that contains the sequence number, or 0.
   std::uint64_t snapshot_index = 0;
-  bool skipped = false;  ///< already
+  bool skipped = false;  ///< The message already has a skip record.
   std::vector<std::byte> schema;
 };
 
-Result<Surroundings> look_around(Disk& disk, const std::string& directory, std::uint64_t seq) {
+Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, std::uint64_t seq) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  Surroundings found;
+  SkipContext found;
   std::uint64_t schema_id = 0;
   found.snapshot_index = reader.hard_state().snapshot_index;
   for (;;) {
@@ -47,47 +47,43 @@ Result<Surroundings> look_around(Disk& disk, const std::string& directory, std::
   return found;
 }
 
-Result<void> check_legal(Disk& disk, const std::string& directory, std::uint64_t seq,
-                         std::optional<std::uint64_t> deadly, const Surroundings& found) {
+Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint64_t seq,
+                         std::optional<std::uint64_t> poison_seq, const SkipContext& found) {
   if (found.batch == 0)
-    return fail(ErrorCode::usage, fmt::format("{}: the journal holds no seq {}; `lockstep journal info` says which it "
-                                              "holds",
+    return fail(ErrorCode::usage, fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
                                               directory, seq));
-  if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is skipped already", directory, seq));
-  // The snapshot too: a power cut may take the end of the hash log, never a snapshot that the hard state names.
+  if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is already skipped", directory, seq));
+  // Check the snapshot as well as the hash log, because a power cut can lose the hash log's tail.
   if (found.batch <= found.snapshot_index)
-    return fail(ErrorCode::usage, fmt::format("{}: seq {} was executed: it is in the snapshot of batch {}", directory,
+    return fail(ErrorCode::usage, fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}", directory,
                                               seq, found.snapshot_index));
   const auto has_roots = LOCKSTEP_TRY(has_hash_log(disk, directory));
   if (!has_roots)
-    return fail(ErrorCode::incomplete, fmt::format("{} has no {}, so it cannot be told whether seq {} was executed; "
-                                                   "start the node once, which makes it anew",
+    return fail(ErrorCode::incomplete, fmt::format("{} has no {}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
                                                    directory, hash_log_name, seq));
   const auto roots = LOCKSTEP_TRY(read_hash_log(disk, directory));
   if (roots.torn_bytes != 0)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}, so it cannot be told whether seq {} was executed; start the node "
-                            "once, which derives it again",
+                fmt::format("{}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
                             describe_torn(roots, directory), seq));
   if (!roots.entries.empty() && roots.entries.back().last_seq >= seq)
     return fail(ErrorCode::usage,
-                fmt::format("{}: seq {} was executed: a state root is recorded at seq {}. Passing over it now would "
-                            "make another history of it",
+                fmt::format("{}: seq {} was executed and cannot be skipped: a state root is recorded at seq {}",
                             directory, seq, roots.entries.back().last_seq));
-  if (deadly != seq)
+  if (poison_seq != seq)
     return fail(ErrorCode::usage,
-                fmt::format("{}: nothing shows that the program dies of seq {}; {}", directory, seq,
-                            deadly ? fmt::format("it died twice of seq {}, which can be passed over", *deadly)
-                                   : "only a message that it died of twice, and halts before, can be passed over"));
+                fmt::format("{}: no repeated crash is recorded for seq {}; {}", directory, seq,
+                            poison_seq ? fmt::format("the node crashed twice on seq {}, which can be skipped", *poison_seq)
+                                   : "a message can be skipped only after it has crashed the node twice"));
   return {};
 }
 
 }  // namespace
 
-Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory, bool look) {
+Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
   std::vector<std::uint64_t> skips;
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  if (!look && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
+  if (!force_scan && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
@@ -102,22 +98,21 @@ Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& dir
 }
 
 Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std::uint64_t seq,
-                                  std::optional<std::uint64_t> deadly, std::int64_t now_ns,
+                                  std::optional<std::uint64_t> poison_seq, std::int64_t now_ns,
                                   const JournalOptions& options, std::vector<Finding>* findings) {
-  Surroundings found;
-  const auto look = [&](bool) -> Result<void> {
-    const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  SkipContext found;
+  const auto validate = [&](bool) -> Result<void> {
+    const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
     if (state.replica_id != 0)
       return fail(ErrorCode::usage,
-                  fmt::format("{}: of member {} of a cluster, whose history all members decide together: nothing is "
-                              "added to the journal of one; serve all with a mended program",
+                  fmt::format("{} belongs to member {} of a cluster; only a standalone node can skip messages; deploy a fixed program to all members",
                               directory, state.replica_id));
-    found = LOCKSTEP_TRY(look_around(disk, directory, seq));
-    return check_legal(disk, directory, seq, deadly, found);
+    found = LOCKSTEP_TRY(read_skip_context(disk, directory, seq));
+    return check_skippable(disk, directory, seq, poison_seq, found);
   };
-  auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .consent = look}, findings));
+  auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
 
-  // The flag first: one without a skip costs a look, a skip without the flag would be overlooked.
+  // Store the flag first. A flag without a skip only costs a scan, but a skip without the flag would be missed.
   HardState flagged = recovered.hard_state.value();
   flagged.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(recovered.hard_state.store(flagged));

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Skips: an operator's order to pass over a message that crashes the program. It is a record of the history
-/// (RecordKind::skip, its key the sequence number to pass over), behind the message it speaks of; so whoever executes
-/// the history looks for skips before anything else, and all pass over the same. A flag in the hard state says that
-/// there are any, so that a journal without skips is not read twice.
+/// A skip record (RecordKind::skip) lets an operator exclude a message that crashes the program. Its key is the
+/// sequence number of that message. The record comes after the message, so every replay must collect the skips first. A
+/// hard state flag avoids this extra scan for journals without skips.
 ///
-/// Pure functions over a disk; blocking.
+/// All functions are stateless and blocking.
 
 #include <cstdint>
 #include <optional>
@@ -20,20 +19,20 @@
 
 namespace lockstep {
 
-/// The sequence numbers to pass over, ascending. The hard state's flag is right behind a start, which sets it when it
-/// meets a skip; before one, say by `look` that there are some, or may be: a hard state restored from a backup may be
-/// older than they.
+/// Returns the skipped sequence numbers in ascending order. `force_scan` ignores the hard state flag. Use it if
+/// recover() has not run, because a hard state restored from a backup may predate the skips.
 [[nodiscard]] Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory,
-                                                            bool look = false);
+                                                            bool force_scan = false);
 
-/// Adds a skip of `seq`, stamped `now_ns` (or the last stamp, if that is later), to a journal that no process uses;
-/// durable when it returns, with the sequence number of the skip itself. `deadly` is the one that a node halts before
-/// (runtime/executor/crash_markers.hpp), and no other may be passed over: whatever else is in the journal was executed,
-/// perhaps answered, or will be, and without it there would be another history. Refuses, too, one that the journal does
-/// not hold, and one that a recorded root or a snapshot shows to have been executed. A refusal changes nothing; else
-/// what a start would cut or make good is, and is told in `findings`.
+/// Durably appends a skip record for `seq` to a stopped node's journal and returns the record's own sequence number.
+/// Its timestamp is the later of `now_ns` and the last timestamp.
+///
+/// `seq` must equal `poison_seq`, the message before which the node halts (runtime/executor/crash_markers.hpp).
+/// Skipping any other message could change results that clients have seen. Also rejects a `seq` that is not in the
+/// journal, or that a state root or snapshot covers. A rejection changes nothing. Otherwise normal recovery runs first
+/// and reports to `findings`.
 [[nodiscard]] Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std::uint64_t seq,
-                                                std::optional<std::uint64_t> deadly, std::int64_t now_ns,
+                                                std::optional<std::uint64_t> poison_seq, std::int64_t now_ns,
                                                 const JournalOptions& options = {},
                                                 std::vector<Finding>* findings = nullptr);
 

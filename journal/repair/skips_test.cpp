@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// A journal of batches of two records each: seqs 1 to 20.
+/// Writes ten batches of two records each (seqs 1 to 20).
 std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   std::vector<BatchHeader> history;
   auto run = JournalRun::start(disk, "/j", history, 3);
@@ -22,14 +22,14 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   REQUIRE((*run)->settle());
   REQUIRE((*run)->writer().close());
   run->reset();
-  const HardState identity = look_at_hard_state(disk, "/j").value();
+  const HardState identity = load_hard_state(disk, "/j").value();
   REQUIRE(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, history.size()));
   return history;
 }
 
 }  // namespace
 
-TEST_CASE("a skip is a record behind all others, and is found again") {
+TEST_CASE("skip records are appended to the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   CHECK(read_skips(disk, "/j").value().empty());
@@ -37,7 +37,7 @@ TEST_CASE("a skip is a record behind all others, and is found again") {
   REQUIRE_MESSAGE(seq, seq.error().message);
   CHECK(*seq == 21);
   CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() ==
-        22);  // an earlier clock: stamped time does not run back
+        22);  // Timestamps must not go backwards.
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{4, 17});
 
   auto reader = JournalReader::open(disk, "/j", 12);
@@ -49,7 +49,7 @@ TEST_CASE("a skip is a record behind all others, and is found again") {
   CHECK((*last)->header->last_time_ns == history.back().last_time_ns + 5);
 }
 
-TEST_CASE("nothing is added to the journal of one member of a cluster") {
+TEST_CASE("a skip is rejected on a cluster member's journal") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
@@ -60,7 +60,7 @@ TEST_CASE("nothing is added to the journal of one member of a cluster") {
   CHECK(disk.has_files_of(before));
 }
 
-TEST_CASE("a hard state from before the first skip is named, and the next start mends it") {
+TEST_CASE("inspection reports a missing skip flag, and recovery sets it") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   const auto bytes = disk.bytes("/j/hardstate");
@@ -82,38 +82,38 @@ TEST_CASE("a hard state from before the first skip is named, and the next start 
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
 }
 
-TEST_CASE("what the journal does not hold, or holds a skip of, cannot be skipped") {
+TEST_CASE("a missing or already skipped message cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t seq : {0U, 21U, 1000U}) {
     const auto rejected = append_skip(disk, "/j", seq, seq, 0, small_journal);
     REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().message.find("holds no seq") != std::string::npos);
+    CHECK(rejected.error().message.find("does not contain seq") != std::string::npos);
   }
   CHECK(disk.has_files_of(before));
   REQUIRE(append_skip(disk, "/j", 9, 9, 0, small_journal));
-  CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal).error().message.find("skipped already") != std::string::npos);
+  CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal).error().message.find("already skipped") != std::string::npos);
   CHECK_FALSE(append_skip(disk, "/nowhere", 9, 9, 0, small_journal));
 }
 
-TEST_CASE("what the program does not die of cannot be skipped") {
+TEST_CASE("a message that did not crash the node cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  const auto nothing_deadly = append_skip(disk, "/j", 9, std::nullopt, 0, small_journal);
-  REQUIRE_FALSE(nothing_deadly);
-  CHECK(nothing_deadly.error().code == ErrorCode::usage);
+  const auto without_crash = append_skip(disk, "/j", 9, std::nullopt, 0, small_journal);
+  REQUIRE_FALSE(without_crash);
+  CHECK(without_crash.error().code == ErrorCode::usage);
   const auto another = append_skip(disk, "/j", 9, 11, 0, small_journal);
   REQUIRE_FALSE(another);
-  CHECK(another.error().message.find("it died twice of seq 11") != std::string::npos);
+  CHECK(another.error().message.find("the node crashed twice on seq 11") != std::string::npos);
   CHECK(read_skips(disk, "/j")->empty());
 }
 
-TEST_CASE("what was executed past cannot be skipped") {
+TEST_CASE("an executed message cannot be skipped") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   {
-    const auto identity = look_at_hard_state(disk, "/j").value();
+    const auto identity = load_hard_state(disk, "/j").value();
     auto log = HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10);
     REQUIRE(log);
     HashEntry entry;
@@ -125,7 +125,7 @@ TEST_CASE("what was executed past cannot be skipped") {
   CHECK(append_skip(disk, "/j", 13, 13, 0, small_journal));
 }
 
-TEST_CASE("where there is no hash log nothing can be skipped, until a start has made one") {
+TEST_CASE("a skip is rejected if the hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
@@ -135,7 +135,7 @@ TEST_CASE("where there is no hash log nothing can be skipped, until a start has 
   CHECK(rejected.error().message.find("start the node once") != std::string::npos);
 }
 
-TEST_CASE("what a damaged hash log does not tell cannot be skipped, until a start has cut it") {
+TEST_CASE("a skip is rejected until a torn hash log has been truncated") {
   MemoryDisk disk;
   write_ten_batches(disk);
   const std::vector<std::byte> corruption(sizeof(HashEntry), std::byte{0x33});
@@ -146,12 +146,12 @@ TEST_CASE("what a damaged hash log does not tell cannot be skipped, until a star
   const auto rejected = append_skip(disk, "/j", 9, 9, 0, small_journal);
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::incomplete);
-  const auto identity = look_at_hard_state(disk, "/j").value();
+  const auto identity = load_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
   CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal));
 }
 
-TEST_CASE("what is in a snapshot cannot be skipped, whatever became of the hash log") {
+TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty hash log") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   {
@@ -168,7 +168,7 @@ TEST_CASE("what is in a snapshot cannot be skipped, whatever became of the hash 
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 
-TEST_CASE("a power cut at any step of a skip leaves it there or not, and never one that is overlooked") {
+TEST_CASE("read_skips finds any skip record that survives a power cut during append_skip") {
   for (std::uint64_t step = 1;; ++step) {
     MemoryDisk disk(step);
     const auto history = write_ten_batches(disk);

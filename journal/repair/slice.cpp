@@ -18,19 +18,19 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t slice_segment_bytes = 64 << 20;
-/// Whose replica it is. A cluster's member has terms and a vote, which a slice has not: it must not pass for one.
-constexpr std::uint64_t nobody = 0;
+/// A slice has no terms or vote, so it must not carry a cluster member's id.
+constexpr std::uint64_t standalone_replica_id = 0;
 
-class Cut {
+class SliceWriter {
  public:
-  Cut(Disk& disk, const SliceRequest& request) : disk_(disk), request_(request) {}
+  SliceWriter(Disk& disk, const SliceRequest& request) : disk_(disk), request_(request) {}
   Result<Slice> run();
 
  private:
   Result<void> make_directory();
   Result<void> fill_directory();
   Result<void> choose_start();
-  Result<void> take_snapshot();
+  Result<void> select_snapshot();
   Result<void> write_batches();
   Result<void> begin_segment(std::uint64_t schema_id);
   Result<void> end_segment();
@@ -44,23 +44,23 @@ class Cut {
   std::optional<SnapshotHeader> snapshot_;
   Digest snapshot_digest_;
   std::uint64_t oldest_segment_id_ = 1;
-  SegmentHeader header_;         ///< of the last segment begun
-  std::uint64_t schema_id_ = 0;  ///< of its batches
+  SegmentHeader header_;         ///< Header of the current segment.
+  std::uint64_t schema_id_ = 0;  ///< Schema of the current segment.
   std::unique_ptr<SegmentBuilder> segment_;
   JournalPosition position_;
-  bool has_skips_ = false;  ///< a hard state restored from before the first skip does not know of it
+  bool has_skips_ = false;  ///< Tracked here because the source's hard state flag may be stale.
   Slice slice_;
 };
 
-Result<void> Cut::make_directory() {
+Result<void> SliceWriter::make_directory() {
   LOCKSTEP_TRY(make_data_directory(disk_, request_.to));
   const auto names = LOCKSTEP_TRY(disk_.list(request_.to));
-  if (!names.empty()) return fail(ErrorCode::usage, fmt::format("{} is not empty; name a new directory", request_.to));
+  if (!names.empty()) return fail(ErrorCode::usage, fmt::format("{} is not empty; specify a new directory", request_.to));
   return {};
 }
 
-/// The newest sound snapshot that was taken before the first batch wanted.
-Result<void> Cut::take_snapshot() {
+/// Selects the newest valid snapshot before the first requested sequence number.
+Result<void> SliceWriter::select_snapshot() {
   const auto found = LOCKSTEP_TRY(list_snapshots(disk_, request_.from));
   for (const std::uint64_t index : found) {
     const std::string path = request_.from + "/" + snapshot_name(index);
@@ -76,29 +76,27 @@ Result<void> Cut::take_snapshot() {
   return {};
 }
 
-Result<void> Cut::choose_start() {
-  if (request_.with_snapshot) LOCKSTEP_TRY(take_snapshot());
+Result<void> SliceWriter::choose_start() {
+  if (request_.with_snapshot) LOCKSTEP_TRY(select_snapshot());
   if (!snapshot_) {
     auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0));
     reader_.emplace(std::move(reader));
   }
-  const bool from_the_first = reader_->hard_state().oldest_segment_id == 1;
-  if (snapshot_ || (from_the_first && request_.first_seq <= 1)) return {};
+  const bool unpruned = reader_->hard_state().oldest_segment_id == 1;
+  if (snapshot_ || (unpruned && request_.first_seq <= 1)) return {};
   if (!request_.with_snapshot)
-    return fail(ErrorCode::usage, fmt::format("a slice from seq {} on needs the state before it: add --with-snapshot, "
-                                              "or cut from seq 1",
+    return fail(ErrorCode::usage, fmt::format("a slice starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
                                               request_.first_seq));
-  if (from_the_first) return {};
-  return fail(ErrorCode::incomplete, fmt::format("{} has no sound snapshot before seq {}, and what is before it was "
-                                                 "pruned",
+  if (unpruned) return {};
+  return fail(ErrorCode::incomplete, fmt::format("{} has no valid snapshot before seq {}, and the start of the journal was pruned",
                                                  request_.from, request_.first_seq));
 }
 
-Result<void> Cut::begin_segment(std::uint64_t schema_id) {
+Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
   schema_id_ = schema_id;
   const HardState& state = reader_->hard_state();
   header_.cluster_id = state.cluster_id;
-  header_.replica_id = nobody;
+  header_.replica_id = standalone_replica_id;
   header_.segment_id = oldest_segment_id_ + slice_.segments++;
   header_.prev_nonce = header_.nonce;
   header_.nonce = xxh3_64(object_bytes(position_.chain), header_.segment_id);
@@ -119,14 +117,14 @@ Result<void> Cut::begin_segment(std::uint64_t schema_id) {
   return segment_->add(block, schema);
 }
 
-Result<void> Cut::end_segment() {
+Result<void> SliceWriter::end_segment() {
   if (segment_ == nullptr) return {};
   auto finished = segment_->finish();
   segment_.reset();
   return finished;
 }
 
-Result<void> Cut::count_skip(const BatchView& batch) {
+Result<void> SliceWriter::count_skip(const BatchView& batch) {
   RecordCursor records(batch.payload);
   while (const auto record = records.next())
     if (record->header->kind == RecordKind::skip && record->header->key > slice_.before.seq &&
@@ -135,7 +133,7 @@ Result<void> Cut::count_skip(const BatchView& batch) {
   return {};
 }
 
-Result<void> Cut::write_batches() {
+Result<void> SliceWriter::write_batches() {
   position_ = reader_->position();
   slice_.before = position_;
   has_skips_ = (reader_->hard_state().flags & hard_state_has_skips) != 0;
@@ -150,7 +148,7 @@ Result<void> Cut::write_batches() {
       LOCKSTEP_TRY(count_skip(*batch));
       continue;
     }
-    const bool full = segment_ != nullptr && segment_->room() < block_total_bytes(header.payload_bytes);
+    const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);
     if (full || header.schema_id != schema_id_) LOCKSTEP_TRY(end_segment());
     if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
     LOCKSTEP_TRY(segment_->add(batch_block(header), batch->payload));
@@ -158,29 +156,29 @@ Result<void> Cut::write_batches() {
     position_ = position_after(header);
   }
   if (position_.seq < request_.first_seq)
-    return fail(ErrorCode::usage, fmt::format("{} has no batch of seq {} or behind; its last is {}", request_.from,
+    return fail(ErrorCode::usage, fmt::format("{} has no batch at or after seq {}; the last seq is {}", request_.from,
                                               request_.first_seq, reader_->position().seq));
   slice_.last = position_;
   return end_segment();
 }
 
-/// What the live run came to, so that a replay of the slice has something to be compared with.
-Result<void> Cut::copy_roots() {
+/// Copies the recorded state roots so that a replay of the slice can be verified.
+Result<void> SliceWriter::copy_roots() {
   const HardState& state = reader_->hard_state();
   const auto recorded =
       LOCKSTEP_TRY(recorded_entries(disk_, request_.from, state.cluster_id, state.replica_id, slice_.last.index));
   if (recorded.empty()) return {};
-  auto log = LOCKSTEP_TRY(HashLog::open(disk_, request_.to, state.cluster_id, nobody, slice_.last.index));
+  auto log = LOCKSTEP_TRY(HashLog::open(disk_, request_.to, state.cluster_id, standalone_replica_id, slice_.last.index));
   for (const HashEntry& entry : recorded)
     if (entry.index >= slice_.before.index && entry.index <= slice_.last.index) LOCKSTEP_TRY(log.append(entry));
   return log.sync();
 }
 
-Result<void> Cut::write_hard_state() {
+Result<void> SliceWriter::write_hard_state() {
   const HardState& source = reader_->hard_state();
   HardState state;
   state.cluster_id = source.cluster_id;
-  state.replica_id = nobody;
+  state.replica_id = standalone_replica_id;
   state.flags = source.flags;
   if (has_skips_) state.flags |= hard_state_has_skips;
   state.incarnation = source.incarnation;
@@ -198,23 +196,23 @@ Result<void> Cut::write_hard_state() {
   return HardStateFile::create(disk_, request_.to, state);
 }
 
-Result<void> Cut::fill_directory() {
+Result<void> SliceWriter::fill_directory() {
   LOCKSTEP_TRY(write_batches());
   if (snapshot_) {
     const std::string name = snapshot_name(snapshot_->index);
     LOCKSTEP_TRY(copy_file(disk_, request_.from + "/" + name, request_.to, name));
   }
   LOCKSTEP_TRY(copy_roots());
-  // Last, when all else is durable under its name: a directory without it is no journal.
+  // Write the hard state last, once all other files are durable: it marks the directory as a complete journal.
   LOCKSTEP_TRY(disk_.sync_directory(request_.to));
   return write_hard_state();
 }
 
-Result<Slice> Cut::run() {
+Result<Slice> SliceWriter::run() {
   LOCKSTEP_TRY(choose_start());
-  DirectoriesMade directories(disk_, request_.to);
+  NewDirectoryGuard directories(disk_, request_.to);
   LOCKSTEP_TRY(make_directory());
-  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // 1 would say that nothing is before it
+  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Id 1 implies an unpruned journal.
   auto filled = fill_directory();
   if (filled) {
     directories.keep();
@@ -228,7 +226,7 @@ Result<Slice> Cut::run() {
 }  // namespace
 
 Result<Slice> cut_slice(Disk& disk, const SliceRequest& request) {
-  return Cut(disk, request).run();
+  return SliceWriter(disk, request).run();
 }
 
 }  // namespace lockstep

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Slice: a part of a history as a journal of its own, in a new directory, that starts and replays like any other: the
-/// batches with the chain they had, the snapshot they go on from, and the roots recorded for them. It is of a node that
-/// stands alone, also when it was cut from a member's journal. The source is only read, and may be live. One thread,
+/// A slice is a range of a journal copied into a new data directory that can be served or replayed. It contains the
+/// batches with their original chain hashes, the starting snapshot and the recorded state roots. A slice is always
+/// standalone, even if the source is a cluster member. The source is only read and may be in use. Single-threaded and
 /// blocking.
 
 #include <cstdint>
@@ -18,22 +18,22 @@ namespace lockstep {
 
 struct SliceRequest {
   std::string from;
-  std::string to;               ///< made; refused when it holds anything
-  std::uint64_t first_seq = 1;  ///< whole batches are taken: the one that holds this, and all up to
+  std::string to;               ///< Created if missing. Must be empty.
+  std::uint64_t first_seq = 1;  ///< The range is extended to whole batches.
   std::uint64_t last_seq = UINT64_MAX;
-  bool with_snapshot = false;  ///< begin behind the newest snapshot before first_seq, which comes along
+  bool with_snapshot = false;  ///< Copy the newest snapshot before first_seq and start there.
 };
 
 struct Slice {
-  JournalPosition before;  ///< what its first batch follows from
+  JournalPosition before;  ///< Position before the first batch.
   JournalPosition last;
-  std::optional<std::uint64_t> snapshot;  ///< the batch it is of
+  std::optional<std::uint64_t> snapshot;  ///< Batch index of the copied snapshot.
   std::uint64_t segments = 0;
-  std::uint64_t skips_left_out = 0;  ///< orders to pass over a message of the slice that stand behind its end
+  std::uint64_t skips_left_out = 0;  ///< Skip records after the slice that refer to messages inside it.
 };
 
-/// Refuses a range that has no batch, and one that begins later than the history without a snapshot before it
-/// (ErrorCode::usage): such a slice could not be executed.
+/// Creates a slice. Fails with ErrorCode::usage if the range is empty, or needs a snapshot and `with_snapshot` is
+/// false.
 [[nodiscard]] Result<Slice> cut_slice(Disk& disk, const SliceRequest& request);
 
 }  // namespace lockstep

@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-/// A journal of 40 batches, with a root recorded at each tenth.
+/// A journal of 40 batches with a state root for every tenth batch.
 struct Source {
   Source() {
     const std::string schema(700, 's');
@@ -36,11 +36,11 @@ struct Source {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("a slice from the first batch is a journal of its own: sound, with the same chain, and it goes on") {
+TEST_CASE("a slice from the first batch is a valid, appendable journal with the same chain") {
   Source source;
   const auto slice = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50});
   REQUIRE_MESSAGE(slice, slice.error().message);
-  CHECK(slice->last.index == 17);  // the batch that holds seq 50
+  CHECK(slice->last.index == 17);  // Batch 17 contains seq 50.
   CHECK(slice->last.chain == source.history[16].chain);
   const auto info = inspect_journal(source.disk, "out", InspectDepth::records);
   REQUIRE_MESSAGE(info, info.error().message);
@@ -59,7 +59,7 @@ TEST_CASE("a slice from the first batch is a journal of its own: sound, with the
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 18);
 }
 
-TEST_CASE("a slice of a member's journal is of a node that stands alone, and not of that member") {
+TEST_CASE("a slice of a member's journal is standalone") {
   MemoryDisk disk;
   BatchMaker maker(1);
   const OwnedBatch batch = maker.make({100});
@@ -79,7 +79,7 @@ TEST_CASE("a slice of a member's journal is of a node that stands alone, and not
   CHECK(recover(disk, {.directory = "out", .replica_id = 0, .create = false, .seed = 1}));
 }
 
-TEST_CASE("a slice that begins later is refused without a snapshot, and makes nothing") {
+TEST_CASE("a slice that starts after seq 1 requires a snapshot") {
   Source source;
   const auto rejected = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50});
   REQUIRE_FALSE(rejected);
@@ -88,7 +88,7 @@ TEST_CASE("a slice that begins later is refused without a snapshot, and makes no
   CHECK_FALSE(source.disk.open("out/hardstate", OpenMode::read));
 }
 
-TEST_CASE("with a snapshot asked for and none there, a slice begins at the first batch") {
+TEST_CASE("with_snapshot falls back to the first batch if there is no snapshot") {
   Source source;
   const auto slice =
       cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50, .with_snapshot = true});
@@ -97,30 +97,30 @@ TEST_CASE("with a snapshot asked for and none there, a slice begins at the first
   CHECK_FALSE(slice->snapshot);
 }
 
-TEST_CASE("a slice is not cut into a directory that holds anything, and an empty range leaves nothing behind") {
+TEST_CASE("slicing rejects a non-empty destination or an empty range and leaves no files") {
   Source source;
   CHECK_FALSE(cut_slice(source.disk, {.from = "in", .to = "in"}));
   CHECK(read_and_compare(source.disk, "in", source.history).value() == 40);
   const auto rejected =
       cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600, .with_snapshot = true});
   REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("has no batch of seq 500") != std::string::npos);
+  CHECK(rejected.error().message.find("has no batch at or after seq 500") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
 }
 
-TEST_CASE("a slice without the roots that could not be read is not passed off as one that had none") {
+TEST_CASE("slicing fails on a corrupt hash log header but accepts a missing hash log") {
   Source source;
   source.disk.overwrite("in/" + std::string(hash_log_name), 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
   const SliceRequest request{.from = "in", .to = "out", .first_seq = 1, .last_seq = 50};
   const auto rejected = cut_slice(source.disk, request);
   REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("its header is damaged") != std::string::npos);
+  CHECK(rejected.error().message.find("the header is corrupt") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
   REQUIRE(source.disk.remove("in/" + std::string(hash_log_name)));
   CHECK(cut_slice(source.disk, request));
 }
 
-TEST_CASE("a slice takes no roots over from another cluster's hash log") {
+TEST_CASE("slicing rejects a hash log from another cluster") {
   Source source;
   MemoryDisk other;
   REQUIRE(other.make_directory("in"));
@@ -133,7 +133,7 @@ TEST_CASE("a slice takes no roots over from another cluster's hash log") {
   CHECK_FALSE(source.disk.list("out"));
 }
 
-TEST_CASE("a hash log that is damaged may be cut from up to where it is sound") {
+TEST_CASE("a slice must end within the valid prefix of a corrupt hash log") {
   Source source;
   const std::string path = "in/" + std::string(hash_log_name);
   source.disk.overwrite(path, sizeof(HashLogHeader) + 2 * sizeof(HashEntry) + 50, std::vector(1, std::byte{0xff}));
@@ -144,11 +144,11 @@ TEST_CASE("a hash log that is damaged may be cut from up to where it is sound") 
   const auto beyond = cut_slice(source.disk, {.from = "in", .to = "beyond", .first_seq = 1, .last_seq = seq_of(21)});
   REQUIRE_FALSE(beyond);
   CHECK(beyond.error().code == ErrorCode::incomplete);
-  CHECK(beyond.error().message.find("behind batch 20") != std::string::npos);
+  CHECK(beyond.error().message.find("after batch 20") != std::string::npos);
   CHECK_FALSE(source.disk.list("beyond"));
 }
 
-TEST_CASE("a reader passes damage and goes on with what is behind it") {
+TEST_CASE("a reader can skip corruption and read the later batches") {
   Source source;
   const std::string path = "in/" + segment_name(2);
   BlockHeader first;

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A segment that holds no batch, and is sealed: what a journal begins with whose history goes on behind a snapshot. It
-/// says behind which batch. Blocking; one thread.
+/// A journal that starts from a snapshot begins with an empty, sealed segment that records the snapshot's position.
 
 #include <string>
 
@@ -11,8 +10,8 @@
 
 namespace lockstep {
 
-/// Makes segment `segment_id` (above 1, which begins with batch 1), durable under its name.
-[[nodiscard]] Result<void> make_sealed_start(Disk& disk, const std::string& directory, const SnapshotHeader& behind,
+/// Durably creates the empty segment. `segment_id` must exceed 1, because segment 1 starts at batch 1. Blocking.
+[[nodiscard]] Result<void> make_sealed_start(Disk& disk, const std::string& directory, const SnapshotHeader& snapshot,
                                              std::uint64_t replica_id, std::uint64_t segment_id);
 
 }  // namespace lockstep

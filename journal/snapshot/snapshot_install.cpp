@@ -29,27 +29,26 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   disk.close(file);
   if (!got) return std::unexpected(got.error());
   if (*got == sizeof page && page.magic == install_magic && page.version > install_version)
-    return fail(ErrorCode::incompatible, fmt::format("{}: written by a newer version; use that", path));
+    return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep; use that version", path));
   if (*got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
       page.checksum != checksum_of(page))
     return fail(ErrorCode::corrupt,
-                fmt::format("{}: what was decided about a fetched snapshot cannot be read; take a copy of another "
-                            "member's journal",
+                fmt::format("{}: the snapshot install record is corrupt; restore the journal from another member",
                             path));
   return page;
 }
 
-/// One install, from whatever a crash left of it.
+/// Applies a committed install, or resumes it after a crash.
 class Install {
  public:
   Install(Disk& disk, const std::string& directory, const InstallPage& page)
       : disk_(disk), directory_(directory), page_(page) {}
 
-  Result<void> carry_out();
+  Result<void> apply();
 
  private:
   [[nodiscard]] std::string path(const std::string& name) const { return directory_ + "/" + name; }
-  Result<SnapshotHeader> take_snapshot();
+  Result<SnapshotHeader> publish_snapshot();
   Result<void> begin_journal(HardStateFile& state, const SnapshotHeader& header);
   Result<void> clean_up();
 
@@ -58,22 +57,22 @@ class Install {
   const InstallPage& page_;
 };
 
-Result<void> Install::carry_out() {
+Result<void> Install::apply() {
   auto state = LOCKSTEP_TRY(HardStateFile::open(disk_, directory_));
-  LOCKSTEP_TRY(lock_with_patience(disk_, state.file(), held_by_another(directory_)));
+  LOCKSTEP_TRY(lock_with_retry(disk_, state.file(), directory_busy_message(directory_)));
   if (state.value().cluster_id != page_.cluster_id)
     return fail(ErrorCode::incompatible,
-                fmt::format("{}: of another cluster than the journal; remove it", path(install_name)));
+                fmt::format("{} belongs to a different cluster than the journal; remove it", path(install_name)));
   const bool named = state.value().snapshot_index == page_.index && state.value().snapshot_digest == page_.digest;
   if (!named) {
-    auto header = LOCKSTEP_TRY(take_snapshot());
+    auto header = LOCKSTEP_TRY(publish_snapshot());
     LOCKSTEP_TRY(begin_journal(state, header));
   }
   return clean_up();
 }
 
-/// Under its name, durably; of the bytes that were decided on.
-Result<SnapshotHeader> Install::take_snapshot() {
+/// Durably renames the fetched snapshot to its final name and checks it against the install record.
+Result<SnapshotHeader> Install::publish_snapshot() {
   const auto names = LOCKSTEP_TRY(disk_.list(directory_));
   const std::string named = path(snapshot_name(page_.index));
   if (std::ranges::find(names, install_snapshot_name) != names.end())
@@ -81,15 +80,15 @@ Result<SnapshotHeader> Install::take_snapshot() {
   LOCKSTEP_TRY(disk_.sync_directory(directory_));
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk_, named));
   if (snapshot.digest() != page_.digest || snapshot.header().chain != page_.chain)
-    return fail(ErrorCode::corrupt, fmt::format("{} is not the snapshot that was fetched to go on from", named));
+    return fail(ErrorCode::corrupt, fmt::format("{} does not match the snapshot install record", named));
   return snapshot.header();
 }
 
-/// From the store on, the old segments are as good as gone.
+/// Starts a new journal after the snapshot. Storing the hard state makes the old segments obsolete.
 Result<void> Install::begin_journal(HardStateFile& state, const SnapshotHeader& header) {
   const auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
-  for (const std::string& half_made : files.temporary)  // of a segment, by a crash
-    LOCKSTEP_TRY(disk_.remove(path(half_made)));
+  for (const std::string& temporary_file : files.temporary)  // Left by a crash during segment creation.
+    LOCKSTEP_TRY(disk_.remove(path(temporary_file)));
   HardState next = state.value();
   std::uint64_t last = std::max<std::uint64_t>(next.newest_segment_id, 1);
   if (!files.segments.empty()) last = std::max(last, files.segments.back());
@@ -121,7 +120,7 @@ Result<void> Install::clean_up() {
 
 }  // namespace
 
-Result<void> decide_install(Disk& disk, const std::string& directory, const ClusterId& cluster, const Digest& chain,
+Result<void> commit_install(Disk& disk, const std::string& directory, const ClusterId& cluster, const Digest& chain,
                             const Digest& digest, const LogBase& base) {
   HardState place;
   put_log_base(base, place);
@@ -142,32 +141,32 @@ Result<void> decide_install(Disk& disk, const std::string& directory, const Clus
   auto result = disk.write(file, 0, bytes.span());
   if (result) result = disk.sync(file);
   disk.close(file);
-  // The name of what it speaks of is durable before its own.
+  // The directory entry of install.snp must be durable before that of the install record.
   if (result) result = disk.sync_directory(directory);
   if (result) result = disk.rename(temporary, directory + "/" + install_name);
   if (result) result = disk.sync_directory(directory);
   return result;
 }
 
-Result<bool> carry_out_install(Disk& disk, const std::string& directory) {
-  const auto there = disk.list(directory);
-  if (!there) return false;  // no directory: a start makes it, or refuses
+Result<bool> apply_pending_install(Disk& disk, const std::string& directory) {
+  const auto listing = disk.list(directory);
+  if (!listing) return false;  // Recovery handles a missing directory.
   const auto has = [](const std::vector<std::string>& names, const char* name) {
     return std::ranges::find(names, name) != names.end();
   };
-  if (!has(*there, install_name) && !has(*there, install_snapshot_name) && !has(*there, temporary_name)) return false;
-  LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
+  if (!has(*listing, install_name) && !has(*listing, install_snapshot_name) && !has(*listing, temporary_name)) return false;
+  const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto names = LOCKSTEP_TRY(disk.list(directory));
-  const bool decided = has(names, install_name);
-  if (decided) {
+  const bool committed = has(names, install_name);
+  if (committed) {
     const auto page = LOCKSTEP_TRY(read_page(disk, directory + "/" + install_name));
-    LOCKSTEP_TRY(Install(disk, directory, page).carry_out());
+    LOCKSTEP_TRY(Install(disk, directory, page).apply());
   }
   for (const char* const name : {install_snapshot_name, temporary_name}) {
-    if (!has(names, name) || (decided && name == install_snapshot_name)) continue;
+    if (!has(names, name) || (committed && name == install_snapshot_name)) continue;
     LOCKSTEP_TRY(disk.remove(directory + "/" + name));
   }
-  return decided;
+  return committed;
 }
 
 }  // namespace lockstep

@@ -1,15 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Puts a snapshot that a cluster's member was given in the place of its journal: of a member that is too far behind.
-/// The file has been fetched and verified as `install.snp`; then `install`, one page, says what is to become of it.
-/// That page is the decision: once it is durable under its name the member goes on from the snapshot, whatever happens.
-/// It is carried out while no writer is open, before the journal is judged, and again from its beginning after a crash:
+/// Replaces a lagging member's journal with a snapshot that was fetched and verified as `install.snp`. Writing the
+/// one-page record `install` commits the operation. It is applied before recovery, while no writer is open, and is
+/// repeated after a crash:
 ///
-///     install.snp becomes snap-*.snp ─▶ a sealed segment without batches behind all others ─▶ hard state: snapshot,
-///     oldest segment, log base ─▶ other snapshots go ─▶ the page goes; older segments are removed by the start
+/// 1. Rename install.snp to snap-*.snp.
+/// 2. Create an empty, sealed segment after all existing segments.
+/// 3. Store the snapshot, oldest segment and log base in the hard state.
+/// 4. Remove the other snapshots, then the install record. Recovery removes the old segments.
 ///
-/// Term, vote and identity stay, and so does the hash log: what it has is of the same history. Blocking; one thread.
+/// The term, vote, identity and hash log are preserved. Blocking; single-threaded.
 
 #include <string>
 
@@ -30,16 +31,16 @@ inline constexpr const char* install_snapshot_name = "install.snp";
 ///     +-----------+------+
 ///      104         2152  4096
 struct InstallPage {
-  Digest checksum;  ///< XXH3-128 of [16, 4096)
+  Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = install_magic;
   std::uint16_t version = install_version;
   std::uint16_t zero0 = 0;
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
-  std::uint64_t index = 0;         ///< the snapshot's batch
-  Digest chain;                    ///< of the history, there
-  Digest digest;                   ///< of the snapshot's file
-  std::uint64_t config_index = 0;  ///< as the hard state is to have it, with what follows
+  std::uint64_t index = 0;         ///< Last batch in the snapshot.
+  Digest chain;                    ///< Chain hash at `index`.
+  Digest digest;                   ///< Digest of the snapshot file.
+  std::uint64_t config_index = 0;  ///< The config fields hold the new log base, encoded as in HardState.
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
@@ -54,12 +55,12 @@ static_assert(offsetof(InstallPage, config_bytes) == 96 && offsetof(InstallPage,
 static_assert(offsetof(InstallPage, zero2) == 2152);
 static_assert(sizeof(InstallPage::config) == sizeof(HardState::config));
 
-/// Decides that the snapshot in install.snp, which is sound, durable and of this digest, is what the member goes on
-/// from. `base` is of its batch. Durable when this returns.
-[[nodiscard]] Result<void> decide_install(Disk& disk, const std::string& directory, const ClusterId& cluster,
+/// Durably writes the install record. install.snp must be verified, durable and match `digest`. `base` must refer to
+/// the snapshot's last batch.
+[[nodiscard]] Result<void> commit_install(Disk& disk, const std::string& directory, const ClusterId& cluster,
                                           const Digest& chain, const Digest& digest, const LogBase& base);
 
-/// Carries out what was decided; false when nothing was. What was fetched and not decided on is removed.
-[[nodiscard]] Result<bool> carry_out_install(Disk& disk, const std::string& directory);
+/// Applies a committed install, or returns false if there is none. Removes the files of an uncommitted install.
+[[nodiscard]] Result<bool> apply_pending_install(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

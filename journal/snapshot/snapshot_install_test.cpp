@@ -21,7 +21,7 @@ const std::string directory = "member";
 const JournalPosition far{500, 9000, 1'700'000'000'000'000'000, {17, 4}};
 const LogBase base{500, 6, 3, {std::byte{7}, std::byte{8}}};
 
-/// A member's journal of some segments with a snapshot of its own, and one it has fetched that is far ahead.
+/// A member with several segments, a local snapshot, and a fetched snapshot far ahead of its journal.
 struct Member {
   Member() {
     auto run = JournalRun::start(disk, directory, history, 7);
@@ -38,7 +38,7 @@ struct Member {
     REQUIRE(disk.rename(name, directory + "/" + install_snapshot_name));
     REQUIRE(disk.sync_directory(directory));
   }
-  [[nodiscard]] Result<void> decide() { return decide_install(disk, directory, cluster, far.chain, digest, base); }
+  [[nodiscard]] Result<void> commit() { return commit_install(disk, directory, cluster, far.chain, digest, base); }
 
   MemoryDisk disk;
   std::vector<BatchHeader> history;
@@ -46,9 +46,9 @@ struct Member {
   Digest digest;
 };
 
-/// What a start finds: the batch at which the history ends.
+/// Applies any pending install, runs recovery and returns the last batch index.
 std::uint64_t start(MemoryDisk& disk) {
-  const auto installed = carry_out_install(disk, directory);
+  const auto installed = apply_pending_install(disk, directory);
   REQUIRE_MESSAGE(installed, installed.error().message);
   const auto recovered = recover(disk, {.directory = directory, .seed = 3});
   REQUIRE_MESSAGE(recovered, recovered.error().message);
@@ -61,7 +61,7 @@ void check_whole(MemoryDisk& disk, const Member& member) {
   REQUIRE(choice->snapshot);
   CHECK(choice->snapshot->digest() == member.digest);
   CHECK(list_snapshots(disk, directory)->size() == 1);
-  const auto state = look_at_hard_state(disk, directory);
+  const auto state = load_hard_state(disk, directory);
   REQUIRE(state);
   CHECK((state->term == 5 && state->voted_for == 3));
   CHECK((state->snapshot_index == far.index && state->snapshot_term == base.term));
@@ -74,31 +74,31 @@ void check_whole(MemoryDisk& disk, const Member& member) {
   CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
 }
 
-TEST_CASE("a member goes on behind the snapshot that it decided to install, with the vote it had") {
+TEST_CASE("a member resumes from an installed snapshot and keeps its vote") {
   Member member;
-  REQUIRE(member.decide());
+  REQUIRE(member.commit());
   CHECK(start(member.disk) == far.index);
   check_whole(member.disk, member);
-  // And appends there.
+  // The next append would follow the snapshot.
   const auto again = recover(member.disk, {.directory = directory, .seed = 3});
   REQUIRE(again);
   CHECK(again->position == far);
 }
 
-TEST_CASE("a snapshot that was fetched and not decided on goes at the next start, and the journal stays") {
+TEST_CASE("startup discards an uncommitted install and keeps the journal") {
   Member member;
   CHECK(start(member.disk) == 60);
   const auto names = member.disk.list(directory);
   CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
-  CHECK_FALSE(carry_out_install(member.disk, directory).value());
+  CHECK_FALSE(apply_pending_install(member.disk, directory).value());
 }
 
-TEST_CASE("a crash at any step of an install leaves the journal as it was or the snapshot in its place") {
+TEST_CASE("an install is atomic under a crash at any step") {
   Member whole;
   const std::uint64_t before = whole.disk.operations();
-  REQUIRE(whole.decide());
-  const std::uint64_t decided = whole.disk.operations() - before;
-  REQUIRE(carry_out_install(whole.disk, directory));
+  REQUIRE(whole.commit());
+  const std::uint64_t committed = whole.disk.operations() - before;
+  REQUIRE(apply_pending_install(whole.disk, directory));
   const std::uint64_t steps = whole.disk.operations() - before;
   REQUIRE(steps > 20);
   std::uint64_t old = 0;
@@ -109,15 +109,15 @@ TEST_CASE("a crash at any step of an install leaves the journal as it was or the
       CAPTURE(seed);
       Member member;
       member.disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
-      if (member.decide()) (void)carry_out_install(member.disk, directory);
+      if (member.commit()) (void)apply_pending_install(member.disk, directory);
       MemoryDisk after = member.disk.after_power_cut(seed);
-      // A second crash, while what the first left is carried out.
+      // Crash again while resuming the install.
       after.fail_at(1 + (at * 7 + seed) % 20, MemoryDisk::Fault::power_cut, EIO);
-      (void)carry_out_install(after, directory);
+      (void)apply_pending_install(after, directory);
       MemoryDisk last = after.after_power_cut(seed);
       const std::uint64_t end = start(last);
       CHECK((end == 60 || end == far.index));
-      if (at > decided) CHECK(end == far.index);
+      if (at > committed) CHECK(end == far.index);
       if (end == far.index) check_whole(last, member);
       ++(end == far.index ? installed : old);
     }
@@ -126,9 +126,9 @@ TEST_CASE("a crash at any step of an install leaves the journal as it was or the
   CHECK(installed > 0);
 }
 
-TEST_CASE("what was decided is a page of this layout, and a damaged one is refused") {
+TEST_CASE("the install record matches its golden file and a corrupt record is rejected") {
   Member member;
-  REQUIRE(decide_install(member.disk, directory, {1, 2}, {3, 4}, {5, 6}, base));
+  REQUIRE(commit_install(member.disk, directory, {1, 2}, {3, 4}, {5, 6}, base));
   const std::string path = directory + "/" + install_name;
   const auto bytes = member.disk.bytes(path);
   REQUIRE(bytes.size() == sizeof(InstallPage));
@@ -136,9 +136,9 @@ TEST_CASE("what was decided is a page of this layout, and a damaged one is refus
   for (const std::uint64_t byte : {0U, 20U, 50U, 100U, 110U, 4000U}) {
     MemoryDisk corrupt = member.disk.copy();
     corrupt.flip_bit(path, byte * 8);
-    CHECK_FALSE(carry_out_install(corrupt, directory));
+    CHECK_FALSE(apply_pending_install(corrupt, directory));
   }
-  CHECK(carry_out_install(member.disk, directory).error().code == ErrorCode::incompatible);  // another cluster's
+  CHECK(apply_pending_install(member.disk, directory).error().code == ErrorCode::incompatible);  // Wrong cluster id.
 }
 
 }  // namespace

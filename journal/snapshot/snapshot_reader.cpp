@@ -19,7 +19,7 @@ bool zeroes(const T& reserved) {
   return all_zero(std::as_bytes(std::span(reserved)));
 }
 
-/// A version, flag or reserved byte that this program does not know.
+/// Returns true if the snapshot uses an unknown version, flag or reserved byte.
 bool is_newer(const SnapshotHeader& header, const SnapshotFooter& footer) {
   return header.version != snapshot_version || header.flags != 0 || !zeroes(header.zero) ||
          footer.version != snapshot_version || footer.flags != 0 || !zeroes(footer.zero);
@@ -60,14 +60,14 @@ std::unexpected<Error> SnapshotReader::corrupt(const std::string& what) const {
 
 Result<void> SnapshotReader::read_at(std::uint64_t offset, std::span<std::byte> into) {
   const auto got = LOCKSTEP_TRY(disk_->read(file_, offset, into));
-  if (got != into.size()) return corrupt(fmt::format("it ends at offset {}", offset + got));
+  if (got != into.size()) return corrupt(fmt::format("unexpected end of file at offset {}", offset + got));
   return {};
 }
 
 Result<void> SnapshotReader::read_ends() {
   const auto bytes = LOCKSTEP_TRY(disk_->size(file_));
   if (bytes < 3 * disk_block_bytes || bytes % disk_block_bytes != 0)
-    return corrupt(fmt::format("{} bytes are not the size of a whole snapshot", bytes));
+    return corrupt(fmt::format("invalid file size of {} bytes", bytes));
   const auto page = buffer_.span().first(disk_block_bytes);
   LOCKSTEP_TRY(read_at(0, page));
   std::memcpy(&header_, page.data(), sizeof header_);
@@ -75,15 +75,15 @@ Result<void> SnapshotReader::read_ends() {
   std::memcpy(&footer_, page.data(), sizeof footer_);
   digest_ = footer_.checksum;
   if (footer_.magic != snapshot_end_magic || footer_.checksum != page_checksum(footer_))
-    return corrupt("its last page is no snapshot's footer");
+    return corrupt("invalid footer");
   if (header_.magic != snapshot_magic || header_.checksum != page_checksum(header_))
-    return corrupt("its first page is no snapshot's header");
+    return corrupt("invalid header");
   if (is_newer(header_, footer_))
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path_));
-  if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("its byte order is unknown");
-  if (footer_.header_checksum != header_.checksum) return corrupt("header and footer are not of one snapshot");
+  if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("unknown byte order");
+  if (footer_.header_checksum != header_.checksum) return corrupt("the header and footer belong to different snapshots");
   if (header_.total_bytes != bytes || footer_.total_bytes != bytes)
-    return corrupt(fmt::format("it has {} bytes instead of {}", bytes, header_.total_bytes));
+    return corrupt(fmt::format("the file has {} bytes instead of {}", bytes, header_.total_bytes));
   return {};
 }
 
@@ -95,14 +95,14 @@ Result<void> SnapshotReader::read_table() {
       round_up_to_block(header_.table_bytes) != body - header_.image_bytes ||
       header_.arena_count > header_.table_bytes / sizeof(SnapshotArena) ||
       header_.shard_count * sizeof(SnapshotShard) + header_.arena_count * sizeof(SnapshotArena) != header_.table_bytes)
-    return corrupt("its header's counts and lengths do not fit each other");
+    return corrupt("inconsistent counts or lengths in the header");
   if (!all_zero(std::as_bytes(std::span(header_.genesis)).subspan(header_.genesis_bytes)))
-    return corrupt("there is something behind its genesis");
+    return corrupt("nonzero padding after the genesis record");
   AlignedBuffer table(header_.table_bytes);
   LOCKSTEP_TRY(read_at(disk_block_bytes + header_.image_bytes, table.span()));
   if (xxh3_128(table.span().first(header_.table_bytes)) != footer_.table_digest ||
       !all_zero(table.span().subspan(header_.table_bytes)))
-    return corrupt("its table is damaged");
+    return corrupt("the table is corrupt");
   shards_.resize(header_.shard_count);
   arenas_.resize(header_.arena_count);
   std::memcpy(shards_.data(), table.data(), shards_.size() * sizeof(SnapshotShard));
@@ -112,20 +112,20 @@ Result<void> SnapshotReader::read_table() {
   std::uint64_t images = 0;
   for (const SnapshotShard& shard : shards_) {
     if (shard.arenas == 0 || shard.arenas > arenas_.size() - arenas || shard.zero != 0)
-      return corrupt("its table's shards do not fit its arenas");
+      return corrupt("invalid shard entry in the table");
     arenas += shard.arenas;
   }
   for (const SnapshotArena& arena : arenas_) {
     if (arena.image_bytes == 0 || arena.image_bytes > header_.image_bytes - images || arena.zero0 != 0 ||
         arena.zero1 != 0)
-      return corrupt("its table's arenas do not fit its images");
+      return corrupt("invalid arena entry in the table");
     images += round_up_to_block(arena.image_bytes);
   }
-  if (arenas != arenas_.size() || images != header_.image_bytes) return corrupt("its table does not fit its images");
+  if (arenas != arenas_.size() || images != header_.image_bytes) return corrupt("the table totals do not match the header");
   return {};
 }
 
-Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t most) {
+Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t max_bytes) {
   if (buffered_.empty() && buffered_until_ < header_.image_bytes) {
     const auto into =
         buffer_.span().first(std::min<std::uint64_t>(buffer_.size(), header_.image_bytes - buffered_until_));
@@ -133,7 +133,7 @@ Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t most) {
     buffered_until_ += into.size();
     buffered_ = into;
   }
-  const auto handed_out = buffered_.first(std::min<std::uint64_t>(most, buffered_.size()));
+  const auto handed_out = buffered_.first(std::min<std::uint64_t>(max_bytes, buffered_.size()));
   buffered_ = buffered_.subspan(handed_out.size());
   return handed_out;
 }
@@ -142,7 +142,7 @@ Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   std::uint64_t left = round_up_to_block(into.size());
   while (left > 0) {
     const auto bytes = LOCKSTEP_TRY(next(left));
-    if (bytes.empty()) return corrupt("it has fewer images than were asked for");
+    if (bytes.empty()) return corrupt("read past the last image");
     for (std::size_t at = 0; at < bytes.size(); at += disk_block_bytes) {
       const auto page = bytes.subspan(at, std::min(disk_block_bytes, into.size()));
       if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
@@ -179,7 +179,7 @@ Result<bool> SnapshotVerifier::step() {
 
 Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
   const std::uint64_t in_image = std::min<std::uint64_t>(pages.size(), state_.left_bytes());
-  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("there is something behind image {}", arena_));
+  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("nonzero padding after image {}", arena_));
   state_.add_pages(pages);
   read_ += pages.size();
   return {};
@@ -187,7 +187,7 @@ Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
 
 Result<void> SnapshotVerifier::end_arena() {
   if (state_.end_arena() != reader_.arenas()[arena_].digest)
-    return corrupt(fmt::format("image {} is not what its table says", arena_));
+    return corrupt(fmt::format("digest mismatch in image {}", arena_));
   ++arena_;
   if (--arenas_left_ == 0) {
     state_.end_shard();
@@ -200,8 +200,8 @@ Result<void> SnapshotVerifier::end_shards() {
   std::vector<Digest> effects;
   for (const SnapshotShard& shard : reader_.shards()) effects.push_back(shard.effects);
   if (state_root(xxh3_128(reader_.genesis()), state_.shards()) != reader_.header().root)
-    return corrupt("its images do not have its state root");
-  if (effects_root(effects) != reader_.header().effects) return corrupt("its effects are not those of its shards");
+    return corrupt("the images do not match the state root");
+  if (effects_root(effects) != reader_.header().effects) return corrupt("the shards do not match the effects hash");
   return {};
 }
 

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reading a snapshot. SnapshotReader::open() checks size, header, footer and table, so what it says about lengths and
-/// counts may be used; the images then come in order. SnapshotVerifier reads all of them and holds their state root
-/// against the header's: only then is a snapshot what it says, so verify first and restore in a second pass.
+/// Reads snapshots. SnapshotReader::open() validates the size, header, footer and table, but not the images.
+/// SnapshotVerifier checks the images against the state root. Verify first, then restore in a second pass.
 ///
-/// Nothing is written and no lock is taken. An Error of ErrorCode::corrupt says where the file is damaged, of
-/// `incompatible` that a newer version wrote it. One thread.
+/// Invalid files fail with ErrorCode::corrupt and newer versions with ErrorCode::incompatible. Read-only and
+/// single-threaded; takes no lock.
 
 #include <span>
 #include <string>
@@ -21,7 +20,7 @@ namespace lockstep {
 
 class SnapshotReader {
  public:
-  /// `mode` is read or write_direct: through the page cache or past it.
+  /// Opens a snapshot. `mode` is `read`, or `write_direct` to bypass the page cache.
   [[nodiscard]] static Result<SnapshotReader> open(Disk& disk, const std::string& path, OpenMode mode = OpenMode::read);
   SnapshotReader(SnapshotReader&& other) noexcept;
   SnapshotReader& operator=(SnapshotReader&&) = delete;
@@ -29,7 +28,7 @@ class SnapshotReader {
 
   [[nodiscard]] const std::string& path() const { return path_; }
   [[nodiscard]] const SnapshotHeader& header() const { return header_; }
-  /// What names the snapshot's bytes: its footer's checksum.
+  /// Returns the footer checksum, which identifies the snapshot's contents.
   [[nodiscard]] const Digest& digest() const { return digest_; }
   [[nodiscard]] std::span<const std::byte> genesis() const {
     return std::as_bytes(std::span(header_.genesis)).first(header_.genesis_bytes);
@@ -37,11 +36,11 @@ class SnapshotReader {
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
 
-  /// The next bytes of the images, padding included, up to `most` and up to the end of what one read brought; empty at
-  /// the end. Valid until the next call.
-  [[nodiscard]] Result<std::span<const std::byte>> next(std::uint64_t most);
-  /// The next image, of `into.size()` bytes, and past its padding. `into` holds zeroes: pages of zeroes are not
-  /// written, so that memory is taken only where the image needs it.
+  /// Returns up to `max_bytes` of image data, including padding. The span is empty at the end and valid until the next
+  /// call.
+  [[nodiscard]] Result<std::span<const std::byte>> next(std::uint64_t max_bytes);
+  /// Reads the next image, of `into.size()` bytes, and skips its padding. `into` must be zeroed: zero pages are not
+  /// copied, so they use no physical memory.
   [[nodiscard]] Result<void> read_image(std::span<std::byte> into);
 
  private:
@@ -61,14 +60,14 @@ class SnapshotReader {
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
   AlignedBuffer buffer_;
-  std::uint64_t buffered_until_ = 0;     // image bytes read
-  std::span<const std::byte> buffered_;  // of them, not handed out yet
+  std::uint64_t buffered_until_ = 0;     // Image bytes read from the file.
+  std::span<const std::byte> buffered_;  // Bytes read but not yet returned.
 };
 
 class SnapshotVerifier {
  public:
   explicit SnapshotVerifier(SnapshotReader&& reader) : reader_(std::move(reader)) {}
-  /// Reads and hashes up to 1 MiB more; true once everything was read and is as the header says.
+  /// Reads and hashes up to 1 MiB. Returns true once the whole snapshot is verified.
   [[nodiscard]] Result<bool> step();
   [[nodiscard]] const SnapshotReader& reader() const { return reader_; }
   [[nodiscard]] std::uint64_t read_bytes() const { return read_; }
@@ -82,13 +81,13 @@ class SnapshotVerifier {
   SnapshotReader reader_;
   StateDigest state_;
   std::uint64_t read_ = 0;
-  std::size_t arena_ = 0;  // the one being read
+  std::size_t arena_ = 0;  // Current arena.
   std::size_t shard_ = 0;
-  std::uint64_t arenas_left_ = 0;  // of shard_, not read yet
+  std::uint64_t arenas_left_ = 0;  // Unread arenas in the current shard.
   bool started_ = false;
 };
 
-/// All of SnapshotVerifier at once.
+/// Runs a SnapshotVerifier to completion.
 [[nodiscard]] Result<void> verify_snapshot(Disk& disk, const std::string& path);
 
 }  // namespace lockstep

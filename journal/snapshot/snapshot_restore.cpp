@@ -18,12 +18,11 @@ Result<void> check_empty(Disk& disk, const std::string& directory) {
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   if (names.empty()) return {};
   const auto files = list_journal(disk, directory);
-  const bool interrupted = files && files->half_made();
+  const bool interrupted = files && files->is_incomplete();
   return fail(
       ErrorCode::usage,
-      fmt::format("{} is not empty ({}, …): name a directory that is missing or empty{}", directory, names.front(),
-                  interrupted ? "; an interrupted restore or cut left this one, and it may be "
-                                "removed"
+      fmt::format("{} is not empty ({}, …); specify a new or empty directory{}", directory, names.front(),
+                  interrupted ? "; this one was left by an interrupted restore or cut and can be removed"
                               : ""));
 }
 
@@ -37,7 +36,7 @@ HardState state_of(const SnapshotHeader& header, const Digest& digest) {
   return state;
 }
 
-/// Its one segment's id is 2: 1 begins with batch 1.
+/// Creates an empty journal after the snapshot. Uses segment 2, because segment 1 always starts at batch 1.
 Result<HardState> make_journal(Disk& disk, const std::string& directory, const SnapshotHeader& header,
                                const Digest& digest) {
   constexpr std::uint64_t segment_id = 2;
@@ -47,23 +46,22 @@ Result<HardState> make_journal(Disk& disk, const std::string& directory, const S
   return state;
 }
 
-/// The segments from the last one that begins at or before the batch behind the snapshot.
+/// Copies the segments needed to replay the batches after the snapshot.
 Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::string& directory,
                                const SnapshotHeader& header, const Digest& digest) {
   LOCKSTEP_TRY(require_journal(disk, from));
-  LOCKSTEP_TRY(DirectoryLock::take(disk, from));
-  auto state = LOCKSTEP_TRY(look_at_hard_state(disk, from));
-  const auto segments = journal_goes_on_from(disk, from, header);
+  const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, from));
+  auto state = LOCKSTEP_TRY(load_hard_state(disk, from));
+  const auto segments = segments_after_snapshot(disk, from, header);
   if (!segments)
-    return fail(segments.error().code, fmt::format("{}; nothing was restored: name the journal that the snapshot was "
-                                                   "taken of, or none",
+    return fail(segments.error().code, fmt::format("{}; nothing was restored: specify the journal that the snapshot was taken from, or omit the journal",
                                                    segments.error().message));
   for (const std::uint64_t id : *segments) {
     const std::string name = segment_name(id);
     LOCKSTEP_TRY(copy_file(disk, fmt::format("{}/{}", from, name), directory, name));
   }
   state.oldest_segment_id = segments->front();
-  state.newest_segment_id = segments->back();  // blank ones were made ahead, and are not copied
+  state.newest_segment_id = segments->back();  // Preallocated segments are not copied.
   state.snapshot_index = header.index;
   state.snapshot_term = header.term;
   state.snapshot_chain = header.chain;
@@ -76,8 +74,8 @@ Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::s
   return state;
 }
 
-/// The roots that the directory's history is to be compared by: the snapshot's own, and behind it those that the source
-/// recorded. A source that recorded another root for the snapshot's batch is refused.
+/// Creates the hash log from the snapshot's hashes and the source's later entries. Fails if the source recorded
+/// different hashes for the snapshot's batch.
 Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const SnapshotHeader& header,
                            const HardState& state) {
   auto log = LOCKSTEP_TRY(HashLog::open(disk, restore.directory, state.cluster_id, state.replica_id, UINT64_MAX));
@@ -99,7 +97,7 @@ Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const Sna
   return log.sync();
 }
 
-/// Everything is durable under its name before the hard state gets its own.
+/// Writes the hard state last, after all other files are durable.
 Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const SnapshotReader& snapshot) {
   const SnapshotHeader& header = snapshot.header();
   auto state = restore.journal ? copy_journal(disk, *restore.journal, restore.directory, header, snapshot.digest())
@@ -116,9 +114,9 @@ Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const Sn
 Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore) {
   LOCKSTEP_TRY(verify_snapshot(disk, restore.snapshot));
   const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, restore.snapshot));
-  DirectoriesMade directories(disk, restore.directory);
+  NewDirectoryGuard directories(disk, restore.directory);
   LOCKSTEP_TRY(make_data_directory(disk, restore.directory));
-  LOCKSTEP_TRY(DirectoryLock::take(disk, restore.directory));
+  const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, restore.directory));
   LOCKSTEP_TRY(check_empty(disk, restore.directory));
   if (auto filled = fill_directory(disk, restore, snapshot); !filled) {
     clear_data_directory(disk, restore.directory);

@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Makes a data directory out of a snapshot: one that a node starts from, with the snapshot's state as its past. Its
-/// journal is a sealed segment without batches that says where the history stands; or the segments of another
-/// directory's journal, from the one that holds the batch behind the snapshot on. Its hash log begins with the
-/// snapshot's roots, and goes on with what the other directory recorded behind it. The hard state is written last, when
-/// all else is durable, so what a crash leaves half made is no data directory, and a start refuses it; what an error
-/// leaves is removed, the directories that were made for it too. Both directories are locked meanwhile.
+/// Creates a data directory from a snapshot. The new journal is either one empty, sealed segment or a copy of the
+/// source directory's segments from the snapshot onwards. The hash log holds the snapshot's hashes and any later
+/// entries from the source.
 ///
-/// Blocking calls; one thread.
+/// The hard state is written last, so startup rejects the result of an interrupted restore. On error, all created files
+/// and directories are removed. Both directories are locked during the copy. Blocking; single-threaded.
 
 #include <optional>
 #include <string>
@@ -20,12 +18,12 @@
 namespace lockstep {
 
 struct SnapshotRestore {
-  std::string snapshot;                ///< its file
-  std::string directory;               ///< must be missing or empty
-  std::optional<std::string> journal;  ///< a stopped node's data directory
+  std::string snapshot;                ///< Path of the snapshot file.
+  std::string directory;               ///< Target; must be missing or empty.
+  std::optional<std::string> journal;  ///< Data directory of a stopped node to copy segments from.
 };
 
-/// The snapshot's header. Refuses one that does not verify, and a journal that does not go on from it.
+/// Returns the restored snapshot's header. Fails if the snapshot is invalid or the journal does not continue from it.
 [[nodiscard]] Result<SnapshotHeader> restore_directory(Disk& disk, const SnapshotRestore& restore);
 
 }  // namespace lockstep

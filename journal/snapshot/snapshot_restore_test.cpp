@@ -19,7 +19,7 @@ namespace {
 const std::string source = "source";
 const std::string target = "target";
 
-/// A journal of some segments, with a snapshot of one of its batches.
+/// A multi-segment journal with one snapshot.
 struct Source {
   explicit Source(std::uint64_t snapshot) : index(snapshot) {
     auto run = JournalRun::start(disk, source, history, 7);
@@ -30,7 +30,7 @@ struct Source {
                                   {{600}, {528, 9000}});
     REQUIRE(example.write(disk, source));
   }
-  [[nodiscard]] SnapshotRestore order(bool with_journal) const {
+  [[nodiscard]] SnapshotRestore request(bool with_journal) const {
     SnapshotRestore restore{source + "/" + snapshot_name(index), target, std::nullopt};
     if (with_journal) restore.journal = source;
     return restore;
@@ -41,8 +41,8 @@ struct Source {
   std::vector<BatchHeader> history;
 };
 
-/// A process on the restored directory goes on behind `expected`.
-void check_goes_on(MemoryDisk& disk, const std::vector<BatchHeader>& history, std::uint64_t last, std::uint64_t index) {
+/// Checks that the restored directory starts from snapshot `index`, ends at batch `last` and accepts appends.
+void check_resumes(MemoryDisk& disk, const std::vector<BatchHeader>& history, std::uint64_t last, std::uint64_t index) {
   for (int start = 0; start < 2; ++start) {
     auto choice = choose_snapshot(disk, target);
     REQUIRE_MESSAGE(choice, choice.error().message);
@@ -68,16 +68,16 @@ void check_goes_on(MemoryDisk& disk, const std::vector<BatchHeader>& history, st
   CHECK(read == last + 5);
 }
 
-TEST_CASE("a directory restored from a snapshot alone goes on behind it") {
+TEST_CASE("a directory restored without a journal resumes after the snapshot") {
   Source from(20);
-  REQUIRE(restore_directory(from.disk, from.order(false)));
-  check_goes_on(from.disk, from.history, 20, 20);
+  REQUIRE(restore_directory(from.disk, from.request(false)));
+  check_resumes(from.disk, from.history, 20, 20);
 }
 
-TEST_CASE("a pruned journal without a sound snapshot is damaged, and a copy of the snapshot mends it") {
+TEST_CASE("a pruned journal without a valid snapshot is corrupt until the snapshot is copied back") {
   Source from(20);
-  REQUIRE(restore_directory(from.disk, from.order(true)));
-  REQUIRE(look_at_hard_state(from.disk, target)->oldest_segment_id > 1);
+  REQUIRE(restore_directory(from.disk, from.request(true)));
+  REQUIRE(load_hard_state(from.disk, target)->oldest_segment_id > 1);
   const auto inspect = [&] { return inspect_journal(from.disk, target, InspectDepth::state).value(); };
   CHECK(inspect().valid());
   const std::string path = target + "/" + snapshot_name(20);
@@ -97,19 +97,19 @@ TEST_CASE("a pruned journal without a sound snapshot is damaged, and a copy of t
   CHECK(inspect().valid());
 }
 
-TEST_CASE("a directory restored with a journal goes on behind that") {
+TEST_CASE("a directory restored with a journal resumes at the end of that journal") {
   for (const std::uint64_t index : {1U, 20U, 59U, 60U}) {
     CAPTURE(index);
     Source from(index);
-    REQUIRE(restore_directory(from.disk, from.order(true)));
-    check_goes_on(from.disk, from.history, 60, index);
+    REQUIRE(restore_directory(from.disk, from.request(true)));
+    check_resumes(from.disk, from.history, 60, index);
   }
 }
 
-TEST_CASE("a restored directory's hash log begins with the snapshot, and goes on as the source recorded it") {
+TEST_CASE("the restored hash log holds the snapshot's hashes and the source's later entries") {
   Source from(20);
-  const HardState state = look_at_hard_state(from.disk, source).value();
-  const SnapshotHeader header = SnapshotReader::open(from.disk, from.order(false).snapshot)->header();
+  const HardState state = load_hard_state(from.disk, source).value();
+  const SnapshotHeader header = SnapshotReader::open(from.disk, from.request(false).snapshot)->header();
   const auto entry = [&](std::uint64_t index, HashKind kind) {
     HashEntry made;
     made.kind = kind;
@@ -125,8 +125,8 @@ TEST_CASE("a restored directory's hash log begins with the snapshot, and goes on
     REQUIRE(log);
     REQUIRE(log->append(entry(10, HashKind::checkpoint)));
     HashEntry same = entry(20, HashKind::checkpoint);
-    SUBCASE("which agrees with the snapshot") {}
-    SUBCASE("and another root for the snapshot's batch is refused") {
+    SUBCASE("the source's root matches the snapshot") {}
+    SUBCASE("a conflicting root for the snapshot's batch is rejected") {
       at_snapshot.low ^= 1;
     }
     same.state_root = at_snapshot;
@@ -135,13 +135,13 @@ TEST_CASE("a restored directory's hash log begins with the snapshot, and goes on
     REQUIRE(log->append(entry(60, HashKind::closing)));
   }
   if (at_snapshot != header.root) {
-    const auto rejected = restore_directory(from.disk, from.order(true));
+    const auto rejected = restore_directory(from.disk, from.request(true));
     REQUIRE_FALSE(rejected);
     CHECK(rejected.error().code == ErrorCode::diverged);
     CHECK_FALSE(from.disk.list(target));
     return;
   }
-  REQUIRE(restore_directory(from.disk, from.order(true)));
+  REQUIRE(restore_directory(from.disk, from.request(true)));
   const auto content = read_hash_log(from.disk, target);
   REQUIRE(content);
   REQUIRE(content->entries.size() == 3);
@@ -151,41 +151,41 @@ TEST_CASE("a restored directory's hash log begins with the snapshot, and goes on
   CHECK(content->entries[2].kind == HashKind::closing);
 
   clear_data_directory(from.disk, target);
-  REQUIRE(restore_directory(from.disk, from.order(false)));
+  REQUIRE(restore_directory(from.disk, from.request(false)));
   CHECK(read_hash_log(from.disk, target)->entries.size() == 1);
 }
 
-TEST_CASE("a directory is not restored without the roots that its source's hash log has and does not show") {
+TEST_CASE("restore fails if the source's hash log is unusable") {
   Source from(20);
-  const HardState state = look_at_hard_state(from.disk, source).value();
+  const HardState state = load_hard_state(from.disk, source).value();
   const std::string path = source + "/" + hash_log_name;
   std::string_view why;
-  SUBCASE("as its header is damaged") {
+  SUBCASE("corrupt header") {
     REQUIRE(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
     from.disk.overwrite(path, 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
-    why = "its header is damaged";
+    why = "the header is corrupt";
   }
-  SUBCASE("as its end is damaged") {
+  SUBCASE("corrupt tail") {
     REQUIRE(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
     from.disk.overwrite(path, sizeof(HashLogHeader), std::vector(sizeof(HashEntry), std::byte{0x5a}));
-    why = "its last 128 bytes are damaged";
+    why = "the last 128 bytes are corrupt";
   }
-  SUBCASE("as it is another cluster's") {
+  SUBCASE("hash log from another cluster") {
     REQUIRE(HashLog::open(from.disk, source, ClusterId{7, 7}, state.replica_id, 60));
     why = "belongs to another cluster";
   }
-  const auto rejected = restore_directory(from.disk, from.order(true));
+  const auto rejected = restore_directory(from.disk, from.request(true));
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().message.find(why) != std::string::npos);
   CHECK_FALSE(from.disk.list(target));
   REQUIRE(from.disk.remove(path));
-  CHECK(restore_directory(from.disk, from.order(true)));
+  CHECK(restore_directory(from.disk, from.request(true)));
 }
 
-/// Another life of the source's history: equal up to a batch, different behind it.
+/// Writes a journal that diverges from the source after batch `equal_up_to`.
 void write_fork(MemoryDisk& disk, const std::string& directory, const Source& from, std::uint64_t equal_up_to) {
   const ExampleSnapshot common(position_after(from.history[equal_up_to - 1]),
-                               look_at_hard_state(disk, source).value().cluster_id, {{600}});
+                               load_hard_state(disk, source).value().cluster_id, {{600}});
   REQUIRE(disk.make_directory("common"));
   REQUIRE(common.write(disk, "common"));
   REQUIRE(restore_directory(disk, {"common/" + snapshot_name(equal_up_to), directory, std::nullopt}));
@@ -196,27 +196,27 @@ void write_fork(MemoryDisk& disk, const std::string& directory, const Source& fr
   REQUIRE((*run)->writer().close());
 }
 
-// T32 speaks of a follower to which a leader sends a snapshot while its own log goes another way. Between nodes that is
-// consensus' business. Here a snapshot comes to a journal by an operator's restore, or by his own hand.
+// The T32 cases cover snapshots that an operator restores or copies next to a conflicting journal. The consensus layer
+// handles snapshots sent by a leader.
 
-TEST_CASE("T32: a snapshot is not restored over a journal, whichever, nor over anything else") {
+TEST_CASE("T32: restore rejects a non-empty target directory") {
   Source from(30);
   write_fork(from.disk, target, from, 10);
-  SUBCASE("of another history") {}
-  SUBCASE("of the same history") {
+  SUBCASE("the target holds a diverged journal") {}
+  SUBCASE("the target holds the same journal") {
     clear_data_directory(from.disk, target);
-    REQUIRE(restore_directory(from.disk, from.order(true)));
+    REQUIRE(restore_directory(from.disk, from.request(true)));
   }
-  SUBCASE("of which a restore was interrupted") {
+  SUBCASE("the target holds an interrupted restore") {
     REQUIRE(from.disk.remove(target + "/hardstate"));
   }
-  SUBCASE("or over a file of somebody else") {
+  SUBCASE("the target holds an unrelated file") {
     clear_data_directory(from.disk, target);
     from.disk.put(target + "/x", {});
   }
   const MemoryDisk before = from.disk.copy();
   for (const bool with_journal : {false, true}) {
-    const auto rejected = restore_directory(from.disk, from.order(with_journal));
+    const auto rejected = restore_directory(from.disk, from.request(with_journal));
     REQUIRE_FALSE(rejected);
     CHECK(rejected.error().code == ErrorCode::usage);
     CHECK(rejected.error().message.find("target is not empty") != std::string::npos);
@@ -224,54 +224,54 @@ TEST_CASE("T32: a snapshot is not restored over a journal, whichever, nor over a
   }
 }
 
-TEST_CASE("T32: a snapshot is not restored with a journal that it does not fit, and nothing of either is left") {
+TEST_CASE("T32: restore rejects a journal that does not match the snapshot and leaves no files") {
   Source from(30);
-  SnapshotRestore order = from.order(true);
+  SnapshotRestore request = from.request(true);
   ErrorCode expected = ErrorCode::incompatible;
-  SUBCASE("of another history from before the snapshot on") {
+  SUBCASE("the journal diverges before the snapshot") {
     write_fork(from.disk, "other", from, 10);
-    order.journal = "other";
+    request.journal = "other";
   }
-  SUBCASE("that ends where it stands, with another chain") {
+  SUBCASE("the journal ends at the snapshot with a different chain hash") {
     JournalPosition at = position_after(from.history.back());
     at.chain.low ^= 1;
-    const ExampleSnapshot forked(at, look_at_hard_state(from.disk, source).value().cluster_id, {{600}});
+    const ExampleSnapshot forked(at, load_hard_state(from.disk, source).value().cluster_id, {{600}});
     REQUIRE(from.disk.make_directory("forked"));
     REQUIRE(forked.write(from.disk, "forked"));
-    order.snapshot = "forked/" + snapshot_name(60);
+    request.snapshot = "forked/" + snapshot_name(60);
   }
-  SUBCASE("of another cluster") {
+  SUBCASE("the journal belongs to another cluster") {
     const ExampleSnapshot foreign(position_after(from.history[29]), {1, 2}, {{600}});
     REQUIRE(from.disk.make_directory("foreign"));
     REQUIRE(foreign.write(from.disk, "foreign"));
-    order.snapshot = "foreign/" + snapshot_name(30);
+    request.snapshot = "foreign/" + snapshot_name(30);
   }
-  SUBCASE("that ends before it") {
+  SUBCASE("the journal ends before the snapshot") {
     expected = ErrorCode::corrupt;
     REQUIRE(from.disk.make_directory("later"));
     const JournalPosition at{200, 5000, from.history.back().last_time_ns, {7, 7}};
-    const ExampleSnapshot later(at, look_at_hard_state(from.disk, source).value().cluster_id, {{600}});
+    const ExampleSnapshot later(at, load_hard_state(from.disk, source).value().cluster_id, {{600}});
     REQUIRE(later.write(from.disk, "later"));
-    order.snapshot = "later/" + snapshot_name(200);
+    request.snapshot = "later/" + snapshot_name(200);
   }
-  SUBCASE("that begins behind it") {
+  SUBCASE("the journal starts after the snapshot") {
     expected = ErrorCode::incomplete;
     write_fork(from.disk, "other", from, 59);
-    order.journal = "other";
+    request.journal = "other";
   }
-  SUBCASE("that is no journal") {
+  SUBCASE("the journal does not exist") {
     expected = ErrorCode::io;
-    order.journal = "nowhere";
+    request.journal = "nowhere";
   }
-  const auto rejected = restore_directory(from.disk, order);
+  const auto rejected = restore_directory(from.disk, request);
   REQUIRE_FALSE(rejected);
   CHECK_MESSAGE(rejected.error().code == expected, rejected.error().message);
-  CHECK_FALSE(from.disk.list(target));  // nor the directory
-  // What is refused once keeps nothing from being done right.
-  CHECK(restore_directory(from.disk, from.order(true)));
+  CHECK_FALSE(from.disk.list(target));  // The target directory was removed.
+  // A correct restore still succeeds after the failure.
+  CHECK(restore_directory(from.disk, from.request(true)));
 }
 
-TEST_CASE("T32: a snapshot that an operator puts beside another history's journal refuses the start") {
+TEST_CASE("T32: startup rejects a snapshot copied from a diverged journal") {
   Source from(30);
   write_fork(from.disk, target, from, 10);
   const auto bytes = from.disk.bytes(source + "/" + snapshot_name(30));
@@ -281,12 +281,12 @@ TEST_CASE("T32: a snapshot that an operator puts beside another history's journa
   CHECK(choice.error().code == ErrorCode::incompatible);
 }
 
-TEST_CASE("directories that were made for nothing go again, up to the first that was there, and no file does") {
+TEST_CASE("the directory guard removes only newly created directories") {
   MemoryDisk disk;
   REQUIRE(disk.make_directory("/there"));
   for (const std::string path : {"/there/a/b", "/there/a/b/", "/elsewhere/x"}) {
     CAPTURE(path);
-    DirectoriesMade made(disk, path);
+    NewDirectoryGuard made(disk, path);
     CHECK(made.was_empty());
     REQUIRE(disk.make_directory(path));
   }
@@ -294,16 +294,16 @@ TEST_CASE("directories that were made for nothing go again, up to the first that
   for (const char* gone : {"/there/a/b", "/there/a", "/elsewhere/x", "/elsewhere"}) CHECK_FALSE(disk.list(gone));
   disk.put("/there/file", {});
   {
-    DirectoriesMade made(disk, "/there/file");
+    NewDirectoryGuard made(disk, "/there/file");
   }
   {
-    DirectoriesMade made(disk, "/there");
+    NewDirectoryGuard made(disk, "/there");
     CHECK_FALSE(made.was_empty());
   }
   CHECK(disk.list("/there")->size() == 1);
 }
 
-TEST_CASE("a damaged snapshot is not restored") {
+TEST_CASE("restore rejects a corrupt snapshot") {
   Source from(30);
   from.disk.put(source + "/" + snapshot_name(20), {});
   const auto rejected = restore_directory(from.disk, {source + "/" + snapshot_name(20), target, std::nullopt});
@@ -311,28 +311,28 @@ TEST_CASE("a damaged snapshot is not restored") {
   CHECK(rejected.error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("T32: a power cut or an error at any operation of a restore leaves the whole or what a start refuses") {
+TEST_CASE("T32: startup never accepts a partial restore after a power cut or error at any step") {
   for (const bool with_journal : {false, true}) {
     CAPTURE(with_journal);
     std::size_t whole = 0;
     std::size_t rejected = 0;
     Source counted(20);
     const std::uint64_t before = counted.disk.operations();
-    REQUIRE(restore_directory(counted.disk, counted.order(with_journal)));
+    REQUIRE(restore_directory(counted.disk, counted.request(with_journal)));
     const std::uint64_t operations = counted.disk.operations() - before;
     const std::uint64_t last = with_journal ? 60 : 20;
     for (std::uint64_t at = 1; at <= operations; ++at) {
       CAPTURE(at);
       Source from(20);
       from.disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
-      const bool done = restore_directory(from.disk, from.order(with_journal)).has_value();
+      const bool done = restore_directory(from.disk, from.request(with_journal)).has_value();
       for (std::uint64_t seed = 1; seed <= 8; ++seed) {
         MemoryDisk after = from.disk.after_power_cut(seed);
-        // As `serve` starts: of an empty directory it would make a journal.
+        // List first: as in `serve`, recovery creates a journal in an empty directory.
         const auto left = list_journal(after, target);
         auto recovered = recover(after, {.directory = target, .seed = 3});
         CHECK((recovered || !done));
-        if (left->half_made()) CHECK_FALSE(recovered);
+        if (left->is_incomplete()) CHECK_FALSE(recovered);
         if (recovered && left->has_hard_state) {
           CHECK(recovered->position.index == last);
           CHECK(choose_snapshot(after, target)->snapshot->header().index == 20);
@@ -342,16 +342,16 @@ TEST_CASE("T32: a power cut or an error at any operation of a restore leaves the
       }
       Source full(20);
       full.disk.fail_at(at, MemoryDisk::Fault::error, ENOSPC);
-      if (restore_directory(full.disk, full.order(with_journal))) continue;
-      CHECK_FALSE(full.disk.list(target));  // the directory has gone too
-      CHECK(restore_directory(full.disk, full.order(with_journal)));
+      if (restore_directory(full.disk, full.request(with_journal))) continue;
+      CHECK_FALSE(full.disk.list(target));  // The target directory was removed.
+      CHECK(restore_directory(full.disk, full.request(with_journal)));
     }
     CHECK(whole > 0);
     CHECK(rejected > 0);
   }
 }
 
-TEST_CASE("as much of a journal is kept as its owner wants, in whole segments") {
+TEST_CASE("retention keeps whole segments according to the size and age limits") {
   Source from(20);
   const auto keep = [&](const Retention& retention) {
     const auto first = first_batch_to_keep(from.disk, source, retention, from.history.back().last_time_ns);

@@ -45,7 +45,7 @@ ErrorCode rejection_of(const std::vector<std::byte>& content) {
   return verified.error().code;
 }
 
-/// Makes header and footer of a changed snapshot agree again, as a writer with a bug or an attacker would.
+/// Writes a modified header with valid checksums, as a buggy writer or an attacker could.
 void fix_checksums(std::vector<std::byte>& content, const SnapshotHeader& changed) {
   SnapshotHeader header = changed;
   header.checksum = page_checksum(header);
@@ -64,7 +64,7 @@ SnapshotHeader header_of(const std::vector<std::byte>& content) {
   return header;
 }
 
-TEST_CASE("a snapshot is written byte for byte as version 1 is, and read back") {
+TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
   const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
   MemoryDisk written = empty_directory();
   REQUIRE(expected.write(written, directory));
@@ -92,7 +92,7 @@ TEST_CASE("a snapshot is written byte for byte as version 1 is, and read back") 
   CHECK(reader->next(1)->empty());
 }
 
-TEST_CASE("images beyond one write, and arenas beyond one node of a tree, are written and verified") {
+TEST_CASE("snapshots support images larger than the write buffer and arenas spanning several hash tree nodes") {
   std::vector<std::vector<std::uint64_t>> lengths{{512, (3U << 20U) + 100}, {}};
   for (std::uint64_t i = 0; i < 70; ++i) lengths[1].push_back(512 + i * 16);
   MemoryDisk disk = empty_directory();
@@ -100,7 +100,7 @@ TEST_CASE("images beyond one write, and arenas beyond one node of a tree, are wr
   CHECK(verify_snapshot(disk, path_of(42)));
 }
 
-TEST_CASE("T47: a flip of any byte of a snapshot is rejected") {
+TEST_CASE("T47: a bit flip in any byte of a snapshot is detected") {
   const std::vector<std::byte> content = small_snapshot();
   MemoryDisk disk = empty_directory();
   disk.put("x", content);
@@ -114,7 +114,7 @@ TEST_CASE("T47: a flip of any byte of a snapshot is rejected") {
   CHECK(verify_snapshot(disk, "x"));
 }
 
-TEST_CASE("T46: a snapshot of any other length is rejected, an empty one and one without a footer too") {
+TEST_CASE("T46: an empty, truncated, extended or footerless snapshot is rejected") {
   const std::vector<std::byte> content = small_snapshot();
   for (std::size_t length = 0; length < content.size(); length += 512)
     CHECK(rejection_of({content.begin(), content.begin() + static_cast<std::ptrdiff_t>(length)}) == ErrorCode::corrupt);
@@ -126,7 +126,7 @@ TEST_CASE("T46: a snapshot of any other length is rejected, an empty one and one
   CHECK(rejection_of(without_footer) == ErrorCode::corrupt);
 }
 
-TEST_CASE("counts and lengths beyond the file are rejected although every checksum fits") {
+TEST_CASE("invalid header fields are rejected even with valid checksums") {
   const std::vector<std::byte> valid = small_snapshot();
   const auto rejected = [&](auto change) {
     std::vector<std::byte> content = valid;
@@ -152,7 +152,7 @@ TEST_CASE("counts and lengths beyond the file are rejected although every checks
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }
 
-TEST_CASE("what was written is held against the checkpoint's root before it gets a name") {
+TEST_CASE("a snapshot that does not match the checkpoint's state root is not published") {
   MemoryDisk disk = empty_directory();
   ExampleSnapshot snapshot(somewhere, cluster, small_state);
   snapshot.header.root.high ^= 1;
@@ -162,7 +162,7 @@ TEST_CASE("what was written is held against the checkpoint's root before it gets
   CHECK(disk.list(directory)->empty());
 }
 
-TEST_CASE("T46: a crash or an error at any operation of a snapshot leaves a whole one or none") {
+TEST_CASE("T46: writing a snapshot is atomic under a crash or error at any step") {
   const ExampleSnapshot snapshot(somewhere, cluster, small_state);
   MemoryDisk whole = empty_directory();
   REQUIRE(snapshot.write(whole, directory));
@@ -176,7 +176,7 @@ TEST_CASE("T46: a crash or an error at any operation of a snapshot leaves a whol
       disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
       const bool acknowledged = snapshot.write(disk, directory).has_value();
       MemoryDisk after = disk.after_power_cut(seed);
-      REQUIRE(remove_half_made_snapshots(after, directory));
+      REQUIRE(remove_temporary_snapshots(after, directory));
       const auto found = list_snapshots(after, directory);
       REQUIRE(found);
       REQUIRE(found->size() == after.list(directory)->size());
@@ -194,7 +194,7 @@ TEST_CASE("T46: a crash or an error at any operation of a snapshot leaves a whol
   CHECK(kept > 0);
 }
 
-/// A journal with snapshots of some of its batches beside it.
+/// A data directory with a journal and helpers to add and corrupt snapshots.
 struct Directory {
   explicit Directory(int batches, std::uint64_t replica = 0) {
     if (replica != 0) REQUIRE(recover(disk, {.directory = directory, .replica_id = replica}));
@@ -209,7 +209,7 @@ struct Directory {
     at.chain.low ^= fork;
     REQUIRE(ExampleSnapshot(at, cluster_id, small_state).write(disk, directory));
   }
-  void corruption(std::uint64_t index) {
+  void corrupt_snapshot(std::uint64_t index) {
     const std::byte other{0xFF};
     disk.overwrite(path_of(index), 5000, {&other, 1});
   }
@@ -220,7 +220,7 @@ struct Directory {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("a start goes on from the newest snapshot") {
+TEST_CASE("startup chooses the newest snapshot") {
   Directory data(20);
   CHECK(!data.choose()->snapshot);
   data.snapshot(5);
@@ -229,10 +229,10 @@ TEST_CASE("a start goes on from the newest snapshot") {
   const auto chosen = data.choose();
   REQUIRE(chosen);
   CHECK(chosen->snapshot->header().index == 20);
-  CHECK(chosen->passed_over.empty());
+  CHECK(chosen->skip_reasons.empty());
 }
 
-TEST_CASE("a cluster's member starts from no snapshot that a majority has not agreed on") {
+TEST_CASE("a cluster member ignores a snapshot that no quorum has confirmed") {
   Directory data(20, 1);
   data.snapshot(5);
   data.snapshot(12);
@@ -247,28 +247,28 @@ TEST_CASE("a cluster's member starts from no snapshot that a majority has not ag
   REQUIRE_MESSAGE(chosen, chosen.error().message);
   REQUIRE(chosen->snapshot);
   CHECK(chosen->snapshot->header().index == 5);
-  data.corruption(5);
+  data.corrupt_snapshot(5);
   CHECK(!data.choose()->snapshot);
 }
 
-TEST_CASE("T48: damaged snapshots are passed over for older ones, and in the end for the first batch") {
+TEST_CASE("T48: startup falls back from corrupt snapshots to older ones, then to a full replay") {
   Directory data(20);
   data.snapshot(5);
   data.snapshot(12);
   data.disk.put(path_of(19), {});
-  data.corruption(12);
+  data.corrupt_snapshot(12);
   const auto chosen = data.choose();
   REQUIRE(chosen);
   CHECK(chosen->snapshot->header().index == 5);
-  CHECK(chosen->passed_over.size() == 2);
-  data.corruption(5);
+  CHECK(chosen->skip_reasons.size() == 2);
+  data.corrupt_snapshot(5);
   const auto none = data.choose();
   REQUIRE(none);
   CHECK(!none->snapshot);
-  CHECK(none->passed_over.size() == 3);
+  CHECK(none->skip_reasons.size() == 3);
 }
 
-TEST_CASE("T49: a snapshot of another cluster, of another history, or ahead of the journal is refused") {
+TEST_CASE("T49: a snapshot that is foreign, diverged or ahead of the journal is rejected") {
   Directory foreign(20);
   foreign.cluster_id.low ^= 1;
   foreign.snapshot(5);

@@ -18,7 +18,7 @@ constexpr std::size_t piece_bytes = std::size_t{1} << 20;
 
 Result<SnapshotWriter> SnapshotWriter::create(Disk& disk, const std::string& directory, std::uint64_t index) {
   const std::string path = directory + "/" + snapshot_name(index) + ".tmp";
-  static_cast<void>(disk.remove(path));  // left by an attempt that a crash ended
+  static_cast<void>(disk.remove(path));  // A crash may have left this file.
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::create_direct));
   return SnapshotWriter(disk, directory, index, file);
 }
@@ -45,7 +45,7 @@ SnapshotWriter::~SnapshotWriter() {
   if (file_ == FileId::none) return;
   verifier_.reset();
   disk_->close(file_);
-  static_cast<void>(disk_->remove(temporary_path()));  // what stays is removed at the next start
+  static_cast<void>(disk_->remove(temporary_path()));  // If this fails, the next startup removes the file.
 }
 
 std::string SnapshotWriter::temporary_path() const {
@@ -59,7 +59,7 @@ void SnapshotWriter::begin_shard(const Digest& effects) {
 
 void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes) {
   end_arena();
-  LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0, "an arena of a snapshot has an image and belongs to a shard");
+  LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0, "a snapshot arena must belong to a shard and have a non-empty image");
   ++shards_.back().arenas;
   arenas_.push_back({actor_type, 0, actor_key, image_bytes, 0, {}});
   state_.begin_arena(image_bytes);
@@ -112,8 +112,7 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   if (root != header.root || effects_root(effects) != header.effects)
     return fail(
         ErrorCode::diverged,
-        fmt::format("the snapshot of batch {} came to root {} effects {}, and its checkpoint to root {} effects "
-                    "{}: memory of this process was changed outside of handlers",
+        fmt::format("the snapshot of batch {} has root {} effects {}, but its checkpoint has root {} effects {}: actor memory was modified outside a handler",
                     index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
   header.index = index_;

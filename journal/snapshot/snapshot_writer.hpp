@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotWriter: writes a snapshot as its images come by, in large aligned writes past the page cache, and hashes
-/// them on the way; so it knows the state root of what it wrote without another pass. The file is `*.tmp` until it has
-/// been made durable, read back from the medium and found to be what was meant; then it gets its name, durably.
+/// Streams a snapshot to disk with direct I/O and computes its state root in the same pass. The file is named `*.tmp`
+/// until it has been synced, read back and verified. Call order:
 ///
 ///     begin_shard → (begin_arena → add_pages …) … → … → seal → verify until true → publish
 ///
-/// Each call but seal() writes or reads at most 1 MiB more than it is given. An Error ends the attempt; a writer
-/// that is destroyed before publish() removes its file. Blocking calls of the Disk only; one thread at a time.
+/// Except for seal(), each call transfers at most 1 MiB more than its input. The writer is unusable after an error.
+/// Destroying it before publish() removes the file. Blocking; not thread-safe.
 
 #include <optional>
 #include <string>
@@ -24,27 +23,27 @@ namespace lockstep {
 
 class SnapshotWriter {
  public:
-  /// Makes `snap-*.snp.tmp`, over one that an earlier attempt may have left.
+  /// Creates `snap-*.snp.tmp`, replacing any leftover file.
   [[nodiscard]] static Result<SnapshotWriter> create(Disk& disk, const std::string& directory, std::uint64_t index);
   SnapshotWriter(SnapshotWriter&& other) noexcept;
   SnapshotWriter& operator=(SnapshotWriter&&) = delete;
   ~SnapshotWriter();
 
   void begin_shard(const Digest& effects);
-  /// `image_bytes` above 0.
+  /// `image_bytes` must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
-  /// The next whole pages of the arena; zero beyond the image.
+  /// Appends whole pages to the current arena. Bytes past the end of the image must be zero.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
 
-  /// After the last page: writes table, footer and header, and makes all durable. Of `header`, cluster, position, root,
-  /// effects and genesis are the caller's; ErrorCode::diverged when what was written has another root or effects.
+  /// Writes the table, footer and header, then syncs. The caller sets the cluster id, position, root, effects and
+  /// genesis in `header`. Fails with ErrorCode::diverged if the written data does not match the root or effects.
   [[nodiscard]] Result<void> seal(SnapshotHeader header);
-  /// Reads back up to 1 MiB; true when all of it has been read and verified.
+  /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();
-  /// Gives the file its name and makes that durable.
+  /// Durably renames the file to its final name.
   [[nodiscard]] Result<void> publish();
 
-  /// After seal(): what names this snapshot's bytes.
+  /// Returns the snapshot's digest. Valid after seal().
   [[nodiscard]] const Digest& digest() const { return digest_; }
   [[nodiscard]] std::uint64_t written_bytes() const { return offset_; }
 
@@ -63,7 +62,7 @@ class SnapshotWriter {
   FileId file_;
   AlignedBuffer buffer_;
   std::size_t buffered_ = 0;
-  std::uint64_t offset_ = disk_block_bytes;  // of the buffer's start in the file
+  std::uint64_t offset_ = disk_block_bytes;  // File offset of the buffer.
   StateDigest state_;
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;

@@ -21,30 +21,28 @@ constexpr std::string_view suffix = ".snp";
 constexpr std::string_view temporary_suffix = ".snp.tmp";
 constexpr std::size_t index_digits = 16;
 
-/// Whether the journal goes on from a snapshot; nothing: its history begins behind it.
+/// Returns true if the journal continues from the snapshot, and false if it starts too late. Fails if they conflict.
 Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std::string& path,
                              const SnapshotHeader& header) {
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.cluster_id != header.cluster_id)
     return fail(ErrorCode::incompatible,
-                fmt::format("{} is of cluster {}, and {} of cluster {}; remove the one that does not belong there",
+                fmt::format("{} belongs to cluster {}, but {} belongs to cluster {}; remove the files of the wrong cluster",
                             path, header.cluster_id.hex(), directory, state.cluster_id.hex()));
   auto reader = JournalReader::open(disk, directory, header.index + 1);
   if (!reader && reader.error().code == ErrorCode::incomplete) return false;
   if (!reader) return std::unexpected(reader.error());
   const auto batch = LOCKSTEP_TRY(reader->next());
   const JournalPosition& end = reader->position();
-  if (!batch && end.index == 0) return true;  // no journal yet: what was made from this snapshot
+  if (!batch && end.index == 0) return true;  // An empty journal is compatible with any snapshot.
   if (!batch && end.index < header.index)
     return fail(ErrorCode::corrupt,
-                fmt::format("{} holds the state of batch {}, and the journal beside it ends at batch {}: its end was "
-                            "lost; restore the directory from a backup or from another replica",
+                fmt::format("{} holds the state at batch {}, but the journal ends at batch {} and has lost data; restore the directory from a backup or another replica",
                             path, header.index, end.index));
   const Digest& chain = batch ? batch->header->prev_chain : end.chain;
   if (chain == header.chain) return true;
   return fail(ErrorCode::incompatible,
-              fmt::format("{} is of another history than the journal beside it: at batch {} its chain is {}, and the "
-                          "journal's is {}; remove the one that does not belong there",
+              fmt::format("{} comes from a different journal: at batch {} its chain hash is {}, but this journal has {}; remove whichever does not belong in the directory",
                           path, header.index, header.chain.hex(), chain.hex()));
 }
 
@@ -55,7 +53,7 @@ Result<bool> begins_at_first_batch(Disk& disk, const std::string& directory) {
   return reader->hard_state().oldest_segment_id == 1;
 }
 
-/// What is decided on must be what a crash leaves behind, not what only the page cache holds.
+/// Syncs a file, so that no decision depends on data that is only in the page cache.
 Result<void> sync_file(Disk& disk, const std::string& path) {
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
   auto synced = disk.sync(file);
@@ -69,11 +67,11 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// Of a cluster's member the hard state names a snapshot once a majority has come to its state. A newer one may be of a
-/// wrong state, which a start would take for the right one and give to others: it is what is left when nothing else is.
-void put_unnamed_last(Disk& disk, const std::string& directory, bool has_first_batch,
+/// Makes unconfirmed snapshots the last resort on a cluster member. The hard state records a snapshot only after a
+/// quorum has computed the same state. A newer snapshot may hold diverged state, which could spread to peers.
+void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
                       std::vector<std::uint64_t>& snapshots) {
-  const auto state = look_at_hard_state(disk, directory);
+  const auto state = load_hard_state(disk, directory);
   if (!state || state->replica_id == 0) return;
   const auto named =
       std::ranges::find_if(snapshots, [&](std::uint64_t index) { return index <= state->snapshot_index; });
@@ -96,7 +94,7 @@ std::optional<std::uint64_t> snapshot_index_of(std::string_view name) {
   return index;
 }
 
-bool is_half_made_snapshot(std::string_view name) {
+bool is_temporary_snapshot(std::string_view name) {
   return name.starts_with(prefix) && name.ends_with(temporary_suffix);
 }
 
@@ -109,10 +107,10 @@ Result<std::vector<std::uint64_t>> list_snapshots(Disk& disk, const std::string&
   return found;
 }
 
-Result<void> remove_half_made_snapshots(Disk& disk, const std::string& directory) {
+Result<void> remove_temporary_snapshots(Disk& disk, const std::string& directory) {
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   for (const std::string& name : names) {
-    if (!is_half_made_snapshot(name)) continue;
+    if (!is_temporary_snapshot(name)) continue;
     LOCKSTEP_TRY(disk.remove(directory + "/" + name));
   }
   return {};
@@ -129,11 +127,11 @@ Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, st
   return result;
 }
 
-Result<std::vector<std::uint64_t>> journal_goes_on_from(Disk& disk, const std::string& directory,
+Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
                                                         const SnapshotHeader& snapshot) {
   const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, snapshot_name(snapshot.index), snapshot));
   auto files = LOCKSTEP_TRY(list_journal(disk, directory));
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   std::vector<std::uint64_t> needed;
   for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
     if (!reached || id < state.oldest_segment_id) break;
@@ -142,14 +140,13 @@ Result<std::vector<std::uint64_t>> journal_goes_on_from(Disk& disk, const std::s
     if (!holds_block(segment)) continue;
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid)
-      return fail(ErrorCode::corrupt, fmt::format("{}: its first block cannot be used: {}; `lockstep journal verify` "
-                                                  "says what is damaged",
+      return fail(ErrorCode::corrupt, fmt::format("{}: the first block is invalid: {}; run `lockstep journal verify` for details",
                                                   segment.path(), first.cause));
     needed.insert(needed.begin(), id);
     if (position_before(*first.header).index <= snapshot.index) return needed;
   }
   return fail(ErrorCode::incomplete,
-              fmt::format("the journal in {} begins behind batch {}", directory, snapshot.index + 1));
+              fmt::format("the journal in {} begins after batch {}", directory, snapshot.index + 1));
 }
 
 Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, SnapshotPreference preference) {
@@ -158,20 +155,20 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
   if (whole && preference == SnapshotPreference::first_batch) return choice;
   auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
   if (preference == SnapshotPreference::first_batch) std::ranges::reverse(found);
-  put_unnamed_last(disk, directory, whole, found);
+  put_unconfirmed_last(disk, directory, whole, found);
   for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);
     auto reader = open_verified(disk, path);
     if (reader && reader->header().index != index)
-      reader = fail(ErrorCode::corrupt, fmt::format("{} is of batch {}", path, reader->header().index));
+      reader = fail(ErrorCode::corrupt, fmt::format("{} is misnamed: it holds the state at batch {}", path, reader->header().index));
     if (!reader) {
       if (reader.error().code == ErrorCode::incompatible) return std::unexpected(reader.error());
-      choice.passed_over.push_back(reader.error().message);
+      choice.skip_reasons.push_back(reader.error().message);
       continue;
     }
     const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, path, reader->header()));
     if (!reached) {
-      choice.passed_over.push_back(fmt::format("{}: the journal begins behind batch {}", path, index + 1));
+      choice.skip_reasons.push_back(fmt::format("{}: the journal begins after batch {}", path, index + 1));
       continue;
     }
     choice.snapshot.emplace(std::move(*reader));
@@ -179,9 +176,8 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
   }
   if (whole) return choice;
   return fail(ErrorCode::corrupt,
-              fmt::format("{}: the journal does not begin at batch 1, and no snapshot reaches it ({}); copy one of its "
-                          "snapshots (snap-*.snp) from a backup or another replica into it, or restore the directory",
-                          directory, choice.passed_over.empty() ? "there is none" : choice.passed_over.front()));
+              fmt::format("{}: the journal does not begin at batch 1 and has no usable snapshot ({}); copy one of its snapshots (snap-*.snp) from a backup or another replica, or restore the directory",
+                          directory, choice.skip_reasons.empty() ? "none found" : choice.skip_reasons.front()));
 }
 
 }  // namespace lockstep

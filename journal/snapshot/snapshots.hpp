@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The snapshots of a data directory: which there are, and which one a start goes on from. That is the newest that
-/// verifies whole and that the journal goes on from without a gap; a damaged one is passed over for the one before it,
-/// and when there is none left the history is executed from its first batch, if the journal still has it.
+/// Lists, removes and selects the snapshots in a data directory. Startup uses the newest valid snapshot that the
+/// journal continues from. If there is none, it replays from batch 1, provided the journal has not been pruned.
 ///
-/// Damage is passed over; a contradiction is refused: a sound snapshot of another cluster, of another history (its
-/// chain is not the journal's), or of a batch that the journal does not reach any more. Blocking calls; one thread.
+/// Corrupt snapshots are skipped. A valid snapshot is an error if it belongs to another cluster, has a different chain
+/// hash than the journal, or is ahead of the journal. Blocking; single-threaded.
 
 #include <optional>
 #include <string>
@@ -18,33 +17,31 @@
 
 namespace lockstep {
 
-/// Batches that have a snapshot, by its file's name, newest first.
+/// Returns the batch indexes in the snapshot file names, newest first.
 [[nodiscard]] Result<std::vector<std::uint64_t>> list_snapshots(Disk& disk, const std::string& directory);
 
-/// Removes what a crash left half made.
-[[nodiscard]] Result<void> remove_half_made_snapshots(Disk& disk, const std::string& directory);
+/// Removes temporary snapshot files left by a crash.
+[[nodiscard]] Result<void> remove_temporary_snapshots(Disk& disk, const std::string& directory);
 
-/// Removes all but the newest `keep`, and none that is not older than the one of batch `previous_index`: that one, and
-/// what a start has passed over since, stay.
+/// Removes snapshots older than `previous_index`, but always retains the newest `keep`.
 [[nodiscard]] Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
                                                   std::uint64_t previous_index);
 
 struct SnapshotChoice {
-  std::optional<SnapshotReader> snapshot;  ///< verified, before its first image; nothing: execute from the first batch
-  std::vector<std::string> passed_over;    ///< why newer ones were not taken, one line each
+  std::optional<SnapshotReader> snapshot;  ///< Verified and unread. If unset, replay from batch 1.
+  std::vector<std::string> skip_reasons;    ///< The reason for each skipped snapshot.
 };
-/// The segments that a history needs to go on from a snapshot, ascending: from the last one that begins at or before
-/// the batch behind it. Refused when the journal begins later, ends earlier, or is of another history.
-[[nodiscard]] Result<std::vector<std::uint64_t>> journal_goes_on_from(Disk& disk, const std::string& directory,
+/// Returns the ascending ids of the segments needed to replay from `snapshot`. Fails if the journal starts too late,
+/// ends too early or has a different chain hash.
+[[nodiscard]] Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
                                                                       const SnapshotHeader& snapshot);
 
-/// What to go on from if there is a choice.
 enum class SnapshotPreference {
-  newest,       ///< the least to execute
-  first_batch,  ///< no snapshot if the journal begins at its first batch, else the oldest: the most to execute
+  newest,       ///< Replay as little as possible.
+  first_batch,  ///< Replay as much as possible: from batch 1, or else from the oldest snapshot.
 };
-/// For a journal that recover() has judged. Of a cluster's member, snapshots that its hard state does not name yet come
-/// last.
+/// Selects the snapshot to start from. Call after recover(). On a cluster member, snapshots not yet recorded in the
+/// hard state are tried last.
 [[nodiscard]] Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
                                                      SnapshotPreference preference = SnapshotPreference::newest);
 

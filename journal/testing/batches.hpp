@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BatchMaker: valid batches that follow one another, with seeded records in them, in buffers the journal can take.
+/// BatchMaker generates consecutive valid batches of seeded random records, aligned and padded for the journal.
 
 #include <random>
 #include <vector>
@@ -12,7 +12,7 @@
 
 namespace lockstep {
 
-/// A batch with its memory.
+/// A batch that owns its buffer.
 struct OwnedBatch {
   BatchHeader header;
   AlignedBuffer buffer;
@@ -24,7 +24,7 @@ class BatchMaker {
   explicit BatchMaker(std::uint64_t seed, const JournalPosition& after = {}, std::uint64_t schema_id = 0)
       : random_(seed), position_(after), schema_id_(schema_id) {}
 
-  /// A batch of one record for each length given.
+  /// Returns a batch with one record per entry of `lengths`.
   [[nodiscard]] OwnedBatch make(const std::vector<std::uint32_t>& lengths) {
     OwnedBatch batch;
     std::size_t bytes = 0;
@@ -46,7 +46,7 @@ class BatchMaker {
     return batch;
   }
 
-  /// A batch of up to `max_records` records of up to `max_length` bytes; sometimes a tick.
+  /// Returns a batch of 0 to `max_records` records, each of at most `max_length` bytes.
   [[nodiscard]] OwnedBatch make_random(std::uint32_t max_records, std::uint32_t max_length) {
     std::vector<std::uint32_t> lengths(random_() % (max_records + 1));
     for (std::uint32_t& length : lengths) length = static_cast<std::uint32_t>(random_() % (max_length + 1));

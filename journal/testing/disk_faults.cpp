@@ -33,10 +33,10 @@ std::optional<DiskFaults::Planned> DiskFaults::next(Operation operation) {
   ++operations_;
   for (auto due = planned_.begin(); due != planned_.end() && due->first <= operations_; ++due) {
     const Planned planned = due->second;
-    const bool of_writes = planned.fault == DiskFault::lost_write || planned.fault == DiskFault::misdirected_write;
-    if (of_writes && operation != Operation::write) continue;
+    const bool write_only = planned.fault == DiskFault::lost_write || planned.fault == DiskFault::misdirected_write;
+    if (write_only && operation != Operation::write) continue;
     planned_.erase(due);
-    met_.push_back(planned.fault);
+    injected_.push_back(planned.fault);
     if (planned.fault != DiskFault::power_cut) return planned;
     dead_ = true;
     return cut;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ExampleSnapshot: a small state of a few shards and arenas, seeded, for tests of snapshots that need no actors: the
-/// images are random bytes, which is all that a snapshot's file knows of them.
+/// ExampleSnapshot builds a small snapshot for tests that need no actors. Arena images are seeded random bytes, since
+/// the file format treats them as opaque.
 
 #include <random>
 #include <vector>
@@ -15,12 +15,12 @@ struct ExampleSnapshot {
   struct Arena {
     std::uint64_t actor_key = 0;
     std::uint64_t image_bytes = 0;
-    std::vector<std::byte> pages;  ///< whole pages, zero behind the image
+    std::vector<std::byte> pages;  ///< The image, zero-padded to whole pages.
   };
   std::vector<std::vector<Arena>> shards;
   SnapshotHeader header;
 
-  /// Images of these lengths, shard by shard.
+  /// `lengths` holds the arena image sizes for each shard.
   ExampleSnapshot(const JournalPosition& at, const ClusterId& cluster,
                   const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1) {
     std::mt19937_64 random(seed);
@@ -52,7 +52,7 @@ struct ExampleSnapshot {
 
   [[nodiscard]] static Digest effects_of(std::size_t shard) { return {shard + 100, shard + 200}; }
 
-  /// All that a node does to make it, but for the hard state.
+  /// Writes, verifies and publishes the snapshot. Does not update the hard state.
   [[nodiscard]] Result<void> write(Disk& disk, const std::string& directory) const {
     auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, directory, header.index));
     for (std::size_t number = 0; number < shards.size(); ++number) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Golden files: what version 1 of a layout writes, as text: an offset and 16 bytes a line, runs of equal lines as one
-/// "*". LOCKSTEP_WRITE_GOLDEN=1 writes them anew; that is right only together with a new version of the layout.
+/// Golden files pin a binary format as a hex dump: an offset and 16 bytes per line, with "*" for repeated lines.
+/// LOCKSTEP_WRITE_GOLDEN=1 regenerates them. Use it only when the format version changes.
 
 #include <fmt/format.h>
 

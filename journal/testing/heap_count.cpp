@@ -9,7 +9,7 @@
 
 namespace {
 
-// Relaxed: they count, and order nothing.
+// Relaxed ordering suffices: these counters synchronise nothing.
 std::atomic<std::uint64_t> allocations{0};
 std::atomic<std::uint64_t> live_bytes{0};
 std::atomic<std::uint64_t> peak_bytes{0};
@@ -26,7 +26,7 @@ void* counted(void* memory) {
 }
 
 void release(void* memory) {
-  live_bytes.fetch_sub(::malloc_usable_size(memory), std::memory_order_relaxed);  // of null: 0
+  live_bytes.fetch_sub(::malloc_usable_size(memory), std::memory_order_relaxed);  // The size of null is 0.
   std::free(memory);
 }
 

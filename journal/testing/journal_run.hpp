@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalRun: one process' life on a journal, for tests: recover, append seeded batches, remember what was appended
-/// and what was reported durable.
+/// JournalRun simulates one process lifetime for tests: it recovers a journal, appends seeded batches and records their
+/// headers.
 
 #include <deque>
 #include <memory>
@@ -19,7 +19,8 @@ inline constexpr JournalOptions small_journal{
 
 class JournalRun {
  public:
-  /// Starts a process on `directory`; `history` is what all processes appended so far, cut to what was recovered.
+  /// Recovers `directory` and opens a writer. `history` holds the batch headers from all runs and is truncated to the
+  /// recovered index.
   [[nodiscard]] static Result<std::unique_ptr<JournalRun>> start(Disk& disk, const std::string& directory,
                                                                  std::vector<BatchHeader>& history,
                                                                  std::uint64_t seed = 1,
@@ -37,10 +38,10 @@ class JournalRun {
   void poll() { writer_->poll(now_ns_ += 1000); }
   void advance(std::int64_t by_ns) { now_ns_ += by_ns; }
 
-  /// Polls until there is room; false when the writer has failed or has no room for long.
+  /// Polls until the writer can append. Returns false on failure or after 1000 polls.
   bool wait_for_capacity() {
-    for (int turn = 0; !writer_->can_append(); ++turn) {
-      if (writer_->failure() || turn == 1000) return false;
+    for (int iteration = 0; !writer_->can_append(); ++iteration) {
+      if (writer_->failure() || iteration == 1000) return false;
       poll();
     }
     return true;
@@ -54,7 +55,7 @@ class JournalRun {
     return true;
   }
   bool append_random() { return wait_for_capacity() && append(maker_.make_random(6, 1500)); }
-  /// Polls until all is durable; false when the writer has failed.
+  /// Polls until all batches are durable. Returns false if the writer fails.
   bool settle() {
     while (!writer_->failure() && writer_->durable_index() < writer_->appended_index()) poll();
     return !writer_->failure();
@@ -68,12 +69,11 @@ class JournalRun {
   std::vector<BatchHeader>& history_;
   BatchMaker maker_;
   std::deque<OwnedBatch> alive_;
-  std::unique_ptr<JournalWriter> writer_;  // ends before the batches it may still be writing
+  std::unique_ptr<JournalWriter> writer_;  // Must be destroyed before the batches in alive_.
   std::int64_t now_ns_ = 0;
 };
 
-/// The number of batches a reader finds if each is bit for bit that of `history`; an Error when one is not, or when
-/// the journal cannot be read.
+/// Reads the journal and returns the number of batches. Fails on a read error or if a batch differs from `history`.
 [[nodiscard]] inline Result<std::uint64_t> read_and_compare(Disk& disk, const std::string& directory,
                                                             const std::vector<BatchHeader>& history) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
@@ -82,7 +82,7 @@ class JournalRun {
     if (!batch) return count;
     const bool equal = count < history.size() &&
                        std::memcmp(batch->header, &history[count], sizeof(BatchHeader)) == 0 && !batch_defect(*batch);
-    if (!equal) return fail(ErrorCode::diverged, "a batch was read that was not appended so");
+    if (!equal) return fail(ErrorCode::diverged, "a batch read from the journal differs from the appended batch");
   }
 }
 

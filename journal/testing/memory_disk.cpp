@@ -47,7 +47,7 @@ Result<void> MemoryDisk::check_direct(const Handle& handle, std::uint64_t offset
   const bool aligned = offset % disk_block_bytes == 0 && bytes % disk_block_bytes == 0 &&
                        reinterpret_cast<std::uintptr_t>(address) % disk_block_bytes == 0;
   if (!handle.direct || aligned) return {};
-  return std::unexpected(system_error("access past the page cache", handle.path, EINVAL));
+  return std::unexpected(system_error("perform unaligned direct I/O on", handle.path, EINVAL));
 }
 
 FileId MemoryDisk::add_handle(Handle handle) {
@@ -155,7 +155,7 @@ Result<std::size_t> MemoryDisk::read(FileId file, std::uint64_t offset, std::spa
   return got;
 }
 
-void MemoryDisk::misdirect(const MemoryFile* meant, std::uint64_t offset, std::span<const std::byte> bytes) {
+void MemoryDisk::misdirect(const MemoryFile* intended, std::uint64_t offset, std::span<const std::byte> bytes) {
   std::vector<MemoryFile*> files;
   for (const auto& [path, file] : names_)
     if (file->view().size() >= disk_block_bytes) files.push_back(file.get());
@@ -163,7 +163,7 @@ void MemoryDisk::misdirect(const MemoryFile* meant, std::uint64_t offset, std::s
   MemoryFile& file = *files[random_() % files.size()];
   const std::uint64_t sectors = file.view().size() / disk_block_bytes;
   std::uint64_t sector = random_() % sectors;
-  if (&file == meant && sector * disk_block_bytes == offset) sector = (sector + 1) % sectors;
+  if (&file == intended && sector * disk_block_bytes == offset) sector = (sector + 1) % sectors;
   const std::uint64_t at = sector * disk_block_bytes;
   file.write(at, bytes.first(std::min<std::uint64_t>(bytes.size(), file.view().size() - at)), false);
 }
@@ -226,7 +226,7 @@ Result<void> MemoryDisk::zero_fill(FileId file, std::uint64_t bytes) {
   LOCKSTEP_TRY(step_or_fail("zero-fill", handle->path));
   MemoryFile& target = *handle->file;
   if (!reserve(target, bytes)) {
-    target.zero_fill(free_bytes_);  // as much as there was
+    target.zero_fill(free_bytes_);  // Use up the remaining space.
     free_bytes_ = 0;
     return std::unexpected(system_error("reserve space for", handle->path, ENOSPC));
   }
@@ -281,10 +281,10 @@ Result<std::vector<std::string>> MemoryDisk::list(const std::string& path) {
 
 void MemoryDisk::submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) {
   auto handle = handle_of(file, "write");
-  LOCKSTEP_ASSERT(handle, "a write is submitted to an open file");
+  LOCKSTEP_ASSERT(handle, "submit_write() requires an open file");
   std::vector<std::byte> content;
   for (const iovec& piece : pieces) {
-    LOCKSTEP_ASSERT(check_direct(**handle, offset, piece.iov_len, piece.iov_base), "direct writes are aligned");
+    LOCKSTEP_ASSERT(check_direct(**handle, offset, piece.iov_len, piece.iov_base), "direct writes must be aligned");
     const auto* bytes = static_cast<const std::byte*>(piece.iov_base);
     content.insert(content.end(), bytes, bytes + piece.iov_len);
   }
@@ -300,7 +300,7 @@ void MemoryDisk::submit_write(FileId file, std::uint64_t offset, std::span<const
 
 void MemoryDisk::submit_sync(FileId file, std::uint64_t token) {
   auto handle = handle_of(file, "sync");
-  LOCKSTEP_ASSERT(handle, "a sync is submitted to an open file");
+  LOCKSTEP_ASSERT(handle, "submit_sync() requires an open file");
   Submission submission;
   submission.kind = Submission::Kind::sync;
   submission.token = token;
@@ -325,7 +325,7 @@ std::int64_t MemoryDisk::complete_write(Submission& submission) {
   std::size_t at = 0;
   for (const iovec& piece : submission.pieces) {
     LOCKSTEP_ASSERT(std::memcmp(piece.iov_base, attempted.data() + at, piece.iov_len) == 0,
-                    "bytes in flight are not changed");
+                    "a buffer must not change while its write is in flight");
     at += piece.iov_len;
   }
   const auto bytes = static_cast<std::int64_t>(attempted.size());
@@ -341,10 +341,10 @@ std::int64_t MemoryDisk::complete_write(Submission& submission) {
         file.finish_write(submission.change, attempted.size() / 2);
         return bytes / 2;
       case Fault::misdirected_write:
-        misdirect(&file, submission.offset, file.forget_write(submission.change));
+        misdirect(&file, submission.offset, file.discard_write(submission.change));
         return bytes;
       case Fault::lost_write:
-        file.forget_write(submission.change);
+        file.discard_write(submission.change);
         return bytes;
     }
   }
@@ -408,9 +408,9 @@ std::vector<MemoryDisk::FilePointer> MemoryDisk::files() const {
   return files;
 }
 
-std::size_t MemoryDisk::questions(std::size_t piece_bytes) const {
+std::size_t MemoryDisk::unsynced_pieces(std::size_t piece_bytes) const {
   std::size_t count = name_changes_.size();
-  for (const FilePointer& file : files()) count += file->questions(piece_bytes);
+  for (const FilePointer& file : files()) count += file->unsynced_pieces(piece_bytes);
   return count;
 }
 
@@ -418,15 +418,15 @@ MemoryDisk MemoryDisk::after_power_cut(const Survival& survives, std::size_t pie
   MemoryDisk after;
   after.directories_ = directories_;
   std::map<std::string, FilePointer> names = durable_names_;
-  std::size_t question = 0;
+  std::size_t piece_index = 0;
   for (const NameChange& change : name_changes_)
-    if (survives(question++)) apply(names, change);
-  // A directory whose files were removed, none of it durably, is there again with them.
+    if (survives(piece_index++)) apply(names, change);
+  // Restore a removed directory if any of its files survived.
   for (const auto& [path, named] : names)
     for (std::string at = directory_of(path); after.directories_.insert(at).second;) at = directory_of(at);
   for (const FilePointer& file : files()) {
-    const SharedBytes content = file->left_by_cut(survives, question, piece_bytes);
-    question += file->questions(piece_bytes);
+    const SharedBytes content = file->content_after_power_cut(survives, piece_index, piece_bytes);
+    piece_index += file->unsynced_pieces(piece_bytes);
     for (const auto& [path, named] : names)
       if (named == file) after.put_shared(path, content);
   }
@@ -455,14 +455,14 @@ bool MemoryDisk::has_files_of(const MemoryDisk& other) const {
 
 std::span<const std::byte> MemoryDisk::bytes(const std::string& path) const {
   const auto found = names_.find(path);
-  LOCKSTEP_ASSERT(found != names_.end(), "a test looks at a file that is there");
+  LOCKSTEP_ASSERT(found != names_.end(), "the file to read must exist");
   return found->second->view();
 }
 
 void MemoryDisk::overwrite(const std::string& path, std::uint64_t offset, std::span<const std::byte> bytes) {
   const auto found = names_.find(path);
-  LOCKSTEP_ASSERT(found != names_.end(), "a test damages a file that is there");
-  found->second->corruption(offset, bytes);
+  LOCKSTEP_ASSERT(found != names_.end(), "the file to overwrite must exist");
+  found->second->corrupt(offset, bytes);
 }
 
 void MemoryDisk::flip_bit(const std::string& path, std::uint64_t bit) {

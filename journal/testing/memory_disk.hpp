@@ -1,16 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MemoryDisk: a Disk in memory that forgets what a real one may forget, and lies as a real one may lie. What was
-/// written but not synced survives a power cut by 512-byte pieces (journal/testing/memory_file.hpp); a name that was
-/// made, renamed or removed survives only by chance until its directory is synced; what is in flight may be on the
-/// medium or not. Which pieces survive is drawn from a seed, or chosen one by one, so that all outcomes can be gone
-/// through. Faults are put at the n-th operation (journal/testing/disk_faults.hpp). All chance is drawn from one seed,
-/// so a run can be repeated.
+/// MemoryDisk is an in-memory Disk that simulates power cuts and device faults. Each 512-byte piece of an unsynced or
+/// in-flight write may or may not survive a power cut (memory_file.hpp). The same holds for a create, rename or remove
+/// until its directory is synced. Tests can enumerate the outcomes or draw them from a seed. Faults are scheduled by
+/// operation number (disk_faults.hpp). Runs with the same seed are identical.
 ///
-/// Directories themselves are durable at once. Time does not pass: submitted calls complete at poll(), all in order,
-/// or some in random order after shuffle_completions(), or a given number after complete_only(). That the bytes of a
-/// submitted write do not change before it completes is asserted. One thread.
+/// Directories themselves are durable immediately. Submitted calls complete in poll(), by default all of them in order.
+/// An assertion checks that a buffer does not change while its write is in flight. Single-threaded.
 
 #include <map>
 #include <memory>
@@ -30,46 +27,44 @@ class MemoryDisk final : public Disk {
   using Fault = DiskFault;
   explicit MemoryDisk(std::uint64_t seed = 1) : random_(seed) {}
 
-  /// Puts a fault at the n-th operation that changes something from now on (1 is the next one).
+  /// Schedules a fault for the nth mutating operation from now (1 is the next).
   void fail_at(std::uint64_t nth, Fault fault, int error) { faults_.at(nth, {fault, error}); }
-  /// Operations that change something so far: writes, syncs, zero_fill, truncate, create, rename, remove.
+  /// Returns the number of mutating operations so far: write, sync, zero_fill, truncate, create, rename and remove.
   [[nodiscard]] std::uint64_t operations() const { return faults_.operations(); }
   [[nodiscard]] DiskFaults& faults() { return faults_; }
-  /// Submitted calls that poll() has not completed.
+  /// Returns the number of submitted calls that have not completed.
   [[nodiscard]] std::size_t in_flight() const { return submitted_.size(); }
-  /// Reads that touch this byte fail with EIO.
+  /// Makes reads that include this byte fail with EIO.
   void make_unreadable(const std::string& path, std::uint64_t offset) { faults_.make_unreadable(path, offset); }
-  /// Lets files grow by no more than this many bytes from now on: then ENOSPC. What is removed or cut off is free
-  /// again.
+  /// Sets the free space. Growth beyond it fails with ENOSPC. Removing or truncating files frees space.
   void set_free_bytes(std::uint64_t bytes) { free_bytes_ = bytes; }
-  /// From now on poll() completes a random part of what is submitted, in random order.
+  /// Makes poll() complete a random subset of the submitted calls, in random order.
   void shuffle_completions() { shuffled_ = true; }
-  /// From now on poll() completes no more than this many submitted calls in all: 0 is a disk that has stopped.
+  /// Limits the total number of further completions. 0 stalls the disk.
   void complete_only(std::uint64_t calls) { completions_left_ = calls; }
-  /// From now on poll() completes nothing of files whose path holds this, which is the part of the medium that has
-  /// stopped; empty: all of it works.
+  /// Stalls submitted calls on files whose path contains `part`. An empty string ends the stall.
   void hold_files(std::string part) { held_ = std::move(part); }
 
-  /// A disk with what a power cut now might leave; locks and open files are gone.
+  /// Returns a random disk state that a power cut could leave now, without locks or open files.
   [[nodiscard]] MemoryDisk after_power_cut(std::uint64_t seed) const;
-  /// The questions a power cut now leaves open, writes taken apart into pieces of this size: each step on names, then
-  /// each piece, file by file.
-  [[nodiscard]] std::size_t questions(std::size_t piece_bytes = device_piece_bytes) const;
-  /// The disk a power cut leaves with these answers.
+  /// Returns the number of pieces that a power cut could independently keep or lose. Directory changes are numbered
+  /// first, then each file's changes, with writes split into `piece_bytes`.
+  [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes = device_piece_bytes) const;
+  /// Returns the disk state after a power cut that keeps the pieces selected by `survives`.
   [[nodiscard]] MemoryDisk after_power_cut(const Survival& survives,
                                            std::size_t piece_bytes = device_piece_bytes) const;
-  /// A disk with the same files as they are read here, all durable: what a killed process leaves, without its handles.
+  /// Returns a copy with all visible content durable and no open files. Simulates a killed process.
   [[nodiscard]] MemoryDisk copy() const;
-  /// True when the other disk has the same files with the same bytes, as they are read.
+  /// Returns true if both disks have the same file names and visible contents.
   [[nodiscard]] bool has_files_of(const MemoryDisk& other) const;
 
-  /// A file's bytes as they are read.
+  /// Returns a file's visible content.
   [[nodiscard]] std::span<const std::byte> bytes(const std::string& path) const;
-  /// Damages a file: these bytes are read, and durable, from now on.
+  /// Corrupts a file by overwriting both its visible and its durable content.
   void overwrite(const std::string& path, std::uint64_t offset, std::span<const std::byte> bytes);
-  /// Damages one bit of a file, counted from its start.
+  /// Flips one bit, counted from the start of the file.
   void flip_bit(const std::string& path, std::uint64_t bit);
-  /// Sets a file's size and bytes, durable; makes it if there is none.
+  /// Durably creates or replaces a file.
   void put(const std::string& path, std::vector<std::byte> content) {
     put_shared(path, SharedBytes(std::move(content)));
   }
@@ -98,14 +93,14 @@ class MemoryDisk final : public Disk {
 
  private:
   using FilePointer = std::shared_ptr<MemoryFile>;
-  /// A step on names that no sync of their directory has covered: `path` names `file`, or nothing.
+  /// An unsynced directory change: links `path` to `file`, or unlinks it if `file` is null.
   struct NameChange {
     std::string path;
     FilePointer file;
-    std::string replaced;  ///< a rename's old name, gone with the same step
+    std::string replaced;  ///< For a rename: the old path, removed atomically.
   };
   struct Handle {
-    FilePointer file;  ///< none for a directory
+    FilePointer file;  ///< Null for a directory.
     std::string path;
     bool direct = false;
     bool buffered = false;
@@ -116,9 +111,9 @@ class MemoryDisk final : public Disk {
     FilePointer file;
     std::string path;
     std::uint64_t offset = 0;
-    std::uint64_t change = 0;            ///< of a write
-    std::vector<iovec> pieces;           ///< of a write: must not change until it completes
-    std::vector<std::uint64_t> covered;  ///< changes a sync covers
+    std::uint64_t change = 0;            ///< Write only: MemoryFile change number.
+    std::vector<iovec> pieces;           ///< Write only: the caller's buffers.
+    std::vector<std::uint64_t> covered;  ///< Sync only: changes to make durable.
     std::function<Result<void>(Disk&)> work;
   };
 
@@ -130,12 +125,12 @@ class MemoryDisk final : public Disk {
   void put_shared(const std::string& path, SharedBytes content);
   void change_name(NameChange change);
   static void apply(std::map<std::string, FilePointer>& names, const NameChange& change);
-  /// Files a power cut may leave, each once.
+  /// Returns the distinct files that could survive a power cut.
   [[nodiscard]] std::vector<FilePointer> files() const;
-  /// Takes free space for a file to reach this size; false when there is not enough.
+  /// Reserves space to grow `file` to `bytes`. Returns false if the disk is full.
   [[nodiscard]] bool reserve(const MemoryFile& file, std::uint64_t bytes);
   void release(std::uint64_t bytes);
-  void misdirect(const MemoryFile* meant, std::uint64_t offset, std::span<const std::byte> bytes);
+  void misdirect(const MemoryFile* intended, std::uint64_t offset, std::span<const std::byte> bytes);
 
   [[nodiscard]] std::int64_t complete(Submission& submission);
   [[nodiscard]] std::int64_t complete_write(Submission& submission);
@@ -147,7 +142,7 @@ class MemoryDisk final : public Disk {
   std::vector<NameChange> name_changes_;
   std::set<std::string> directories_;
   std::map<std::int32_t, Handle> handles_;
-  std::map<std::string, std::pair<std::size_t, std::shared_ptr<std::byte[]>>> shared_;  // gone after a power cut
+  std::map<std::string, std::pair<std::size_t, std::shared_ptr<std::byte[]>>> shared_;  // Lost in a power cut.
   std::set<const void*> locked_files_;
   std::map<std::int32_t, const void*> locks_;
   std::map<std::string, std::shared_ptr<int>> directory_identity_;

@@ -19,7 +19,7 @@ namespace {
 constexpr std::size_t sector_bytes = disk_block_bytes;
 constexpr std::size_t pieces_per_sector = sector_bytes / device_piece_bytes;
 
-/// A durable file "d/file" of four zeroed sectors, open past the page cache, and sectors to write.
+/// A durable file of four zeroed sectors, opened for direct I/O, and two buffers to write.
 struct Fixture {
   Fixture() : ones(sector_bytes), twos(sector_bytes) {
     REQUIRE(disk.make_directory("d"));
@@ -39,41 +39,41 @@ struct Fixture {
   AlignedBuffer ones, twos;
 };
 
-TEST_CASE("each subset of a write's pieces is an outcome of a power cut, and each is different") {
-  Fixture at;
-  at.submit(0, at.ones, 1);
-  REQUIRE(at.disk.questions() == pieces_per_sector);
+TEST_CASE("a power cut can keep any subset of an unsynced write's pieces") {
+  Fixture fixture;
+  fixture.submit(0, fixture.ones, 1);
+  REQUIRE(fixture.disk.unsynced_pieces() == pieces_per_sector);
   std::set<std::vector<std::byte>> outcomes;
   for (std::uint64_t subset = 0; subset < 256; ++subset) {
-    const MemoryDisk after = at.disk.after_power_cut([&](std::size_t n) { return (subset >> n & 1) != 0; });
+    const MemoryDisk after = fixture.disk.after_power_cut([&](std::size_t n) { return (subset >> n & 1) != 0; });
     const auto bytes = after.bytes("d/file");
     for (std::size_t n = 0; n < pieces_per_sector; ++n)
       CHECK(std::to_integer<int>(bytes[n * device_piece_bytes]) == static_cast<int>(subset >> n & 1));
     outcomes.emplace(bytes.begin(), bytes.end());
   }
   CHECK(outcomes.size() == 256);
-  at.submit(sector_bytes, at.twos, 2);
-  CHECK(at.disk.questions() == 2 * pieces_per_sector);
-  CHECK(at.disk.questions(sector_bytes) == 2);
-  REQUIRE(at.disk.poll().size() == 2);
-  CHECK(at.disk.questions() == 2 * pieces_per_sector);
-  REQUIRE(at.disk.sync(at.file));
-  CHECK(at.disk.questions() == 0);
+  fixture.submit(sector_bytes, fixture.twos, 2);
+  CHECK(fixture.disk.unsynced_pieces() == 2 * pieces_per_sector);
+  CHECK(fixture.disk.unsynced_pieces(sector_bytes) == 2);
+  REQUIRE(fixture.disk.poll().size() == 2);
+  CHECK(fixture.disk.unsynced_pieces() == 2 * pieces_per_sector);
+  REQUIRE(fixture.disk.sync(fixture.file));
+  CHECK(fixture.disk.unsynced_pieces() == 0);
 }
 
-TEST_CASE("a new name is a question until its directory is synced") {
-  Fixture at;
-  REQUIRE(at.disk.rename("d/file", "d/renamed"));
-  REQUIRE(at.disk.questions() == 1);
-  CHECK(at.disk.after_power_cut([](std::size_t) { return false; }).list("d").value() ==
+TEST_CASE("a rename can be lost until its directory is synced") {
+  Fixture fixture;
+  REQUIRE(fixture.disk.rename("d/file", "d/renamed"));
+  REQUIRE(fixture.disk.unsynced_pieces() == 1);
+  CHECK(fixture.disk.after_power_cut([](std::size_t) { return false; }).list("d").value() ==
         std::vector<std::string>{"file"});
-  CHECK(at.disk.after_power_cut([](std::size_t) { return true; }).list("d").value() ==
+  CHECK(fixture.disk.after_power_cut([](std::size_t) { return true; }).list("d").value() ==
         std::vector<std::string>{"renamed"});
-  REQUIRE(at.disk.sync_directory("d"));
-  CHECK(at.disk.questions() == 0);
+  REQUIRE(fixture.disk.sync_directory("d"));
+  CHECK(fixture.disk.unsynced_pieces() == 0);
 }
 
-TEST_CASE("after a failed sync the next one succeeds, and what the first covered is gone, whatever reads say") {
+TEST_CASE("a later successful sync does not restore data lost by a failed sync") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     Fixture direct;
     direct.disk = MemoryDisk(seed);
@@ -102,88 +102,88 @@ TEST_CASE("after a failed sync the next one succeeds, and what the first covered
   }
 }
 
-TEST_CASE("a lost write succeeds and is nowhere; a misdirected one succeeds and is elsewhere") {
-  Fixture at;
-  at.disk.fail_at(1, DiskFault::lost_write, 0);
-  at.submit(0, at.ones, 1);
-  CHECK(at.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes));
-  REQUIRE(at.disk.sync(at.file));
-  CHECK(at.value_at(0) == 0);
+TEST_CASE("lost and misdirected writes report success but leave the target unchanged") {
+  Fixture fixture;
+  fixture.disk.fail_at(1, DiskFault::lost_write, 0);
+  fixture.submit(0, fixture.ones, 1);
+  CHECK(fixture.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes));
+  REQUIRE(fixture.disk.sync(fixture.file));
+  CHECK(fixture.value_at(0) == 0);
 
-  at.disk.fail_at(1, DiskFault::misdirected_write, 0);
-  REQUIRE(at.disk.sync(at.file));  // no write: the fault waits for one
-  at.submit(0, at.twos, 2);
-  CHECK(at.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes));
-  CHECK(at.value_at(0) == 0);
-  CHECK(std::ranges::count(at.disk.bytes("d/file"), std::byte{2}) == static_cast<std::ptrdiff_t>(sector_bytes));
-  CHECK(at.disk.faults().met() == std::vector{DiskFault::lost_write, DiskFault::misdirected_write});
+  fixture.disk.fail_at(1, DiskFault::misdirected_write, 0);
+  REQUIRE(fixture.disk.sync(fixture.file));  // A sync does not trigger a write fault.
+  fixture.submit(0, fixture.twos, 2);
+  CHECK(fixture.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes));
+  CHECK(fixture.value_at(0) == 0);
+  CHECK(std::ranges::count(fixture.disk.bytes("d/file"), std::byte{2}) == static_cast<std::ptrdiff_t>(sector_bytes));
+  CHECK(fixture.disk.faults().injected() == std::vector{DiskFault::lost_write, DiskFault::misdirected_write});
 }
 
-TEST_CASE("a short write says how much it wrote, and a failed one leaves some pieces") {
-  Fixture at;
-  at.disk.fail_at(1, DiskFault::short_write, 0);
-  at.submit(0, at.ones, 1);
-  CHECK(at.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes / 2));
-  CHECK(at.value_at(sector_bytes / 2 - 1) == 1);
-  CHECK(at.value_at(sector_bytes / 2) == 0);
-  at.disk.fail_at(1, DiskFault::error, ENOSPC);
-  at.submit(sector_bytes, at.twos, 2);
-  CHECK(at.disk.poll()[0].result == -ENOSPC);
-  const auto written = std::ranges::count(at.disk.bytes("d/file"), std::byte{2});
+TEST_CASE("a short write reports its length, and a failed write is partly applied") {
+  Fixture fixture;
+  fixture.disk.fail_at(1, DiskFault::short_write, 0);
+  fixture.submit(0, fixture.ones, 1);
+  CHECK(fixture.disk.poll()[0].result == static_cast<std::int64_t>(sector_bytes / 2));
+  CHECK(fixture.value_at(sector_bytes / 2 - 1) == 1);
+  CHECK(fixture.value_at(sector_bytes / 2) == 0);
+  fixture.disk.fail_at(1, DiskFault::error, ENOSPC);
+  fixture.submit(sector_bytes, fixture.twos, 2);
+  CHECK(fixture.disk.poll()[0].result == -ENOSPC);
+  const auto written = std::ranges::count(fixture.disk.bytes("d/file"), std::byte{2});
   CHECK(written % static_cast<std::ptrdiff_t>(device_piece_bytes) == 0);
   CHECK(written < static_cast<std::ptrdiff_t>(sector_bytes));
 }
 
-TEST_CASE("a full disk fills what it can, fails, and has the space again when a file goes") {
-  Fixture at;
-  at.disk.set_free_bytes(3 * sector_bytes);
-  const FileId large = at.disk.open("d/large", OpenMode::create_direct).value();
-  const auto rejected = at.disk.zero_fill(large, 8 * sector_bytes);
+TEST_CASE("a full disk fails after a partial fill, and removing a file frees space") {
+  Fixture fixture;
+  fixture.disk.set_free_bytes(3 * sector_bytes);
+  const FileId large = fixture.disk.open("d/large", OpenMode::create_direct).value();
+  const auto rejected = fixture.disk.zero_fill(large, 8 * sector_bytes);
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::full);
-  CHECK(at.disk.bytes("d/large").size() == 3 * sector_bytes);
-  CHECK_FALSE(at.disk.write(large, 3 * sector_bytes, at.ones.span()));
-  at.disk.close(large);
-  REQUIRE(at.disk.remove("d/large"));
-  const FileId small = at.disk.open("d/small", OpenMode::create_direct).value();
-  CHECK(at.disk.zero_fill(small, 3 * sector_bytes));
+  CHECK(fixture.disk.bytes("d/large").size() == 3 * sector_bytes);
+  CHECK_FALSE(fixture.disk.write(large, 3 * sector_bytes, fixture.ones.span()));
+  fixture.disk.close(large);
+  REQUIRE(fixture.disk.remove("d/large"));
+  const FileId small = fixture.disk.open("d/small", OpenMode::create_direct).value();
+  CHECK(fixture.disk.zero_fill(small, 3 * sector_bytes));
 }
 
-TEST_CASE("a read fails once, or wherever it touches a bad byte until that is mended") {
-  Fixture at;
+TEST_CASE("a scheduled read fault fires once, and an unreadable byte fails until cleared") {
+  Fixture fixture;
   AlignedBuffer into(sector_bytes);
-  at.disk.faults().at_read(2);
-  CHECK(at.disk.read(at.file, 0, into.span()));
-  CHECK_FALSE(at.disk.read(at.file, 0, into.span()));
-  CHECK(at.disk.read(at.file, 0, into.span()));
-  at.disk.make_unreadable("d/file", sector_bytes + 7);
-  CHECK(at.disk.read(at.file, 0, into.span()));
-  CHECK_FALSE(at.disk.read(at.file, sector_bytes, into.span()));
-  at.disk.faults().mend();
-  CHECK(at.disk.read(at.file, sector_bytes, into.span()));
+  fixture.disk.faults().at_read(2);
+  CHECK(fixture.disk.read(fixture.file, 0, into.span()));
+  CHECK_FALSE(fixture.disk.read(fixture.file, 0, into.span()));
+  CHECK(fixture.disk.read(fixture.file, 0, into.span()));
+  fixture.disk.make_unreadable("d/file", sector_bytes + 7);
+  CHECK(fixture.disk.read(fixture.file, 0, into.span()));
+  CHECK_FALSE(fixture.disk.read(fixture.file, sector_bytes, into.span()));
+  fixture.disk.faults().clear_unreadable();
+  CHECK(fixture.disk.read(fixture.file, sector_bytes, into.span()));
 }
 
-TEST_CASE("a disk completes no more than it is let, and goes on when it may") {
-  Fixture at;
-  at.submit(0, at.ones, 1);
-  at.submit(sector_bytes, at.twos, 2);
-  at.disk.complete_only(1);
-  CHECK(at.disk.poll().size() == 1);
-  CHECK(at.disk.poll().empty());
-  at.disk.complete_only(UINT64_MAX);
-  CHECK(at.disk.poll().size() == 1);
+TEST_CASE("complete_only limits the number of completions") {
+  Fixture fixture;
+  fixture.submit(0, fixture.ones, 1);
+  fixture.submit(sector_bytes, fixture.twos, 2);
+  fixture.disk.complete_only(1);
+  CHECK(fixture.disk.poll().size() == 1);
+  CHECK(fixture.disk.poll().empty());
+  fixture.disk.complete_only(UINT64_MAX);
+  CHECK(fixture.disk.poll().size() == 1);
 }
 
-TEST_CASE("T62: a buffer changed between submit and completion stops the run") {
+TEST_CASE("T62: modifying a buffer while its write is in flight aborts") {
   const pid_t child = ::fork();
   REQUIRE(child >= 0);
   if (child == 0) {
     ::close(STDERR_FILENO);
-    (void)std::signal(SIGABRT, SIG_DFL);  // not the test runner's
-    Fixture at;
-    at.submit(0, at.ones, 1);
-    at.ones.data()[100] ^= std::byte{1};
-    (void)at.disk.poll();
+    (void)std::signal(SIGABRT, SIG_DFL);  // Bypass the test runner's handler.
+    Fixture fixture;
+    fixture.submit(0, fixture.ones, 1);
+    fixture.ones.data()[100] ^= std::byte{1};
+    (void)fixture.disk.poll();
     ::_exit(0);
   }
   int status = 0;

@@ -26,7 +26,7 @@ Survival draw_survivors(std::mt19937_64& random) {
   };
 }
 
-std::size_t MemoryFile::questions_of(const Change& change, std::size_t piece_bytes) {
+std::size_t MemoryFile::piece_count(const Change& change, std::size_t piece_bytes) {
   return change.kind == Change::Kind::write ? (change.bytes.size() + piece_bytes - 1) / piece_bytes : 1;
 }
 
@@ -57,7 +57,7 @@ std::size_t MemoryFile::apply_survivors(std::vector<std::byte>& content, const C
 
 std::vector<MemoryFile::Change>::iterator MemoryFile::find(std::uint64_t number) {
   const auto found = std::ranges::find(changes_, number, &Change::number);
-  LOCKSTEP_ASSERT(found != changes_.end(), "a write under way is not covered by any sync");
+  LOCKSTEP_ASSERT(found != changes_.end(), "an in-flight write must still be in the list of unsynced changes");
   return found;
 }
 
@@ -98,11 +98,11 @@ void MemoryFile::finish_write(std::uint64_t number, std::size_t bytes) {
 void MemoryFile::fail_write(std::uint64_t number, std::mt19937_64& random) {
   const auto found = find(number);
   const std::uint64_t offset = found->offset;
-  const std::vector<std::byte> attempted = forget_write(number);
+  const std::vector<std::byte> attempted = discard_write(number);
   write_some(offset, attempted, false, random);
 }
 
-std::vector<std::byte> MemoryFile::forget_write(std::uint64_t number) {
+std::vector<std::byte> MemoryFile::discard_write(std::uint64_t number) {
   const auto found = find(number);
   std::vector<std::byte> bytes = std::move(found->bytes);
   changes_.erase(found);
@@ -133,32 +133,32 @@ void MemoryFile::make_durable(const std::vector<std::uint64_t>& numbers) {
 void MemoryFile::fail_sync(const std::vector<std::uint64_t>& numbers, std::mt19937_64& random) {
   const auto covered = [&](const Change& change) { return std::ranges::binary_search(numbers, change.number); };
   const Survival survives = draw_survivors(random);
-  bool truthful = true;
+  bool reads_show_loss = true;
   for (const Change& change : changes_) {
     if (!covered(change)) continue;
-    truthful = truthful && !change.buffered;
+    reads_show_loss = reads_show_loss && !change.buffered;
     apply_survivors(durable_.change(), change, survives, 0, device_piece_bytes);
   }
   std::erase_if(changes_, covered);
-  if (!truthful) return;
+  if (!reads_show_loss) return;
   view_ = durable_;
   for (const Change& change : changes_)
     if (!change.in_flight) apply(view_.change(), change);
 }
 
-std::size_t MemoryFile::questions(std::size_t piece_bytes) const {
+std::size_t MemoryFile::unsynced_pieces(std::size_t piece_bytes) const {
   std::size_t count = 0;
-  for (const Change& change : changes_) count += questions_of(change, piece_bytes);
+  for (const Change& change : changes_) count += piece_count(change, piece_bytes);
   return count;
 }
 
-SharedBytes MemoryFile::left_by_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const {
+SharedBytes MemoryFile::content_after_power_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const {
   SharedBytes content = durable_;
   for (const Change& change : changes_) first = apply_survivors(content.change(), change, survives, first, piece_bytes);
   return content;
 }
 
-void MemoryFile::corruption(std::uint64_t offset, std::span<const std::byte> bytes) {
+void MemoryFile::corrupt(std::uint64_t offset, std::span<const std::byte> bytes) {
   put_bytes(view_.change(), offset, bytes);
   put_bytes(durable_.change(), offset, bytes);
 }

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MemoryFile: what a read sees of a file, what is surely on the medium, and the changes in between. Until a sync
-/// covers it, each 512-byte piece of a write, and each change of size, may or may not outlive a power cut: those are
-/// the questions a cut leaves open, numbered in order, and whoever asks for the outcome answers each of them.
+/// MemoryFile models a file's visible content, durable content and unsynced changes. Every 512 bytes of an unsynced
+/// write, and every size change, form one numbered piece. The caller chooses which pieces survive a power cut.
 ///
-/// After a failed sync, what it covered is decided at once: some pieces are on the medium and the rest will never be,
-/// however often a later sync succeeds. Past the page cache a read tells so; through it, a read goes on showing what
-/// is gone. One thread.
+/// A failed sync makes some of its pieces durable and loses the rest, even if later syncs succeed. With direct I/O,
+/// reads show the loss. With buffered I/O, they keep returning the lost data. Single-threaded.
 
 #include <cstddef>
 #include <cstdint>
@@ -21,10 +19,10 @@ namespace lockstep {
 
 inline constexpr std::size_t device_piece_bytes = 512;
 
-/// Says of question n whether the piece survived.
+/// Returns true if unsynced piece n survives the power cut.
 using Survival = std::function<bool(std::size_t)>;
 
-/// Bytes that copies share until one of them is changed.
+/// A copy-on-write byte buffer.
 class SharedBytes {
  public:
   SharedBytes() : SharedBytes(std::vector<std::byte>{}) {}
@@ -50,47 +48,47 @@ class MemoryFile {
 
   void write(std::uint64_t offset, std::span<const std::byte> bytes, bool buffered);
   void resize(std::uint64_t bytes);
-  /// A write of zeros to a new file: its pieces share one question, as they differ only in the size they leave.
+  /// Fills a new file with zeros. Counts as one piece, since partial outcomes would differ only in file size.
   void zero_fill(std::uint64_t bytes);
 
-  /// A write that is under way: not seen by reads, but perhaps by the medium. Returns its number.
+  /// Starts a write that reads cannot see yet but that may survive a power cut. Returns its change number.
   std::uint64_t begin_write(std::uint64_t offset, std::vector<std::byte> bytes);
-  /// The bytes of a write under way.
+  /// Returns the data of an in-flight write.
   [[nodiscard]] std::span<const std::byte> in_flight(std::uint64_t number) const;
-  /// Ends a write under way: the first `bytes` of it were written.
+  /// Completes an in-flight write, applying its first `bytes` bytes.
   void finish_write(std::uint64_t number, std::size_t bytes);
-  /// Ends a write under way that failed: some of its pieces were written.
+  /// Fails an in-flight write, applying a random subset of its pieces.
   void fail_write(std::uint64_t number, std::mt19937_64& random);
-  /// Ends a write under way that left no trace here: lost, or gone elsewhere. Returns its bytes.
-  std::vector<std::byte> forget_write(std::uint64_t number);
-  /// The same for a write at once.
+  /// Discards a lost or misdirected in-flight write and returns its data.
+  std::vector<std::byte> discard_write(std::uint64_t number);
+  /// Simulates a failed blocking write by applying a random subset of its pieces.
   void write_some(std::uint64_t offset, std::span<const std::byte> bytes, bool buffered, std::mt19937_64& random);
 
-  /// Numbers of the changes that are done, for a sync to cover.
+  /// Returns the numbers of the completed changes, which a sync would cover.
   [[nodiscard]] std::vector<std::uint64_t> settled() const;
   void make_durable(const std::vector<std::uint64_t>& numbers);
   void fail_sync(const std::vector<std::uint64_t>& numbers, std::mt19937_64& random);
 
-  /// Questions a power cut now leaves open, with writes taken apart into pieces of this size.
-  [[nodiscard]] std::size_t questions(std::size_t piece_bytes) const;
-  /// The content a power cut leaves when question `first` + n is answered by `survives`.
-  [[nodiscard]] SharedBytes left_by_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const;
+  /// Returns the number of unsynced pieces, with writes split into `piece_bytes`.
+  [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes) const;
+  /// Returns the content after a power cut. Piece n is kept if `survives(first + n)` is true.
+  [[nodiscard]] SharedBytes content_after_power_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const;
 
-  /// Damage: these bytes are read, and durable, from now on; what is not synced yet stays as it is.
-  void corruption(std::uint64_t offset, std::span<const std::byte> bytes);
+  /// Overwrites both the visible and the durable content. Unsynced changes stay pending.
+  void corrupt(std::uint64_t offset, std::span<const std::byte> bytes);
   void set(SharedBytes content);
 
  private:
-  /// A write, or a change of size (no bytes), that no sync has covered.
+  /// An unsynced write or size change.
   struct Change {
     enum class Kind { write, zeros, resize } kind = Kind::write;
     std::uint64_t number = 0;
-    std::uint64_t offset = 0;  ///< or the new size
+    std::uint64_t offset = 0;  ///< Write offset, or the new file size.
     std::vector<std::byte> bytes;
     bool in_flight = false;
     bool buffered = false;
   };
-  [[nodiscard]] static std::size_t questions_of(const Change& change, std::size_t piece_bytes);
+  [[nodiscard]] static std::size_t piece_count(const Change& change, std::size_t piece_bytes);
   static void apply(std::vector<std::byte>& content, const Change& change);
   static std::size_t apply_survivors(std::vector<std::byte>& content, const Change& change, const Survival& survives,
                                      std::size_t first, std::size_t piece_bytes);
@@ -103,7 +101,7 @@ class MemoryFile {
   std::uint64_t next_number_ = 1;
 };
 
-/// Answers drawn from a generator, one bit each.
+/// Returns a Survival that keeps each piece with probability 1/2.
 [[nodiscard]] Survival draw_survivors(std::mt19937_64& random);
 
 }  // namespace lockstep

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ScratchDirectory: an empty directory for one test, removed with all it holds when the test ends.
+/// ScratchDirectory is a temporary directory for one test. The destructor removes it and its contents.
 
 #include <cstdlib>
 #include <filesystem>
@@ -15,7 +15,7 @@ class ScratchDirectory {
  public:
   ScratchDirectory() {
     std::string pattern = (std::filesystem::temp_directory_path() / "lockstep-test-XXXXXX").string();
-    LOCKSTEP_ASSERT(::mkdtemp(pattern.data()) != nullptr, "the temporary directory is not writable");
+    LOCKSTEP_ASSERT(::mkdtemp(pattern.data()) != nullptr, "the temporary directory must be writable");
     path_ = pattern;
   }
   ScratchDirectory(const ScratchDirectory&) = delete;

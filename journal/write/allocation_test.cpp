@@ -9,8 +9,8 @@
 namespace lockstep {
 namespace {
 
-/// Takes every write and sync as done, so that only the writer's own allocations are left; blocking calls go to a
-/// MemoryDisk.
+/// Completes submitted writes and syncs without doing them, so that only the writer allocates. Forwards blocking calls
+/// to a MemoryDisk.
 class AcceptingDisk final : public Disk {
  public:
   AcceptingDisk() { done_.reserve(64), reported_.reserve(64); }
@@ -75,7 +75,7 @@ TEST_CASE("appending and polling allocate nothing within a segment") {
   for (const OwnedBatch& batch : batches) {
     while (!(*writer)->can_append()) (*writer)->poll(now_ns += 1000);
     (*writer)->append(batch.view());
-    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // an idle moment: a MARK
+    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Idle long enough for a MARK block.
     (*writer)->poll(now_ns += 1000);
   }
   while ((*writer)->durable_index() < batches.size()) (*writer)->poll(now_ns += 1000);

@@ -12,7 +12,7 @@
 namespace lockstep {
 namespace {
 
-/// A batch of the one record.
+/// A batch containing a single record.
 struct RecordBatch {
   AlignedBuffer buffer;
   BatchHeader header;
@@ -36,7 +36,7 @@ struct RecordBatch {
   [[nodiscard]] BatchView view() const { return {&header, buffer.span().first(header.payload_bytes)}; }
 };
 
-/// Turns the writer until `done`, or it has failed.
+/// Polls the writer until `done()` is true, the writer fails or the disk is full.
 template <class Done>
 Result<void> poll_until(JournalWriter& writer, Done&& done) {
   for (std::int64_t poll_ns = 0; !done(); poll_ns += 1000) {
@@ -56,8 +56,8 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
   const JournalPosition after = recovered.position;
   auto writer = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
   const RecordBatch batch(after, record, payload, now_ns, writer->schema_id());
-  if (auto room = poll_until(*writer, [&] { return writer->can_append(); }); !room)
-    return std::unexpected(room.error());
+  if (auto ready = poll_until(*writer, [&] { return writer->can_append(); }); !ready)
+    return std::unexpected(ready.error());
   writer->append(batch.view(), term);
   if (auto durable = poll_until(*writer, [&] { return writer->durable_index() == batch.header.index; }); !durable)
     return std::unexpected(durable.error());

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Adds a batch of one record to a journal that no process serves: an operator's order, which a node executes or obeys
-/// when it comes to it. The history goes on behind it as behind any batch. Blocking; one thread.
+/// Appends an operator command to a stopped node's journal as an ordinary single-record batch. Single-threaded and
+/// blocking.
 
 #include <cstdint>
 #include <span>
@@ -12,9 +12,9 @@
 
 namespace lockstep {
 
-/// `record` has kind, key and whatever else is its own; the rest is filled in. It is stamped `now_ns`, or with the last
-/// stamp if that is later. `schema` is what the last batch was written by, `term` consensus' own. The batch's header;
-/// it is durable when this returns.
+/// Returns the batch header once the batch is durable. Fills in the record's length, sequence number, checksum and
+/// timestamp (the later of `now_ns` and the last timestamp). `schema` is the schema of the last batch, and `term` is
+/// the Raft term.
 [[nodiscard]] Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeader record,
                                                 std::span<const std::byte> payload, std::int64_t now_ns,
                                                 std::span<const std::byte> schema, const JournalOptions& options,

@@ -9,9 +9,9 @@ namespace {
 
 const std::string directory = "data";
 
-/// Everything a start after a crash owes: all that was acknowledged, nothing that was not appended, the same answer
-/// when asked again, and a journal that goes on.
-void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint64_t acknowledged, bool go_on) {
+/// Checks that recovery keeps all acknowledged batches and invents none. With `append_more`, also checks that a second
+/// recovery agrees and that new appends survive.
+void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint64_t acknowledged, bool append_more) {
   auto recovered = recover(disk, {.directory = directory, .seed = 99});
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   const JournalPosition position = recovered->position;
@@ -23,7 +23,7 @@ void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint
   {
     const Recovered ended = std::move(*recovered);
   }
-  if (!go_on) return;
+  if (!append_more) return;
 
   auto run = JournalRun::start(disk, directory, history, 98);
   REQUIRE_MESSAGE(run, run.error().message);
@@ -37,16 +37,16 @@ void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint
   CHECK(read_and_compare(disk, directory, history).value() == history.size());
 }
 
-TEST_CASE("T01, T08: a power cut at any moment loses nothing acknowledged and is met without an operator") {
+TEST_CASE("T01, T08: recovery from a power cut at any point is automatic and loses no acknowledged batch") {
   std::uint64_t states = 0;
-  for (std::uint64_t seed = 1; seed <= 8; ++seed) {  // tests/faults has the many
+  for (std::uint64_t seed = 1; seed <= 8; ++seed) {  // tests/faults covers many more states.
     std::mt19937_64 random(seed);
     MemoryDisk disk(seed);
     disk.shuffle_completions();
     std::vector<BatchHeader> history;
     auto run = JournalRun::start(disk, directory, history, seed);
     REQUIRE_MESSAGE(run, run.error().message);
-    for (int turn = 0; turn < 100; ++turn, ++states) {
+    for (int iteration = 0; iteration < 100; ++iteration, ++states) {
       if (random() % 3 != 0 && (*run)->writer().can_append()) (*run)->append_random();
       if (random() % 20 == 0) (*run)->advance(2'000'000);
       (*run)->poll();
@@ -57,7 +57,7 @@ TEST_CASE("T01, T08: a power cut at any moment loses nothing acknowledged and is
   CHECK(states == 800);
 }
 
-TEST_CASE("a power cut during the start after a power cut changes nothing about the outcome") {
+TEST_CASE("a second power cut during recovery loses no acknowledged batch") {
   for (std::uint64_t seed = 1; seed <= 12; ++seed) {
     MemoryDisk disk(seed);
     disk.shuffle_completions();
@@ -79,7 +79,7 @@ TEST_CASE("a power cut during the start after a power cut changes nothing about 
   }
 }
 
-TEST_CASE("T29: a journal whose making was cut short at any step is made at the next start") {
+TEST_CASE("T29: startup succeeds after a power cut at any step of journal creation") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     for (std::uint64_t nth = 1;; ++nth) {
       MemoryDisk disk(seed);
@@ -94,7 +94,7 @@ TEST_CASE("T29: a journal whose making was cut short at any step is made at the 
   }
 }
 
-TEST_CASE("T34, T40: any failed or short write, or failed sync, ends acknowledgement for good, and a restart goes on") {
+TEST_CASE("T34, T40: a failed write, short write or failed sync stops acknowledgements until a restart") {
   using Fault = MemoryDisk::Fault;
   for (const Fault fault : {Fault::error, Fault::short_write}) {
     std::uint64_t failures = 0;

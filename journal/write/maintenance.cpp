@@ -16,8 +16,8 @@ JournalMaintenance::JournalMaintenance(HardStateFile&& hard_state, std::string d
       segments_(std::move(segments)) {}
 
 bool JournalMaintenance::due(std::uint64_t durable_index) const {
-  return keep_from_index_ || wanted_vote_ || wanted_normal_ || wanted_truncates_ ||
-         (wanted_mark_ && wanted_mark_->index <= durable_index);
+  return keep_from_index_ || pending_vote_ || normal_state_pending_ || truncate_flag_pending_ ||
+         (pending_mark_ && pending_mark_->index <= durable_index);
 }
 
 HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
@@ -26,30 +26,30 @@ HardState JournalMaintenance::next_state(std::uint64_t newest_segment_id, std::u
   next.newest_segment_id = newest_segment_id;
   next.durable_index = durable_index;
   next.durable_chain = durable_chain;
-  if (wanted_mark_ && wanted_mark_->index <= durable_index) {
-    next.snapshot_index = wanted_mark_->index;
-    next.snapshot_term = wanted_mark_->term;
-    next.snapshot_chain = wanted_mark_->chain;
-    next.snapshot_digest = wanted_mark_->digest;
-    next.previous_snapshot_index = wanted_mark_->previous_index;
-    if (wanted_mark_->base.index != 0) put_log_base(wanted_mark_->base, next);
+  if (pending_mark_ && pending_mark_->index <= durable_index) {
+    next.snapshot_index = pending_mark_->index;
+    next.snapshot_term = pending_mark_->term;
+    next.snapshot_chain = pending_mark_->chain;
+    next.snapshot_digest = pending_mark_->digest;
+    next.previous_snapshot_index = pending_mark_->previous_index;
+    if (pending_mark_->base.index != 0) put_log_base(pending_mark_->base, next);
   }
-  if (wanted_vote_) next.term = wanted_vote_->term, next.voted_for = wanted_vote_->voted_for;
-  if (wanted_truncates_) next.flags |= hard_state_has_truncates;
-  if (wanted_normal_) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
+  if (pending_vote_) next.term = pending_vote_->term, next.voted_for = pending_vote_->voted_for;
+  if (truncate_flag_pending_) next.flags |= hard_state_has_truncates;
+  if (normal_state_pending_) next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
   return next;
 }
 
 void JournalMaintenance::stored(const HardState& next) {
   state_ = next;
-  if (wanted_mark_ && wanted_mark_->index == next.snapshot_index) wanted_mark_.reset();
-  if (wanted_vote_ == Vote{next.term, next.voted_for}) wanted_vote_.reset();
-  if (next.recovery_state == RecoveryState::normal) wanted_normal_ = false;
-  if ((next.flags & hard_state_has_truncates) != 0) wanted_truncates_ = false;
+  if (pending_mark_ && pending_mark_->index == next.snapshot_index) pending_mark_.reset();
+  if (pending_vote_ == Vote{next.term, next.voted_for}) pending_vote_.reset();
+  if (next.recovery_state == RecoveryState::normal) normal_state_pending_ = false;
+  if ((next.flags & hard_state_has_truncates) != 0) truncate_flag_pending_ = false;
   std::erase_if(segments_, [&](const SegmentStart& segment) { return segment.segment_id < next.oldest_segment_id; });
 }
 
-std::uint64_t JournalMaintenance::oldest_wanted(const HardState& next) const {
+std::uint64_t JournalMaintenance::oldest_segment_to_keep(const HardState& next) const {
   const std::uint64_t after_previous = next.previous_snapshot_index + (next.previous_snapshot_index != 0 ? 1 : 0);
   const std::uint64_t keep_from = std::min({*keep_from_index_, after_previous, next.durable_index});
   std::uint64_t oldest = next.oldest_segment_id;
@@ -60,7 +60,7 @@ std::uint64_t JournalMaintenance::oldest_wanted(const HardState& next) const {
 
 void JournalMaintenance::begin(const HardState& next) {
   next_ = next;
-  if (keep_from_index_) next_.oldest_segment_id = oldest_wanted(next);
+  if (keep_from_index_) next_.oldest_segment_id = oldest_segment_to_keep(next);
   keep_from_index_.reset();
   fatal_.reset();
 }

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalMaintenance: what a live journal changes beside appending: its hard state, and which segments it still keeps.
-/// It owns the hard state, so that there is one place that stores it, one store at a time. Wishes are taken at any
-/// time; begin() makes one piece of work of all that are due, run() does it in the background, finish() takes its
-/// result in.
+/// JournalMaintenance updates the hard state and prunes segments for a JournalWriter. It owns the hard state file, so
+/// stores are serialised. Requests may arrive at any time. begin() combines the due requests into one task, run()
+/// executes it in the background, and finish() applies the result.
 ///
-/// A segment is removed only when the hard state no longer names it, so a crash at any step leaves a journal that
-/// starts, and files below the oldest named one, which the next start removes. What is kept always reaches back to the
-/// batch behind the previous snapshot, and holds at least one durable batch, so that it says itself where it begins.
+/// A segment is removed only after the hard state stops referencing it. A crash can therefore leave only obsolete
+/// files, which the next startup removes. Pruning keeps every batch after the previous snapshot, and at least one
+/// durable batch to record where the journal starts.
 ///
-/// The writer's thread, but for run() and store(), which a background task of that writer calls; never two at once.
+/// run() and store() are called by the writer's background task, never concurrently. All other calls belong to the
+/// writer's thread.
 
 #include <optional>
 #include <string>
@@ -22,53 +22,53 @@
 
 namespace lockstep {
 
-/// The snapshots a node could start from, as its hard state names them.
+/// The two newest snapshots, as recorded in the hard state.
 struct SnapshotMark {
-  std::uint64_t index = 0;  ///< of the newest: the batch at whose end it was taken
+  std::uint64_t index = 0;  ///< Last batch included in the newest snapshot.
   std::uint64_t term = 0;
-  Digest chain;                      ///< the journal's, at `index`
-  Digest digest;                     ///< of the newest one's file
-  std::uint64_t previous_index = 0;  ///< of the one before it; 0 when there is none
-  LogBase base = {};                 ///< of a cluster's member: what it keeps of what may be pruned now
+  Digest chain;                      ///< Journal chain hash at `index`.
+  Digest digest;                     ///< Digest of the newest snapshot file.
+  std::uint64_t previous_index = 0;  ///< Index of the previous snapshot, or 0.
+  LogBase base = {};                 ///< Cluster only: Raft metadata for the prunable prefix.
 };
 
-/// A segment the journal keeps.
+/// A retained segment.
 struct SegmentStart {
   std::uint64_t segment_id = 0;
-  std::uint64_t first_index = 0;  ///< of the first batch in it, or that would be
+  std::uint64_t first_index = 0;  ///< Index of its first batch, even if not yet written.
 };
 
 class JournalMaintenance {
  public:
-  /// `segments` are those with blocks, ascending.
+  /// `segments` lists the used segments in ascending order.
   JournalMaintenance(HardStateFile&& hard_state, std::string directory, std::vector<SegmentStart> segments);
 
-  /// The hard state as last stored.
+  /// Returns the most recently stored hard state.
   [[nodiscard]] const HardState& state() const { return state_; }
-  /// The first batch that is kept.
+  /// Returns the index of the first retained batch.
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
-  /// Due when the journal is durable up to `mark.index`.
-  void want_snapshots(const SnapshotMark& mark) { wanted_mark_ = mark; }
-  void want_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
-  /// Has the hard state say that there are TRUNCATE blocks, and what is durable now.
-  void want_truncates() { wanted_truncates_ = true; }
-  void want_normal_state() { wanted_normal_ = true; }
-  void want_vote(std::uint64_t term, std::uint64_t voted_for) { wanted_vote_ = Vote{term, voted_for}; }
+  /// Requests that `mark` be stored once the journal is durable up to `mark.index`.
+  void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
+  void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
+  /// Requests that hard_state_has_truncates be stored together with the current durable index.
+  void request_truncate_flag() { truncate_flag_pending_ = true; }
+  void request_normal_state() { normal_state_pending_ = true; }
+  void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
 
-  /// The state with what is known now; due snapshots are in it.
+  /// Returns the hard state updated with the arguments and the due requests.
   [[nodiscard]] HardState next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
                                      const Digest& durable_chain) const;
   [[nodiscard]] Result<void> store(const HardState& next) { return hard_state_.store(next); }
-  /// To be called on the writer's thread when store(next) has succeeded.
+  /// Must be called on the writer's thread after store(next) succeeds.
   void stored(const HardState& next);
 
   void begin(const HardState& next);
   [[nodiscard]] Result<void> run(Disk& disk);
-  /// The error that ends the journal, if run() met one: of a store or a sync. A file that could not be removed is no
-  /// reason to stop; the next start tries again.
+  /// Returns a fatal error if run() failed to store or sync. A failed removal is not fatal: the next startup retries
+  /// it.
   [[nodiscard]] std::optional<Error> finish();
 
  private:
@@ -78,19 +78,19 @@ class JournalMaintenance {
     friend bool operator==(const Vote&, const Vote&) = default;
   };
 
-  [[nodiscard]] std::uint64_t oldest_wanted(const HardState& next) const;
+  [[nodiscard]] std::uint64_t oldest_segment_to_keep(const HardState& next) const;
 
   HardStateFile hard_state_;
   std::string directory_;
   HardState state_;
   std::vector<SegmentStart> segments_;
-  std::optional<SnapshotMark> wanted_mark_;
+  std::optional<SnapshotMark> pending_mark_;
   std::optional<std::uint64_t> keep_from_index_;
-  std::optional<Vote> wanted_vote_;
-  bool wanted_normal_ = false;
-  bool wanted_truncates_ = false;
-  HardState next_;              ///< what run() stores
-  std::optional<Error> fatal_;  ///< of run(); read when it has completed
+  std::optional<Vote> pending_vote_;
+  bool normal_state_pending_ = false;
+  bool truncate_flag_pending_ = false;
+  HardState next_;              ///< Stored by run().
+  std::optional<Error> fatal_;  ///< Set by run(). Read only after it completes.
 };
 
 }  // namespace lockstep

@@ -19,7 +19,7 @@ std::vector<std::uint64_t> segments_of(MemoryDisk& disk) {
   return list_journal(disk, directory)->segments;
 }
 
-/// What the batch `previous` and `newest` ended with, as a snapshot writer would say.
+/// Returns the SnapshotMark for snapshots at batches `newest` and `previous`.
 SnapshotMark snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t newest, std::uint64_t previous) {
   SnapshotMark mark;
   mark.index = newest;
@@ -28,7 +28,7 @@ SnapshotMark snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t
   return mark;
 }
 
-/// A live journal of 60 batches over several segments.
+/// An open journal of 60 batches in several segments.
 struct Live {
   Live() {
     auto started = JournalRun::start(disk, directory, history);
@@ -37,15 +37,15 @@ struct Live {
     for (int i = 0; i < 60; ++i) REQUIRE(run->append_random());
     REQUIRE(run->settle());
   }
-  void poll_for_a_while() {
+  void run_background_work() {
     for (int i = 0; i < 20; ++i) run->poll();
   }
   void keep_snapshots(std::uint64_t newest, std::uint64_t previous) {
     run->writer().store_snapshots(snapshots_at(history, newest, previous));
-    poll_for_a_while();
+    run_background_work();
     REQUIRE(run->writer().hard_state().snapshot_index == newest);
   }
-  /// The number of batches from `from` on that are bit for bit those appended.
+  /// Checks the batches starting at `from` against those appended. Returns their count.
   [[nodiscard]] std::uint64_t read_from(std::uint64_t from) {
     auto reader = JournalReader::open(disk, directory, from);
     REQUIRE_MESSAGE(reader, reader.error().message);
@@ -68,12 +68,12 @@ struct Live {
   std::unique_ptr<JournalRun> run;
 };
 
-TEST_CASE("pruning removes whole segments below a batch, and the rest goes on as before") {
+TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   Live live;
   const std::size_t before = segments_of(live.disk).size();
   live.keep_snapshots(55, 45);
   live.run->writer().prune(40);
-  live.poll_for_a_while();
+  live.run_background_work();
   const std::uint64_t first = live.run->writer().first_index();
   CHECK((first > 1 && first <= 40));
   CHECK(segments_of(live.disk).size() < before);
@@ -98,11 +98,11 @@ TEST_CASE("pruning removes whole segments below a batch, and the rest goes on as
   CHECK(live.read_from(0) == 71 - first + 1);
 }
 
-TEST_CASE("a reader of a pruned journal knows the chain before its first batch, and is refused what is gone") {
+TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
   Live live;
   live.keep_snapshots(50, 45);
   live.run->writer().prune(45);
-  live.poll_for_a_while();
+  live.run_background_work();
   const std::uint64_t first = live.run->writer().first_index();
   for (std::uint64_t from = first; from <= 61; ++from) {
     const auto reader = JournalReader::open(live.disk, directory, from);
@@ -116,39 +116,39 @@ TEST_CASE("a reader of a pruned journal knows the chain before its first batch, 
   CHECK(rejected.error().message.find("begins at batch " + std::to_string(first)) != std::string::npos);
 }
 
-TEST_CASE("pruning never goes beyond the previous snapshot, nor takes the segment with the last durable batch") {
+TEST_CASE("pruning keeps the batches after the previous snapshot and the last durable batch") {
   Live live;
   live.run->writer().prune(UINT64_MAX);
-  live.poll_for_a_while();
+  live.run_background_work();
   CHECK(live.run->writer().first_index() == 1);
 
   live.keep_snapshots(60, 30);
   live.run->writer().prune(UINT64_MAX);
-  live.poll_for_a_while();
+  live.run_background_work();
   CHECK(live.run->writer().first_index() <= 31);
   CHECK(live.read_from(31) == 30);
 
   live.keep_snapshots(60, 60);
   live.run->writer().prune(UINT64_MAX);
-  live.poll_for_a_while();
+  live.run_background_work();
   CHECK(live.run->writer().first_index() <= 60);
   CHECK(live.read_from(60) == 1);
-  for (std::uint64_t life = 2; life < 5; ++life) live.restart(life);
+  for (std::uint64_t run_number = 2; run_number < 5; ++run_number) live.restart(run_number);
   CHECK(live.read_from(60) == 1);
 }
 
-TEST_CASE("a snapshot is named only when the journal is durable up to its batch") {
+TEST_CASE("the hard state records a snapshot only after its batch is durable") {
   Live live;
   REQUIRE(live.run->append_random());
   live.run->writer().store_snapshots(snapshots_at(live.history, 61, 50));
   live.run->poll();
   CHECK(live.run->writer().hard_state().snapshot_index == 0);
-  live.poll_for_a_while();
+  live.run_background_work();
   CHECK(live.run->writer().hard_state().snapshot_index == 61);
-  CHECK(look_at_hard_state(live.disk, directory)->snapshot_chain == live.history[60].chain);
+  CHECK(load_hard_state(live.disk, directory)->snapshot_chain == live.history[60].chain);
 }
 
-TEST_CASE("T50: a power cut at any step of naming a snapshot and pruning leaves a journal that starts and reads on") {
+TEST_CASE("T50: the journal survives a power cut at any step of recording a snapshot and pruning") {
   int cuts = 0;
   for (std::uint64_t step = 1;; ++step) {
     Live live;
@@ -156,7 +156,7 @@ TEST_CASE("T50: a power cut at any step of naming a snapshot and pruning leaves 
     live.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
     live.run->writer().store_snapshots(snapshots_at(live.history, 55, 45));
     live.run->writer().prune(45);
-    live.poll_for_a_while();
+    live.run_background_work();
     const bool done = !live.run->writer().failure();
     for (std::uint64_t seed = 1; seed <= 8; ++seed) {
       MemoryDisk cut = live.disk.after_power_cut(seed);
@@ -183,11 +183,11 @@ TEST_CASE("T50: a power cut at any step of naming a snapshot and pruning leaves 
   CHECK(cuts > 8);
 }
 
-TEST_CASE("the oldest segment of a pruned journal, damaged in its first block, is never taken for a torn tail") {
+TEST_CASE("zeroed blocks in the oldest segment of a pruned journal are corruption, not a torn tail") {
   Live live;
   live.keep_snapshots(60, 60);
   live.run->writer().prune(60);
-  live.poll_for_a_while();
+  live.run_background_work();
   live.run.reset();
   const std::string path = directory + "/" + segment_name(segments_of(live.disk).front());
   const std::vector<std::byte> zeros(live.disk.bytes(path).size() - sizeof(SegmentHeader));
@@ -199,13 +199,13 @@ TEST_CASE("the oldest segment of a pruned journal, damaged in its first block, i
   if (reader) CHECK_FALSE(reader->next());
 }
 
-TEST_CASE("a log that ends before the newest snapshot, or has another chain there, is refused and never cut") {
+TEST_CASE("recovery fails if the journal does not contain the newest snapshot's batch") {
   Live live;
   live.run->writer().store_snapshots(snapshots_at(live.history, 58, 45));
-  live.poll_for_a_while();
+  live.run_background_work();
   const SnapshotMark valid = snapshots_at(live.history, 58, 45);
   live.run.reset();
-  SUBCASE("the tail is gone without a trace") {
+  SUBCASE("the journal tail is zeroed") {
     const auto all = segments_of(live.disk);
     for (const std::uint64_t id : all) {
       const std::string name = directory + "/" + segment_name(id);
@@ -214,7 +214,7 @@ TEST_CASE("a log that ends before the newest snapshot, or has another chain ther
                             std::vector<std::byte>(live.disk.bytes(name).size() - sizeof(SegmentHeader)));
     }
   }
-  SUBCASE("the snapshot is of another history") {
+  SUBCASE("the snapshot has a different chain hash") {
     auto file = HardStateFile::open(live.disk, directory);
     REQUIRE(file);
     HardState state = file->value();
@@ -229,11 +229,11 @@ TEST_CASE("a log that ends before the newest snapshot, or has another chain ther
   CHECK_FALSE(info->valid());
 }
 
-TEST_CASE("a history that begins behind the newest snapshot is refused") {
+TEST_CASE("recovery fails if batches after the newest snapshot were pruned") {
   Live live;
   live.keep_snapshots(55, 45);
   live.run->writer().prune(45);
-  live.poll_for_a_while();
+  live.run_background_work();
   live.run.reset();
   {
     auto file = HardStateFile::open(live.disk, directory);
@@ -245,7 +245,7 @@ TEST_CASE("a history that begins behind the newest snapshot is refused") {
   const auto rejected = recover(live.disk, {.directory = directory});
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the newest snapshot is of batch 5") != std::string::npos);
+  CHECK(rejected.error().message.find("the newest snapshot is at batch 5") != std::string::npos);
 }
 
 }  // namespace

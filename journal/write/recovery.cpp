@@ -14,14 +14,14 @@
 namespace lockstep {
 namespace {
 
-/// One pass over a directory, from listing to the single verdict, and then the changes.
+/// Recovers one directory in two phases: verify() scans it, then apply() modifies it.
 class Recovery {
  public:
   Recovery(Disk& disk, const RecoveryOptions& options, HardStateFile hard_state)
       : disk_(disk), options_(options), hard_state_(std::move(hard_state)), segment_(disk) {}
 
-  Result<void> judge();
-  Result<void> settle();
+  Result<void> verify();
+  Result<void> apply();
 
   [[nodiscard]] const std::vector<Finding>& findings() const { return findings_; }
   [[nodiscard]] bool is_corrupt() const { return corrupt_; }
@@ -35,9 +35,9 @@ class Recovery {
     return used_ == 0 ? hard_state_.value().oldest_segment_id - 1 : files_.segments[used_ - 1];
   }
   Result<void> check_identity() const;
-  Result<void> look_at_hash_log();
+  Result<void> load_durable_positions();
   Result<void> list_segments();
-  Result<void> settle_writes();
+  Result<void> sync_segments();
   Result<void> find_last_used();
   Result<void> check_headers();
   void check_ids();
@@ -45,9 +45,9 @@ class Recovery {
   void check_anchors();
   Result<void> keep_bad_copies() const;
   Result<void> scan_all();
-  [[nodiscard]] std::string what_the_hash_log_adds(const Finding& corrupt) const;
-  Result<void> one_verdict();
-  Result<void> keep_corruption();
+  [[nodiscard]] std::string hash_log_advice(const Finding& corrupt) const;
+  Result<void> evaluate_findings();
+  Result<void> record_gaps();
   Result<void> begin_recovering();
   Result<void> drop_preallocated();
   Result<void> seal_last();
@@ -55,19 +55,19 @@ class Recovery {
   Disk& disk_;
   const RecoveryOptions& options_;
   HardStateFile hard_state_;
-  Known known_;
+  DurabilityEvidence known_;
   BlockStream segment_;
   JournalFiles files_;
-  std::vector<std::uint64_t> pruned_;  ///< segments below the oldest, left by a crash
-  std::size_t used_ = 0;               ///< segments up to the last one with blocks
-  SegmentHeader last_header_;          ///< of that one
+  std::vector<std::uint64_t> pruned_;  ///< Pruned segments that a crash left on disk.
+  std::size_t used_ = 0;               ///< Number of segments up to the last one with blocks.
+  SegmentHeader last_header_;          ///< Header of the last used segment.
   JournalPosition position_;
   std::vector<SegmentStart> starts_;
   std::vector<std::uint64_t> schema_ids_;
-  SegmentScan last_;  ///< of the last used segment
+  SegmentScan last_;  ///< Scan result of the last used segment.
   std::vector<Finding> findings_;
-  std::vector<PreallocationDefect> flaws_;  ///< of segments behind the last used one
-  bool corrupt_ = false;                    ///< what was acknowledged
+  std::vector<PreallocationDefect> defects_;  ///< Defects in preallocated segments.
+  bool corrupt_ = false;                    ///< Acknowledged data is corrupt.
   bool has_skips_ = false;
   std::vector<Gap> gaps_;
 };
@@ -76,17 +76,17 @@ Result<void> Recovery::check_identity() const {
   const HardState& state = hard_state_.value();
   if (options_.cluster_id && *options_.cluster_id != state.cluster_id)
     return fail(ErrorCode::incompatible,
-                fmt::format("{} belongs to cluster {}, not {}; use that cluster's directory", options_.directory,
+                fmt::format("{} belongs to cluster {}, not {}; check the data directory path", options_.directory,
                             state.cluster_id.hex(), options_.cluster_id->hex()));
   if (options_.replica_id && *options_.replica_id != state.replica_id)
-    return fail(ErrorCode::incompatible, fmt::format("{} belongs to replica {}, not {}; use that replica's directory",
+    return fail(ErrorCode::incompatible, fmt::format("{} belongs to replica {}, not {}; check the data directory path",
                                                      options_.directory, state.replica_id, *options_.replica_id));
   return {};
 }
 
-/// What it says was durable must be there.
-Result<void> Recovery::look_at_hash_log() {
-  known_ = LOCKSTEP_TRY(look_at_known(disk_, options_.directory, hard_state_.value()));
+/// Loads the positions that the hard state and hash log record as durable. The journal must contain them.
+Result<void> Recovery::load_durable_positions() {
+  known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, options_.directory, hard_state_.value()));
   return {};
 }
 
@@ -98,7 +98,7 @@ Result<void> Recovery::list_segments() {
   return {};
 }
 
-/// Segments that are not there: among the used ones a loss, among those made ahead perhaps none.
+/// Reports missing segments. A missing used segment is corruption; a missing preallocated one may be harmless.
 void Recovery::check_ids() {
   const HardState& state = hard_state_.value();
   const std::uint64_t last_used = last_used_id();
@@ -106,18 +106,18 @@ void Recovery::check_ids() {
     if (std::ranges::binary_search(files_.segments, id)) continue;
     const PreallocationDefect missing = missing_preallocated(options_.directory, id, state);
     if (id > last_used)
-      flaws_.push_back(missing);
+      defects_.push_back(missing);
     else
       findings_.push_back({missing.file, 0, 0, 0, TailClass::corrupt, missing.cause});
   }
 }
 
-Result<void> Recovery::settle_writes() {
+Result<void> Recovery::sync_segments() {
   for (const std::uint64_t id : files_.segments) {
     auto file = LOCKSTEP_TRY(disk_.open(path_of(id), OpenMode::read));
-    auto synced = lock_with_patience(
+    auto synced = lock_with_retry(
         disk_, file,
-        fmt::format("{} still has a write of a process that ended in flight; start again when its disk answers",
+        fmt::format("{} still has an in-flight write from a previous process; retry when the disk responds",
                     path_of(id)));
     if (synced) synced = disk_.sync(file);
     disk_.close(file);
@@ -142,19 +142,19 @@ Result<void> Recovery::check_headers() {
     LOCKSTEP_TRY(segment_.open(path_of(id)));
     const SegmentHeader& header = segment_.header();
     const auto& defect = segment_.header_defect();
-    if (auto error = foreign(segment_, state)) return std::unexpected(std::move(*error));
+    if (auto error = segment_incompatibility(segment_, state)) return std::unexpected(std::move(*error));
     std::string evidence;
     if (defect) evidence = defect->cause;
-    if (!defect && header.segment_id != id) evidence = fmt::format("its header says segment {}", header.segment_id);
+    if (!defect && header.segment_id != id) evidence = fmt::format("header has the wrong segment id {}", header.segment_id);
     if (!defect && previous && previous->segment_id + 1 == id && header.prev_nonce != previous->nonce)
-      evidence = "it does not follow from the segment before";
+      evidence = "header does not match the previous segment's nonce";
     previous = segment_.header_known() ? std::optional(header) : std::nullopt;
     if (i < used_) {
       if (!evidence.empty()) findings_.push_back({path_of(id), 0, 0, 0, TailClass::corrupt, evidence});
-    } else if (const auto flaw = preallocation_defect(segment_, id, state)) {
-      flaws_.push_back(*flaw);
+    } else if (const auto unused_defect = preallocation_defect(segment_, id, state)) {
+      defects_.push_back(*unused_defect);
     } else if (!evidence.empty()) {
-      flaws_.push_back({id, path_of(id), evidence, TailClass::corrupt});
+      defects_.push_back({id, path_of(id), evidence, TailClass::corrupt});
     }
   }
   return {};
@@ -181,7 +181,7 @@ Result<void> Recovery::scan_all() {
     has_skips_ = has_skips_ || scan.has_skips;
     starts_.push_back({files_.segments[i], scan.before.index + 1});
     context.before = scan.position;
-    // Behind damage nothing can be judged by what is before it.
+    // After corruption, the next segment's starting position is unknown.
     if (scan.tail == TailClass::corrupt) context.before.reset();
     last_ = std::move(scan);
   }
@@ -192,71 +192,68 @@ Result<void> Recovery::scan_all() {
 void Recovery::check_preallocated_segments() {
   const bool unsealed = used_ > 0 && !last_.sealed && (last_.tail == TailClass::clean || last_.tail == TailClass::torn);
   std::ranges::move(
-      lockstep::check_preallocated_segments(std::move(flaws_), known_.state, {last_used_id(), position_, unsealed}),
+      lockstep::check_preallocated_segments(std::move(defects_), known_.state, {last_used_id(), position_, unsealed}),
       std::back_inserter(findings_));
 }
 
-/// Of a history that nothing contradicts from within.
+/// Checks the journal's range against the recorded snapshot and durable positions, unless it is already corrupt.
 void Recovery::check_anchors() {
   if (std::ranges::find(findings_, TailClass::corrupt, &Finding::tail) != findings_.end()) return;
   const std::uint64_t first = starts_.empty() ? 1 : starts_.front().first_index;
-  std::ranges::copy(contradictions(known_.anchors, hard_state_.value(), first, position_, options_.directory),
+  std::ranges::copy(anchor_conflicts(known_.anchors, hard_state_.value(), first, position_, options_.directory),
                     std::back_inserter(findings_));
 }
 
-/// The way out for who has no other copy: it gives up batches that were acknowledged, so no option alone does it.
-std::string Recovery::what_the_hash_log_adds(const Finding& corrupt) const {
+/// Returns last-resort advice if the hash log proves that batches were lost. Following it discards acknowledged
+/// batches, so it deliberately takes a manual step in addition to a flag.
+std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
-      "; {}/{} shows that batch {} was durable, and this history ends before it, or is another: who has "
-      "no other copy, and gives up the batches from {} on, moves that file away and says 'lockstep "
-      "journal repair {} --accept-tail', if nothing else shows it",
+      "; {}/{} records batch {} as durable, but the journal does not contain it; if no other copy exists and you accept losing batch {} and all later batches, move that file away and run 'lockstep journal repair {} --accept-tail' (this fails if other files also record them as durable)",
       options_.directory, hash_log_name, known_.anchors.back().index, corrupt.index, options_.directory);
 }
 
-Result<void> Recovery::one_verdict() {
+Result<void> Recovery::evaluate_findings() {
   const auto is = [&](TailClass wanted) {
     return std::ranges::find(findings_, wanted, [](const Finding& finding) { return finding.tail; });
   };
   const auto corrupt = is(TailClass::corrupt);
   corrupt_ = corrupt != findings_.end();
   if (corrupt_ && !options_.cluster) {
-    // The operator's word comes by way of a repair, which has nothing more to offer.
+    // accept_tail comes from `journal repair`, so do not suggest that command again.
     const std::string repair = options_.accept_tail
                                    ? std::string()
                                    : fmt::format(
-                                         "run 'lockstep journal repair {}', which needs no other data where no "
-                                         "batch is lost; else ",
+                                         "run 'lockstep journal repair {}'; if it reports missing batches, ",
                                          options_.directory);
     return fail(ErrorCode::corrupt,
                 fmt::format("{}; nothing was changed; {}restore this directory from a backup or from another replica{}",
-                            describe(*corrupt), repair, what_the_hash_log_adds(*corrupt)));
+                            describe(*corrupt), repair, hash_log_advice(*corrupt)));
   }
   const auto found = is(TailClass::ambiguous);
   if (found == findings_.end() || options_.accept_tail || options_.cluster) return {};
   return fail(ErrorCode::ambiguous,
-              fmt::format("{}; it cannot be told whether batch {} was ever acknowledged; nothing was changed; restore "
-                          "this directory, or cut what is damaged by 'lockstep journal repair {} --accept-tail'",
+              fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; restore this directory, or run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
                           describe(*found), found->index, options_.directory));
 }
 
-Result<void> Recovery::judge() {
+Result<void> Recovery::verify() {
   LOCKSTEP_TRY(check_identity());
-  LOCKSTEP_TRY(look_at_hash_log());
+  LOCKSTEP_TRY(load_durable_positions());
   LOCKSTEP_TRY(list_segments());
-  LOCKSTEP_TRY(settle_writes());
+  LOCKSTEP_TRY(sync_segments());
   LOCKSTEP_TRY(find_last_used());
   LOCKSTEP_TRY(check_headers());
   check_ids();
-  // A used segment that is missing or foreign makes the rest meaningless.
-  if (!findings_.empty()) return one_verdict();
+  // Skip the block scan if a used segment is missing or has a bad header.
+  if (!findings_.empty()) return evaluate_findings();
   LOCKSTEP_TRY(scan_all());
   check_preallocated_segments();
   check_anchors();
-  return one_verdict();
+  return evaluate_findings();
 }
 
-/// Of what an operator, or a cluster, has given up.
+/// Saves a *.bad copy of each segment whose ambiguous content is about to be discarded.
 Result<void> Recovery::keep_bad_copies() const {
   for (const Finding& finding : findings_) {
     if (finding.tail != TailClass::ambiguous) continue;
@@ -267,17 +264,17 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
-/// Segments made ahead belong to the process that made them; none was used. They go before the last segment is sealed:
-/// behind a SEAL a damaged one could not be told from one that was used. The hard state forgets them first, and the
-/// highest goes first, and durably: a crash in between must not leave a gap.
+/// Removes the previous process's unused preallocated segments. This must precede seal_last(): after a SEAL, a corrupt
+/// preallocated segment is indistinguishable from a used one. To leave no gap after a crash, the hard state is updated
+/// first and the files are then removed durably, highest id first.
 Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;
   next.newest_segment_id = last_used_id();
-  // Its holes were filled with what had stood there: nothing is missing that was ever acknowledged.
+  // All gaps were filled with the original batches, so no acknowledged batch is missing.
   if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
     next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
-  // One restored from before the first skip would let the messages be executed.
+  // A hard state restored from a backup may lack the flag, and skipped messages would then be executed.
   if (has_skips_) next.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(hard_state_.store(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
@@ -302,12 +299,12 @@ Result<void> Recovery::seal_last() {
   build_block(header, payload, block.span());
   Result<void> result;
   if (last_.tail != TailClass::clean) {
-    // Zeros first: a SEAL torn over the remains of a block would look like damage, over zeros it looks torn.
+    // Write zeros first. A SEAL torn over an old block would look corrupt; over zeros it looks torn.
     const AlignedBuffer zeros(seal_block_bytes);
     result = disk_.write(file, last_.end_offset, zeros.span());
     if (result) result = disk_.sync(file);
   }
-  // Durable before what is behind it goes; the cut area is never written again.
+  // Make the SEAL durable before truncating the file. The truncated range is never written again.
   if (result) result = disk_.write(file, last_.end_offset, block.span());
   if (result) result = disk_.sync(file);
   if (result) result = disk_.truncate(file, last_.end_offset + seal_block_bytes);
@@ -316,42 +313,42 @@ Result<void> Recovery::seal_last() {
   return result;
 }
 
-/// Changes nothing but the hard state: the damage is what will be repaired.
-Result<void> Recovery::keep_corruption() {
+/// Finds the gaps and records the pending repair in the hard state. Leaves the segments unchanged.
+Result<void> Recovery::record_gaps() {
   auto gaps = LOCKSTEP_TRY(find_gaps(disk_, options_.directory));
-  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // a contradiction, and no hole
+  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // Peers cannot repair this.
   gaps_ = std::move(gaps);
   position_ = gaps_.front().before;
   HardState next = hard_state_.value();
   ++next.incarnation;
   if (next.recovery_state == RecoveryState::normal) next.recovery_state = RecoveryState::repairing;
   for (const Gap& gap : gaps_) {
-    const std::uint64_t in_flight = gap.is_doubted ? last_header_.max_inflight : 0;
+    const std::uint64_t in_flight = gap.is_uncertain ? last_header_.max_inflight : 0;
     next.recovery_target_index = std::max(next.recovery_target_index, gap.last_index + in_flight);
-    // How far the history went is not known: filling it up to there does not prove that nothing is missing.
+    // The original journal end is unknown, so filling this gap does not prove that the journal is complete.
     if (!gap.chain) next.recovery_state = RecoveryState::recovering;
   }
   return hard_state_.store(next);
 }
 
-/// Before the tail is cut: a crash in between must not forget that it was there.
+/// Marks a member with an ambiguous tail as recovering. Must precede truncation, or a crash could hide the loss.
 Result<void> Recovery::begin_recovering() {
   const auto is_ambiguous = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
   next.recovery_state = RecoveryState::recovering;
-  // Of a tail, no more is gone than was in flight; of a whole segment, no more than it has room for.
-  const bool tail_alone = ambiguous == 1 && last_.tail == TailClass::ambiguous;
-  const std::uint64_t gone =
-      tail_alone ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
-  next.recovery_target_index = std::max(next.recovery_target_index, position_.index + gone);
+  // Bound the loss: max_inflight batches for a tail, or the maximum capacity for each whole segment.
+  const bool tail_only = ambiguous == 1 && last_.tail == TailClass::ambiguous;
+  const std::uint64_t max_lost =
+      tail_only ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
+  next.recovery_target_index = std::max(next.recovery_target_index, position_.index + max_lost);
   return hard_state_.store(next);
 }
 
-Result<void> Recovery::settle() {
+Result<void> Recovery::apply() {
   segment_.close();
-  if (corrupt_) return keep_corruption();
+  if (corrupt_) return record_gaps();
   for (const std::string& name : files_.temporary) LOCKSTEP_TRY(disk_.remove(options_.directory + "/" + name));
   LOCKSTEP_TRY(begin_recovering());
   LOCKSTEP_TRY(keep_bad_copies());
@@ -375,14 +372,15 @@ Recovered Recovery::take(DirectoryLock lock) {
 }
 
 Result<void> initialise(Disk& disk, const RecoveryOptions& options, const JournalFiles& files, std::uint64_t seed) {
-  if (files.half_made()) return require_journal(disk, options.directory);
+  if (files.is_incomplete()) return require_journal(disk, options.directory);
   for (const std::string& name : files.temporary) LOCKSTEP_TRY(disk.remove(options.directory + "/" + name));
   HardState first;
   first.cluster_id = options.cluster_id.value_or(xxh3_128(object_bytes(seed), 1));
   first.replica_id = options.replica_id.value_or(0);
   if (options.joins) {
     first.recovery_state = RecoveryState::recovering, first.recovery_target_index = unknown_recovery_target;
-    // The history may tell of connections to one that had this number before: those to this one are others.
+    // The journal may refer to connections of an earlier member with this id. A random incarnation keeps the new
+    // member's connections distinct.
     first.incarnation = 1U << 15U | xxh3_64(object_bytes(seed)) >> 49U;
   }
   return HardStateFile::create(disk, options.directory, first);
@@ -405,16 +403,16 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
   if (created) LOCKSTEP_TRY(initialise(disk, options, files, seed));
 
   auto hard_state = LOCKSTEP_TRY(HardStateFile::open(disk, options.directory));
-  LOCKSTEP_TRY(lock_with_patience(disk, hard_state.file(), held_by_another(options.directory)));
+  LOCKSTEP_TRY(lock_with_retry(disk, hard_state.file(), directory_busy_message(options.directory)));
   Recovery recovery(disk, options, std::move(hard_state));
-  auto result = recovery.judge();
+  auto result = recovery.verify();
   if (findings != nullptr) *findings = recovery.findings();
-  if (result && options.consent) {
-    result = options.consent(recovery.is_corrupt());
-    // Nothing was here, and nothing stays.
+  if (result && options.before_changes) {
+    result = options.before_changes(recovery.is_corrupt());
+    // Remove the hard state that this call created.
     if (!result && created) static_cast<void>(disk.remove(options.directory + "/" + hard_state_name));
   }
-  if (result) result = recovery.settle();
+  if (result) result = recovery.apply();
   if (!result) return std::unexpected(result.error());
   Recovered recovered = recovery.take(std::move(lock));
   recovered.created = created;

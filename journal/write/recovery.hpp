@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Recovery: takes a data directory over for this process and establishes where its history ends. It locks, waits for
-/// writes that a killed process left in flight, makes what is on disk durable before judging it, judges every segment,
-/// and only when there is one verdict for all changes anything: it seals the last segment behind the last good batch,
-/// gives the process its incarnation, and removes what was pruned or made ahead. A history that was pruned begins with
-/// the oldest segment the hard state names, at the position its first block states.
+/// Recovery locks a data directory and finds the end of its journal. It waits for a killed process's in-flight writes,
+/// syncs the files and verifies every segment before changing anything. It then increments the incarnation, removes
+/// pruned and preallocated segments, and seals the last segment after its last valid batch. A pruned journal starts at
+/// the first block of the oldest segment listed in the hard state.
 ///
-/// A tail torn by a crash is cut. What the hard state or the hash log knows as durable must be there. Damage that may
-/// have been acknowledged refuses the start, naming file, offset and batch, and leaves every file as it was. An empty
-/// or missing directory becomes a new journal. One thread, blocking.
+/// A torn tail is truncated. Batches that the hard state or hash log records as durable must be present. If possibly
+/// acknowledged data is corrupt, recovery fails with the file, offset and batch, and changes no file. An empty or
+/// missing directory becomes a new journal. Single-threaded and blocking.
 
 #include <functional>
 #include <optional>
@@ -28,37 +27,36 @@ namespace lockstep {
 
 struct RecoveryOptions {
   std::string directory;
-  /// Whose journal it must be. Of a new journal: its id; drawn at random when none is given.
+  /// Expected cluster id. A new journal takes this id, or a random one if unset.
   std::optional<ClusterId> cluster_id = std::nullopt;
-  std::optional<std::uint64_t> replica_id = std::nullopt;  ///< 0 for a new journal when none is given
-  bool create = true;                                      ///< an empty directory becomes a journal; else it is refused
-  bool accept_tail = false;  ///< an operator's word to cut an ambiguous tail (a copy stays beside it as *.bad)
-  /// A member of a cluster is not refused for damage, since others have copies. An ambiguous tail is cut (a copy stays)
-  /// and the hard state goes to limbo, which JournalWriter::end_recovering() ends; of acknowledged damage nothing is
-  /// changed, the hard state goes to repairing, and the result names the holes to be filled. When they have been, a
-  /// start finds the log that there was, and the state is normal again.
+  std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected id. A new journal defaults to 0.
+  bool create = true;                                      ///< Create a missing journal instead of failing.
+  bool accept_tail = false;  ///< Truncate an ambiguous tail, keeping a *.bad copy.
+  /// Tolerate corruption, because peers hold copies. An ambiguous tail is truncated (a copy is kept), and the member is
+  /// recovering until JournalWriter::end_recovering(). Corrupt acknowledged data is left in place and reported in
+  /// Recovered::gaps. The member is then repairing until a later recovery finds the gaps filled.
   bool cluster = false;
-  bool joins = false;  ///< a new journal's member comes to a cluster that runs, and is in limbo from the start
-  /// Asked when the verdict lets the start go on, before anything is changed; its Error refuses the start.
-  std::function<Result<void>(bool has_gaps)> consent = {};
-  std::uint64_t seed = 0;  ///< of what is drawn at random here; 0 asks the system
+  bool joins = false;  ///< A new member is joining a running cluster and starts as recovering.
+  /// Called after successful verification and before any change. An error aborts recovery.
+  std::function<Result<void>(bool has_gaps)> before_changes = {};
+  std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
 };
 
 struct Recovered {
   DirectoryLock lock;
-  HardStateFile hard_state;  ///< cluster, replica and this process' incarnation are in its value()
+  HardStateFile hard_state;  ///< Holds the cluster id, replica id and new incarnation.
   std::string directory;
-  bool created = false;  ///< the directory held no journal before
+  bool created = false;  ///< This call created the journal.
   JournalPosition position;
-  std::uint64_t last_segment_id = 0;  ///< 0 when there is none
+  std::uint64_t last_segment_id = 0;  ///< 0 if there are no segments.
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
-  std::vector<SegmentStart> segments;  ///< those with blocks
-  std::vector<Gap> gaps;   ///< of a member that repairs: fill_gap() them, then recover again to open a writer
-  std::uint64_t seed = 0;  ///< for what the writer draws
+  std::vector<SegmentStart> segments;  ///< Used segments only.
+  std::vector<Gap> gaps;   ///< If not empty, call fill_gap() and recover again before opening a writer.
+  std::uint64_t seed = 0;  ///< Seed for the writer's segment nonces.
 };
 
-/// `findings`, when given, receives each verdict that was not "clean", whether the start was refused or not.
+/// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.
 [[nodiscard]] Result<Recovered> recover(Disk& disk, const RecoveryOptions& options,
                                         std::vector<Finding>* findings = nullptr);
 

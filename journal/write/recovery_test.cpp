@@ -42,13 +42,13 @@ struct Journal {
     options.directory = directory;
     return recover(disk, options, &findings);
   }
-  /// The code a start is refused with; nothing when it is not refused.
+  /// Runs recovery. Returns its error code, or nullopt on success.
   [[nodiscard]] std::optional<ErrorCode> rejection(const RecoveryOptions& options = {}) {
     const auto started = start(options);
     if (started) return std::nullopt;
     return started.error().code;
   }
-  /// Files by name, to see whether any was changed.
+  /// Returns the contents of all files, keyed by name.
   [[nodiscard]] std::map<std::string, std::vector<std::byte>> files() {
     std::map<std::string, std::vector<std::byte>> result;
     const auto names = disk.list(directory);
@@ -58,7 +58,7 @@ struct Journal {
     }
     return result;
   }
-  /// Offsets of the blocks of a segment.
+  /// Returns the offsets of a segment's blocks.
   [[nodiscard]] std::vector<std::uint64_t> blocks(std::uint64_t id) {
     std::vector<std::uint64_t> offsets;
     const auto bytes = disk.bytes(segment_path(id));
@@ -74,7 +74,7 @@ struct Journal {
   void zero(std::uint64_t id, std::uint64_t offset, std::size_t bytes) {
     disk.overwrite(segment_path(id), offset, std::vector<std::byte>(bytes));
   }
-  /// Changes a block's header and sets its checksum right again, as a newer or a faulty program might have.
+  /// Edits a block header and recomputes its checksum, to simulate a newer or buggy writer.
   void forge(std::uint64_t id, std::uint64_t offset, const std::function<void(BlockHeader&)>& change) {
     const auto bytes = disk.bytes(segment_path(id)).subspan(offset);
     BlockHeader header;
@@ -94,9 +94,9 @@ struct Journal {
     disk.overwrite(segment_path(id), 0, std::as_bytes(std::span(&header, 1)));
   }
 
-  /// A root of a batch, as a node leaves it: with HashEntry's flags.
+  /// Appends a hash log entry for batch `index` with the given HashEntry flags.
   void record_root(std::uint64_t index, std::uint32_t flags) {
-    const auto state = look_at_hard_state(disk, directory);
+    const auto state = load_hard_state(disk, directory);
     REQUIRE(state);
     auto log = HashLog::open(disk, directory, state->cluster_id, state->replica_id, UINT64_MAX);
     REQUIRE_MESSAGE(log, log.error().message);
@@ -106,7 +106,7 @@ struct Journal {
     entry.chain = history[index - 1].chain;
     REQUIRE(log->append(entry));
   }
-  /// Nothing is left of the last segment from its block `from` on, as if none of it had been written.
+  /// Zeroes segment 1 from block `from` to the end, as if those blocks were never written.
   void lose_from(std::size_t from) {
     const std::uint64_t offset = blocks(1)[from];
     zero(1, offset, disk.bytes(segment_path(1)).size() - offset);
@@ -117,13 +117,13 @@ struct Journal {
   std::vector<Finding> findings;
 };
 
-TEST_CASE("a killed process' journal is taken over without an operator, again and again") {
+TEST_CASE("a killed process's journal recovers automatically and repeatedly") {
   Journal journal(40);
-  for (std::uint64_t life = 2; life < 6; ++life) {
+  for (std::uint64_t run_number = 2; run_number < 6; ++run_number) {
     const auto recovered = journal.start();
     REQUIRE_MESSAGE(recovered, recovered.error().message);
     CHECK(recovered->position.index == 40);
-    CHECK(recovered->hard_state.value().incarnation == life);
+    CHECK(recovered->hard_state.value().incarnation == run_number);
     CHECK_FALSE(recovered->created);
     CHECK(journal.findings.empty());
   }
@@ -131,13 +131,13 @@ TEST_CASE("a killed process' journal is taken over without an operator, again an
 }
 
 TEST_CASE(
-    "T11, T18, T19: any flipped bit in acknowledged data refuses the start, names the place and changes no file") {
+    "T11, T18, T19: a bit flip in acknowledged data fails recovery, identifies the file and changes nothing") {
   std::mt19937_64 random(5);
   for (int sample = 0; sample < 600; ++sample) {
     Journal journal(12);
     const std::uint64_t id = 1 + random() % 2;
     const auto blocks = journal.blocks(id);
-    // The MARK at the end is the one block that nothing behind it vouches for.
+    // Exclude the final MARK, because no later block proves that it was durable.
     const std::uint64_t end = id == 1 ? blocks.back() + disk_block_bytes : blocks.back();
     const std::uint64_t at = random() % end;
     const std::byte flipped = journal.disk.bytes(segment_path(id))[at] ^ static_cast<std::byte>(1 << random() % 8);
@@ -154,7 +154,7 @@ TEST_CASE(
   }
 }
 
-TEST_CASE("a lost sector of the last batch looks torn without a MARK, and is known as lost with one") {
+TEST_CASE("a zeroed last batch is a torn tail without a MARK, and corruption with one") {
   Journal unmarked(5, 1, false);
   unmarked.zero(1, unmarked.blocks(1).back(), disk_block_bytes);
   CHECK_FALSE(unmarked.rejection());
@@ -166,7 +166,7 @@ TEST_CASE("a lost sector of the last batch looks torn without a MARK, and is kno
   CHECK(marked.rejection() == ErrorCode::corrupt);
 }
 
-TEST_CASE("T14: garbage behind the last batch is for an operator to decide, who gets a copy of what is cut") {
+TEST_CASE("T14: garbage after the last batch is truncated only with accept_tail, and a copy is kept") {
   Journal journal(5);
   const std::uint64_t end = journal.blocks(1).back() + disk_block_bytes;
   const std::vector<std::byte> garbage(3000, std::byte{0x77});
@@ -188,7 +188,7 @@ TEST_CASE("T14: garbage behind the last batch is for an operator to decide, who 
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 5);
 }
 
-TEST_CASE("a shortened last segment is never taken for a crash") {
+TEST_CASE("a shortened last segment is never treated as a torn tail") {
   for (std::size_t cut = 0; cut < 40; ++cut) {
     Journal journal(6, 3);
     const std::uint64_t end = journal.blocks(1).back() + disk_block_bytes;
@@ -201,7 +201,7 @@ TEST_CASE("a shortened last segment is never taken for a crash") {
   }
 }
 
-TEST_CASE("T24, T25: a missing segment is missed, be it the first, one in the middle, or the newest used") {
+TEST_CASE("T24, T25: recovery detects a missing first, middle or last used segment") {
   const std::uint64_t newest = [] {
     Journal journal(40);
     return journal.disk.list(directory)->size() - 1 - small_journal.preallocated_segments;
@@ -217,7 +217,7 @@ TEST_CASE("T24, T25: a missing segment is missed, be it the first, one in the mi
   }
 }
 
-TEST_CASE("T12: a journal cut at an exact batch boundary is missed through the hard state or a later segment") {
+TEST_CASE("T12: recovery detects an earlier segment zeroed from an exact batch boundary") {
   Journal journal(40);
   const auto blocks = journal.blocks(1);
   const std::uint64_t at = blocks[blocks.size() / 2];
@@ -226,7 +226,7 @@ TEST_CASE("T12: a journal cut at an exact batch boundary is missed through the h
   CHECK(journal.findings[0].evidence.find("a later segment has blocks") != std::string::npos);
 }
 
-TEST_CASE("T17: a swapped, repeated or misplaced block is refused") {
+TEST_CASE("T17: recovery fails on a duplicated or misplaced block") {
   for (std::size_t from = 0; from < 6; ++from) {
     for (std::size_t to = 0; to < 6; ++to) {
       if (from == to) continue;
@@ -239,7 +239,7 @@ TEST_CASE("T17: a swapped, repeated or misplaced block is refused") {
   }
 }
 
-TEST_CASE("T21: a gap in indexes, sequence numbers or time between sound blocks is refused") {
+TEST_CASE("T21: recovery fails on a discontinuity between blocks with valid checksums") {
   for (const auto& change : std::vector<std::function<void(BlockHeader&)>>{
            [](BlockHeader& header) { ++header.index; }, [](BlockHeader& header) { ++header.first_seq; },
            [](BlockHeader& header) { header.first_time_ns = -5; }, [](BlockHeader& header) { header.chain.low ^= 1; },
@@ -250,7 +250,7 @@ TEST_CASE("T21: a gap in indexes, sequence numbers or time between sound blocks 
   }
 }
 
-TEST_CASE("T52: lengths that cannot be are refused before they are used, even with a checksum that fits") {
+TEST_CASE("T52: invalid lengths are rejected before use, even with a valid checksum") {
   for (const std::uint32_t length : {0U, 1U, 4095U, 65535U, 1U << 20, 0x7fffffffU, 0xffffffffU}) {
     for (const auto member : {&BlockHeader::payload_bytes, &BlockHeader::total_bytes, &BlockHeader::record_count}) {
       Journal journal(8);
@@ -265,14 +265,14 @@ TEST_CASE("T52: lengths that cannot be are refused before they are used, even wi
   }
 }
 
-TEST_CASE("T20: a sector that cannot be read is damage, not an end and not a crash") {
+TEST_CASE("T20: an unreadable sector is reported as corruption") {
   Journal journal(40);
   journal.disk.make_unreadable(segment_path(1), journal.blocks(1)[1] + 100);
   CHECK(journal.rejection() == ErrorCode::corrupt);
   CHECK(journal.findings[0].block == 2);
 }
 
-TEST_CASE("T56, T57: a newer version, an unknown block type or flag is refused as newer, not as damage") {
+TEST_CASE("T56, T57: an unknown version, block type or flag is incompatible, not corrupt") {
   const auto forged = [](const std::function<void(BlockHeader&)>& change) {
     Journal journal(8);
     journal.forge(1, journal.blocks(1).back(), change);
@@ -299,7 +299,7 @@ TEST_CASE("T56, T57: a newer version, an unknown block type or flag is refused a
   CHECK(forged_segment([](SegmentHeader& header) { header.segment_id = 2; }) == ErrorCode::corrupt);
 }
 
-TEST_CASE("T57: a batch behind an ignorable block of an unknown type is read") {
+TEST_CASE("T57: a reader skips an unknown block marked as ignorable") {
   Journal journal(3);
   journal.forge(1, journal.blocks(1).back(),
                 [](BlockHeader& header) { header.type = BlockType{6 | ignorable_block_bit}; });
@@ -310,7 +310,7 @@ TEST_CASE("T57: a batch behind an ignorable block of an unknown type is read") {
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 4);
 }
 
-TEST_CASE("another cluster's or replica's directory is refused, and so is one that holds no journal when none is due") {
+TEST_CASE("recovery fails on a wrong cluster id, a wrong replica id or an unexpectedly empty directory") {
   MemoryDisk disk;
   REQUIRE(disk.make_directory(directory));
   RecoveryOptions options;
@@ -329,13 +329,13 @@ TEST_CASE("another cluster's or replica's directory is refused, and so is one th
   CHECK(recover(disk, options).error().code == ErrorCode::incompatible);
 }
 
-TEST_CASE("segments without their hard state are not made into a new journal") {
+TEST_CASE("recovery fails if segments exist but the hard state is missing") {
   Journal journal(3);
   REQUIRE(journal.disk.remove(directory + "/hardstate"));
   CHECK(journal.rejection() == ErrorCode::corrupt);
 }
 
-TEST_CASE("T27: files of other names are left alone, and half-made ones are cleared away") {
+TEST_CASE("T27: recovery keeps unrelated files and removes temporary segments") {
   Journal journal(3);
   const std::vector<std::string> foreign{"notes.txt",           "seg-0000000000000001.jnl~",
                                          "seg-1.jnl",           "SEG-0000000000000009.JNL",
@@ -348,12 +348,12 @@ TEST_CASE("T27: files of other names are left alone, and half-made ones are clea
   CHECK_FALSE(files.contains("seg-0000000000000009.jnl.tmp"));
 }
 
-TEST_CASE("T37: a full disk does not keep a node from starting, only from taking input, until there is space") {
+TEST_CASE("T37: a journal opens on a full disk and accepts appends once space is free") {
   Journal journal(30);
   journal.disk.set_free_bytes(0);
   auto run = JournalRun::start(journal.disk, directory, journal.history, 2);
   REQUIRE_MESSAGE(run, run.error().message);
-  journal.disk.set_free_bytes(0);  // what the start freed is taken by others
+  journal.disk.set_free_bytes(0);  // Take away the space that recovery freed.
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 30);
   CHECK_FALSE((*run)->append_random());
   CHECK_FALSE((*run)->writer().failure());
@@ -365,7 +365,7 @@ TEST_CASE("T37: a full disk does not keep a node from starting, only from taking
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 31);
 }
 
-TEST_CASE("T63: a second process on the directory is refused, and so is a second start within one") {
+TEST_CASE("T63: a locked directory cannot be recovered again, by the same process or another") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   RecoveryOptions options;
@@ -387,7 +387,7 @@ TEST_CASE("T63: a second process on the directory is refused, and so is a second
 }
 
 TEST_CASE(
-    "a history that ends before a root recorded as durable has lost what was acknowledged, however clean it looks") {
+    "a journal that ends cleanly before a durable state root is corrupt") {
   Journal journal(6);
   journal.record_root(2, hash_entry_durable);
   journal.record_root(6, hash_entry_durable);
@@ -398,8 +398,8 @@ TEST_CASE(
     const auto rejected = journal.start({.directory = directory, .accept_tail = accept});
     REQUIRE_FALSE(rejected);
     CHECK(rejected.error().code == ErrorCode::corrupt);
-    CHECK(rejected.error().message.find("the hash log knows batch 6 as durable") != std::string::npos);
-    CHECK(rejected.error().message.find("moves that file away") != std::string::npos);
+    CHECK(rejected.error().message.find("the hash log records batch 6 as durable") != std::string::npos);
+    CHECK(rejected.error().message.find("move that file away") != std::string::npos);
     CHECK(journal.files() == before);
   }
   const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
@@ -416,7 +416,7 @@ TEST_CASE(
   CHECK(member->hard_state.value().recovery_target_index >= 6);
 }
 
-TEST_CASE("a sealed history that ends before a root recorded as durable is refused, until the record is moved away") {
+TEST_CASE("a sealed journal that ends before a durable state root recovers only without the hash log") {
   Journal journal(6);
   journal.record_root(2, 0);
   journal.lose_from(3);
@@ -425,13 +425,13 @@ TEST_CASE("a sealed history that ends before a root recorded as durable is refus
   const auto rejected = journal.start();
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the hash log's last root of a durable batch is of batch 6") !=
+  CHECK(rejected.error().message.find("the hash log's last durable entry is at batch 6") !=
         std::string::npos);
   REQUIRE(journal.disk.rename(directory + "/" + hash_log_name, directory + "/hashlog.bad"));
   CHECK(journal.start());
 }
 
-TEST_CASE("a root of a batch that was not known to be durable is no evidence, and the tools name it") {
+TEST_CASE("a non-durable state root beyond the journal end is reported but is not corruption") {
   Journal journal(6);
   journal.record_root(6, 0);
   journal.lose_from(3);
@@ -443,21 +443,21 @@ TEST_CASE("a root of a batch that was not known to be durable is no evidence, an
   CHECK(journal.start());
 }
 
-TEST_CASE("a root recorded as durable with another chain is of another history") {
+TEST_CASE("recovery fails if a durable state root has a different chain hash") {
   Journal journal(20);
   std::swap(journal.history[11], journal.history[12]);
   journal.record_root(12, hash_entry_durable);
   const auto rejected = journal.start();
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("two histories were mixed") != std::string::npos);
+  CHECK(rejected.error().message.find("the files come from different journals") != std::string::npos);
 }
 
-TEST_CASE("a verification names a hash log that a start refuses, makes anew or cuts") {
+TEST_CASE("inspection reports a torn or corrupt hash log") {
   Journal journal(5);
   journal.record_root(3, hash_entry_durable);
   const std::string path = directory + "/" + hash_log_name;
-  const auto look = [&](const MemoryDisk& disk) {
+  const auto is_valid = [&](const MemoryDisk& disk) {
     MemoryDisk copy = disk.copy();
     const auto info = inspect_journal(copy, directory, InspectDepth::records);
     REQUIRE_MESSAGE(info, info.error().message);
@@ -467,14 +467,14 @@ TEST_CASE("a verification names a hash log that a start refuses, makes anew or c
   };
   MemoryDisk torn = journal.disk.copy();
   torn.put(path, std::vector<std::byte>(100));
-  CHECK(look(torn));
+  CHECK(is_valid(torn));
   MemoryDisk entry = journal.disk.copy();
   entry.flip_bit(path, (sizeof(HashLogHeader) + 60) * 8);
-  CHECK(look(entry));
+  CHECK(is_valid(entry));
   for (const auto filling : {std::byte{0}, std::byte{0x5a}}) {
     MemoryDisk header = journal.disk.copy();
     header.overwrite(path, 0, std::vector(sizeof(HashLogHeader), filling));
-    CHECK_FALSE(look(header));
+    CHECK_FALSE(is_valid(header));
   }
 }
 

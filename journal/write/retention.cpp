@@ -13,11 +13,11 @@ namespace lockstep {
 
 Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory, const Retention& retention,
                                           std::int64_t now_ns) {
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   std::uint64_t bytes = 0;
   std::uint64_t keep_from = 0;
-  // From the newest back: a segment begins where the one after it ends.
+  // Iterate from newest to oldest. A segment's first block gives the end position of the previous segment.
   for (const std::uint64_t id : std::ranges::reverse_view(files.segments)) {
     if (id < state.oldest_segment_id) break;
     BlockStream segment(disk);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How much of a journal is worth keeping behind the snapshots that need it: for replay, for comparisons, for those who
-/// ask what happened. Blocking calls; one thread.
+/// Retention policy for segments that recovery no longer needs but that are useful for replay and audits.
+/// Single-threaded and blocking.
 
 #include <cstdint>
 #include <string>
@@ -13,12 +13,12 @@
 namespace lockstep {
 
 struct Retention {
-  std::uint64_t max_bytes = 0;  ///< of segments; 0: no more than the snapshots need
-  std::int64_t max_age_ns = 0;  ///< of the newest batch in a segment, by its stamp; 0: of any age
+  std::uint64_t max_bytes = 0;  ///< Total segment size. 0 keeps only the segments that snapshots need.
+  std::int64_t max_age_ns = 0;  ///< Maximum age of a segment's newest batch. 0 means no limit.
 };
 
-/// The first batch to keep of a journal: segments that hold only older ones are beyond what `retention` allows. 0 when
-/// none is. Only whole segments go, so what stays may be more than max_bytes by one.
+/// Returns the index of the first batch to keep, or 0 to keep all. Only whole segments are pruned, so the journal may
+/// exceed max_bytes by one segment.
 [[nodiscard]] Result<std::uint64_t> first_batch_to_keep(Disk& disk, const std::string& directory,
                                                         const Retention& retention, std::int64_t now_ns);
 

@@ -18,7 +18,7 @@ namespace {
 
 const std::string directory = "data";
 
-/// A member's journal, with a model of its history beside it.
+/// A cluster member's journal and the batch headers it is expected to contain.
 struct Member {
   explicit Member(int batches, std::uint64_t seed = 1) : maker(seed) {
     start(seed);
@@ -37,7 +37,7 @@ struct Member {
     for (int i = 0; i < iterations; ++i) writer->poll(now_ns += 1000);
   }
   bool wait(auto until) {
-    for (int turn = 0; turn < 500; ++turn) {
+    for (int iteration = 0; iteration < 500; ++iteration) {
       if (until()) return true;
       if (writer->failure()) return false;
       poll();
@@ -58,7 +58,7 @@ struct Member {
     for (int i = 0; i < batches; ++i) REQUIRE(append_one());
     REQUIRE(settle());
   }
-  /// Another leader's history goes on from batch `index`.
+  /// Truncates after batch `index`, as a new leader would. Later appends produce different batches.
   Result<void> rewind_to(std::uint64_t index) {
     const JournalPosition target = index == 0 ? JournalPosition{} : position_after(history[index - 1]);
     if (auto asked = writer->truncate_to(target); !asked) return asked;
@@ -92,20 +92,20 @@ std::vector<std::vector<std::byte>> payloads_of(MemoryDisk& disk) {
   return payloads;
 }
 
-/// The first such block of the first segment.
-void corruption(MemoryDisk& disk, auto is_meant) {
+/// Corrupts the first matching block in segment 1.
+void corrupt_block(MemoryDisk& disk, auto matches) {
   const std::string path = directory + "/" + segment_name(1);
   std::uint64_t at = sizeof(SegmentHeader);
   for (BlockHeader header;; at += header.total_bytes) {
     REQUIRE(at + sizeof header <= disk.bytes(path).size());
     std::memcpy(&header, disk.bytes(path).data() + at, sizeof header);
     REQUIRE(header.magic == block_magic);
-    if (is_meant(header)) break;
+    if (matches(header)) break;
   }
   disk.overwrite(path, at, std::vector<std::byte>(64, std::byte{0x33}));
 }
 
-TEST_CASE("a suffix that lost an election is taken back, and the history goes on from there") {
+TEST_CASE("appends continue after an uncommitted suffix is truncated") {
   Member member(10);
   REQUIRE(member.rewind_to(7));
   member.append(4);
@@ -115,14 +115,14 @@ TEST_CASE("a suffix that lost an election is taken back, and the history goes on
   REQUIRE(member.settle());
   member.check_history(member.disk);
   member.append(20);
-  for (std::uint64_t life = 2; life < 5; ++life) {
-    member.start(life);
+  for (std::uint64_t run_number = 2; run_number < 5; ++run_number) {
+    member.start(run_number);
     member.append(3);
     member.check_history(member.disk);
   }
 }
 
-TEST_CASE("reading from any batch passes over those that were taken back") {
+TEST_CASE("a reader skips truncated batches from any starting index") {
   Member member(30);
   REQUIRE(member.rewind_to(12));
   member.append(25);
@@ -141,11 +141,11 @@ TEST_CASE("reading from any batch passes over those that were taken back") {
   }
 }
 
-TEST_CASE("a reader begins where the batch before ends, also where a segment begins behind one that was taken back") {
+TEST_CASE("a reader opens at the correct position when a TRUNCATE reaches into an earlier segment") {
   Member member(10);
   member.start(2);
-  SUBCASE("which is its first block") {}
-  SUBCASE("which comes later") {
+  SUBCASE("the TRUNCATE is the first block of its segment") {}
+  SUBCASE("the TRUNCATE follows other blocks") {
     member.append(3);
   }
   REQUIRE(member.rewind_to(6));
@@ -157,7 +157,7 @@ TEST_CASE("a reader begins where the batch before ends, also where a segment beg
   }
 }
 
-TEST_CASE("of a journal that once took batches back, a reader follows the writer through new segments") {
+TEST_CASE("a reader follows the writer into new segments after a truncation") {
   Member member(6);
   REQUIRE(member.rewind_to(4));
   member.append(2);
@@ -172,10 +172,10 @@ TEST_CASE("of a journal that once took batches back, a reader follows the writer
     }
     CHECK(read == member.history.size());
   }
-  CHECK(look_at_hard_state(member.disk, directory)->newest_segment_id > 3);
+  CHECK(load_hard_state(member.disk, directory)->newest_segment_id > 3);
 }
 
-TEST_CASE("what was committed is never taken back, and nothing is taken forward") {
+TEST_CASE("truncate_to rejects a target below the commit index or beyond the last batch") {
   Member member(10);
   member.writer->set_commit_index(8);
   CHECK(member.writer->truncate_to(position_after(member.history[6])).error().code == ErrorCode::usage);
@@ -187,11 +187,11 @@ TEST_CASE("what was committed is never taken back, and nothing is taken forward"
   member.check_history(member.disk);
 }
 
-TEST_CASE("a TRUNCATE that takes back what a later block states as committed is damage") {
+TEST_CASE("a TRUNCATE below the recorded commit index is corruption") {
   Member member(10);
   member.writer->set_commit_index(9);
   member.append(1);
-  // What a faulty program might do.
+  // Simulate a bug: reopen the writer without restoring its commit index.
   member.writer.reset();
   auto recovered = recover(member.disk, {.directory = directory, .cluster = true, .seed = 5});
   REQUIRE(recovered);
@@ -203,10 +203,10 @@ TEST_CASE("a TRUNCATE that takes back what a later block states as committed is 
   writer->reset();
   const auto rejected = recover(member.disk, {.directory = directory});
   REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("takes back what was committed") != std::string::npos);
+  CHECK(rejected.error().message.find("discards committed batches") != std::string::npos);
 }
 
-TEST_CASE("of a history that is whole, and not the one a durable root is of, a member has all anew that may be lost") {
+TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable state root") {
   for (const std::uint64_t root_index : {11U, 5U}) {
     CAPTURE(root_index);
     Member member(10);
@@ -214,7 +214,7 @@ TEST_CASE("of a history that is whole, and not the one a durable root is of, a m
     member.append(2);
     member.writer.reset();
     {
-      const HardState state = look_at_hard_state(member.disk, directory).value();
+      const HardState state = load_hard_state(member.disk, directory).value();
       auto roots = HashLog::open(member.disk, directory, state.cluster_id, state.replica_id, 12);
       REQUIRE(roots);
       HashEntry root;
@@ -226,7 +226,7 @@ TEST_CASE("of a history that is whole, and not the one a durable root is of, a m
     }
     CHECK_FALSE(recover(member.disk, {.directory = directory}));
     const auto recovered = recover(member.disk, {.directory = directory, .cluster = true});
-    // What was committed is never lost: that is no member's history.
+    // Committed batches are never replaced, so a conflict among them is fatal.
     REQUIRE(recovered.has_value() == (root_index > 8));
     if (!recovered) continue;
     REQUIRE(recovered->gaps.size() == 1);
@@ -237,7 +237,7 @@ TEST_CASE("of a history that is whole, and not the one a durable root is of, a m
 }
 
 TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
-  // Each batch is a sector: the number of batches decides where the TRUNCATE comes to lie.
+  // Each batch takes one sector, so the batch count determines the offset of the TRUNCATE.
   bool was_first = false;
   bool was_last = false;
   for (int batches = 1; batches <= 32; ++batches) {
@@ -265,9 +265,9 @@ TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
   CHECK(was_last);
 }
 
-TEST_CASE("until batches are taken back no block calls them committed, whatever is committed in their place") {
-  // The new leader's batches may be committed before the order to take back the old ones is written: behind a SEAL, if
-  // it does not fit, or a MARK, if the hard state takes long.
+TEST_CASE("blocks written before a pending TRUNCATE do not mark the old suffix as committed") {
+  // The new leader's batches may commit before the TRUNCATE is written. A SEAL (segment full) or a MARK (slow hard
+  // state store) can be written in between.
   int sealed_first = 0;
   int marked_first = 0;
   for (int batches = 1; batches <= 32; ++batches) {
@@ -291,7 +291,7 @@ TEST_CASE("until batches are taken back no block calls them committed, whatever 
   CHECK(marked_first > 0);
 }
 
-TEST_CASE("a pruned journal may take back what was before its beginning") {
+TEST_CASE("a TRUNCATE may refer to a pruned batch") {
   int reached_back = 0;
   for (int batches = 4; batches <= 32; ++batches) {
     CAPTURE(batches);
@@ -319,7 +319,7 @@ TEST_CASE("a pruned journal may take back what was before its beginning") {
   CHECK(reached_back > 0);
 }
 
-TEST_CASE("T31: a power cut at any step of taking back leaves the old suffix or the new one, never a mix") {
+TEST_CASE("T31: a power cut during truncation leaves the old suffix or the new one, never a mix") {
   int old_suffix = 0;
   int new_suffix = 0;
   int neither = 0;
@@ -355,7 +355,7 @@ TEST_CASE("T31: a power cut at any step of taking back leaves the old suffix or 
   CHECK(neither > 0);
 }
 
-TEST_CASE("a batch's block states consensus' term, and what was known committed") {
+TEST_CASE("blocks record the Raft term and the commit index") {
   Member member(0);
   for (const std::uint64_t term : {3U, 3U, 5U}) {
     REQUIRE(member.wait([&] { return member.writer->can_append(); }));
@@ -365,16 +365,16 @@ TEST_CASE("a batch's block states consensus' term, and what was known committed"
     REQUIRE(member.settle());
     member.writer->set_commit_index(member.history.size() - 1);
   }
-  member.poll(1100);  // until a mark says that all is durable
+  member.poll(1100);  // Long enough for a MARK to be written.
   auto reader = JournalReader::open(member.disk, directory);
   REQUIRE(reader);
   std::vector<std::uint64_t> terms;
   while (const auto batch = reader->next().value()) terms.push_back(reader->term());
   CHECK(terms == std::vector<std::uint64_t>{3, 3, 5});
-  CHECK(reader->commit_index() == 2);  // the mark behind the last batch says so
+  CHECK(reader->commit_index() == 2);  // Recorded in the final MARK.
 }
 
-TEST_CASE("a hole behind batches that were taken back is filled, and they stay taken back") {
+TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches") {
   for (const std::uint64_t lost : {9U, 10U}) {
     CAPTURE(lost);
     Member member(11);
@@ -384,7 +384,7 @@ TEST_CASE("a hole behind batches that were taken back is filled, and they stay t
     member.append(3);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    corruption(member.disk, [&](const BlockHeader& header) {
+    corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == BlockType::batch && header.index == lost && header.chain == member.history[lost - 1].chain;
     });
     const auto gaps = find_gaps(member.disk, directory);
@@ -403,7 +403,7 @@ TEST_CASE("a hole behind batches that were taken back is filled, and they stay t
   }
 }
 
-TEST_CASE("a hole among batches that were taken back, or in place of that order, names the last committed one before") {
+TEST_CASE("a gap in truncated batches or at the TRUNCATE block reports the last committed position") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(5);
@@ -415,7 +415,7 @@ TEST_CASE("a hole among batches that were taken back, or in place of that order,
     member.append(1);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    corruption(member.disk, [&](const BlockHeader& header) {
+    corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 7);
     });
     const auto gaps = find_gaps(member.disk, directory);
@@ -424,7 +424,7 @@ TEST_CASE("a hole among batches that were taken back, or in place of that order,
     Gap gap = gaps->front();
     CHECK(gap.before.index == (lost == BlockType::batch ? 6 : 7));
     REQUIRE(gap.committed == position_after(member.history[3]));
-    // So that is where the history can go on from.
+    // Repair from the committed position.
     gap.before = gap.committed;
     gap.segment_id = gap.committed_segment_id;
     auto state = HardStateFile::open(member.disk, directory);
@@ -443,7 +443,7 @@ TEST_CASE("a hole among batches that were taken back, or in place of that order,
   }
 }
 
-TEST_CASE("a batch that was committed in a later term than what is kept behind it does not fill a hole") {
+TEST_CASE("fill_gap rejects a batch with a higher term than the batch after the gap") {
   Member member(0);
   for (const std::uint64_t term : {2U, 2U, 4U}) {
     REQUIRE(member.wait([&] { return member.writer->can_append(); }));
@@ -454,7 +454,7 @@ TEST_CASE("a batch that was committed in a later term than what is kept behind i
   }
   member.writer.reset();
   const auto payloads = payloads_of(member.disk);
-  corruption(member.disk,
+  corrupt_block(member.disk,
              [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
   const auto gaps = find_gaps(member.disk, directory);
   REQUIRE(gaps);
@@ -469,13 +469,13 @@ TEST_CASE("a batch that was committed in a later term than what is kept behind i
   CHECK(fill(4));
 }
 
-TEST_CASE("what fills a hole is called committed where its giver knows that") {
+TEST_CASE("a repaired batch is marked committed only if the source peer reports it as committed") {
   for (const bool is_committed : {true, false}) {
     CAPTURE(is_committed);
     Member member(5);
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
-    corruption(member.disk,
+    corrupt_block(member.disk,
                [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
     const auto gaps = find_gaps(member.disk, directory);
     REQUIRE(gaps);
@@ -490,14 +490,14 @@ TEST_CASE("what fills a hole is called committed where its giver knows that") {
   }
 }
 
-TEST_CASE("a reader gives no batch that was taken back behind damage, or doubts it") {
+TEST_CASE("in a corrupt journal, a reader skips truncated batches or flags them as uncertain") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(11);
     REQUIRE(member.rewind_to(9));
     member.append(8);
     member.writer.reset();
-    corruption(member.disk, [&](const BlockHeader& header) {
+    corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 11);
     });
     auto reader = JournalReader::open(member.disk, directory);
@@ -513,19 +513,19 @@ TEST_CASE("a reader gives no batch that was taken back behind damage, or doubts 
       last = (*batch)->header->index;
       if ((*batch)->header->chain == member.history[last - 1].chain) continue;
       ++others;
-      CHECK(reader->doubt());
+      CHECK(reader->corruption_ahead());
     }
     CHECK(others == (lost == BlockType::truncate ? 2 : 0));
   }
 }
 
-TEST_CASE("a vote is durable once the hard state shows it, and the last one wins") {
+TEST_CASE("the latest vote is durable once hard_state() shows it") {
   Member member(1);
   member.writer->store_vote(7, 2);
   member.poll();
   member.writer->store_vote(8, 3);
   REQUIRE(member.wait([&] { return member.writer->hard_state().term == 8; }));
-  const auto stored = look_at_hard_state(member.disk, directory);
+  const auto stored = load_hard_state(member.disk, directory);
   REQUIRE(stored);
   CHECK(stored->term == 8);
   CHECK(stored->voted_for == 3);

@@ -15,7 +15,7 @@
 namespace lockstep {
 namespace {
 
-// Tokens of the submitted calls; a write's token is its slot's number.
+// Completion tokens. A write uses its slot number as the token.
 constexpr std::uint64_t sync_token = max_inflight_limit;
 constexpr std::uint64_t preallocation_token = max_inflight_limit + 1;
 constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;
@@ -49,15 +49,15 @@ JournalWriter::JournalWriter(Disk& disk, Recovered&& recovered, const JournalOpt
       durable_chain_(recovered.position.chain) {
   if (!schema.empty()) std::memcpy(schema_.data(), schema.data(), schema.size());
   pad_for_journal(schema_.span(), schema_bytes_);
-  last_made_.segment_id = recovered.last_segment_id;
-  last_made_.nonce = recovered.last_nonce;
+  newest_header_.segment_id = recovered.last_segment_id;
+  newest_header_.nonce = recovered.last_nonce;
 }
 
 Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered&& recovered,
                                                            const JournalOptions& options,
                                                            std::span<const std::byte> schema) {
   if (!recovered.gaps.empty())
-    return fail(ErrorCode::corrupt, fmt::format("{} lacks batches from {} on; fill its holes first",
+    return fail(ErrorCode::corrupt, fmt::format("{} has a gap starting at batch {}; repair the journal first",
                                                 recovered.directory, recovered.gaps.front().before.index + 1));
   std::unique_ptr<JournalWriter> writer(new JournalWriter(disk, std::move(recovered), options, schema));
   LOCKSTEP_TRY(writer->check_options());
@@ -69,11 +69,11 @@ Result<std::unique_ptr<JournalWriter>> JournalWriter::open(Disk& disk, Recovered
 }
 
 JournalWriter::~JournalWriter() {
-  // What is in flight still uses this object's memory.
+  // In-flight operations still use this object's memory.
   while (outstanding_ > 0)
     if (reap(idle_since_ns_) == 0) std::this_thread::yield();
   if (segment_.file != FileId::none) disk_->close(segment_.file);
-  for (const Segment& spare : preallocated_) disk_->close(spare.file);
+  for (const Segment& unused : preallocated_) disk_->close(unused.file);
 }
 
 Result<void> JournalWriter::check_options() const {
@@ -86,17 +86,17 @@ Result<void> JournalWriter::check_options() const {
     return fail(ErrorCode::usage,
                 fmt::format("max_inflight = {} is not within [1, {}]", o.max_inflight, max_inflight_limit));
   if (o.max_batch_bytes > batch_bytes_limit || o.preallocated_segments == 0)
-    return fail(ErrorCode::usage, fmt::format("max_batch_bytes = {} exceeds {}, or there are no spare segments",
+    return fail(ErrorCode::usage, fmt::format("max_batch_bytes = {} exceeds {}, or the number of preallocated segments is 0",
                                               o.max_batch_bytes, batch_bytes_limit));
   if (schema_bytes_ > o.max_batch_bytes)
     return fail(ErrorCode::usage,
                 fmt::format("the schema's {} bytes exceed max_batch_bytes = {}", schema_bytes_, o.max_batch_bytes));
-  const std::uint64_t least =
+  const std::uint64_t min_bytes =
       sizeof(SegmentHeader) + schema_block_bytes() + block_total_bytes(o.max_batch_bytes) + seal_block_bytes;
-  if (o.segment_bytes < least)
+  if (o.segment_bytes < min_bytes)
     return fail(ErrorCode::usage,
-                fmt::format("segment_bytes = {} cannot hold a batch of max_batch_bytes = {}; {} would", o.segment_bytes,
-                            o.max_batch_bytes, least));
+                fmt::format("segment_bytes = {} cannot hold a batch of max_batch_bytes = {}; use at least {}", o.segment_bytes,
+                            o.max_batch_bytes, min_bytes));
   return {};
 }
 
@@ -104,10 +104,10 @@ SegmentHeader JournalWriter::next_segment_header() const {
   SegmentHeader header;
   header.cluster_id = hard_state().cluster_id;
   header.replica_id = hard_state().replica_id;
-  header.segment_id = last_made_.segment_id + 1;
-  header.prev_nonce = last_made_.nonce;
-  const std::uint64_t drawn_from[2] = {header.segment_id, hard_state().incarnation};
-  header.nonce = xxh3_64(std::as_bytes(std::span(drawn_from)), seed_);
+  header.segment_id = newest_header_.segment_id + 1;
+  header.prev_nonce = newest_header_.nonce;
+  const std::uint64_t nonce_input[2] = {header.segment_id, hard_state().incarnation};
+  header.nonce = xxh3_64(std::as_bytes(std::span(nonce_input)), seed_);
   header.segment_bytes = options_.segment_bytes;
   header.max_inflight = options_.max_inflight;
   header.max_batch_bytes = options_.max_batch_bytes;
@@ -145,10 +145,10 @@ bool JournalWriter::can_append() const {
 }
 
 void JournalWriter::append(const BatchView& batch, std::uint64_t term) {
-  LOCKSTEP_ASSERT(can_append(), "append() was called although can_append() is false");
-  LOCKSTEP_ASSERT(batch.header->index == position_.index + 1, "batches are appended in order, without gaps");
-  LOCKSTEP_ASSERT(batch.header->schema_id == schema_id_, "a batch carries the schema its journal was opened with");
-  LOCKSTEP_ASSERT(batch.payload.size() <= options_.max_batch_bytes, "a batch is no larger than max_batch_bytes");
+  LOCKSTEP_ASSERT(can_append(), "append() requires can_append()");
+  LOCKSTEP_ASSERT(batch.header->index == position_.index + 1, "batch index must be contiguous");
+  LOCKSTEP_ASSERT(batch.header->schema_id == schema_id_, "batch schema id must match the journal's");
+  LOCKSTEP_ASSERT(batch.payload.size() <= options_.max_batch_bytes, "batch size must not exceed max_batch_bytes");
   held_ = batch;
   held_term_ = term;
   submit_held();
@@ -157,7 +157,7 @@ void JournalWriter::append(const BatchView& batch, std::uint64_t term) {
 void JournalWriter::submit_held() {
   if (!held_ || stage_ != Stage::open || failure_) return;
   if (!fits(block_total_bytes(held_->payload.size()))) {
-    stage_ = Stage::seal_wanted;
+    stage_ = Stage::seal_pending;
     return;
   }
   if (!schema_written_ && slot_free()) submit_schema();
@@ -187,14 +187,12 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
   BlockHeader header = batch_block(logical);
   header.term = term;
   if (const auto defect = continuity_defect(position_, header)) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} does not follow batch {}: {}; it was changed between "
-                                                     "sealing and writing, and is not stored",
+    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} does not follow batch {}: {}; it changed in memory after sealing and was not written",
                                                      logical.index, position_.index, *defect)};
     return;
   }
   if (logical.payload_bytes != batch.payload.size() || xxh3_128(batch.payload) != logical.payload_digest) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} was changed between sealing and writing (its payload's "
-                                                     "digest differs); it is not stored; check this host's memory",
+    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after sealing (payload digest mismatch) and was not written; check this host's memory",
                                                      logical.index)};
     return;
   }
@@ -204,7 +202,7 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
 }
 
 void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> payload) {
-  LOCKSTEP_ASSERT(slot_free(), "no more than max_inflight blocks are in flight");
+  LOCKSTEP_ASSERT(slot_free(), "at most max_inflight blocks may be in flight");
   ++submitted_;
   Slot& slot = slot_of(submitted_);
   header.cluster_id = segment_.header.cluster_id;
@@ -212,7 +210,7 @@ void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> paylo
   header.nonce = segment_.header.nonce;
   header.file_offset = offset_;
   header.block_no = static_cast<std::uint32_t>(submitted_ - segment_base_);
-  // What is about to be taken back was not committed, even if its successors by then are.
+  // Batches awaiting truncation are uncommitted, even if their replacements have already committed.
   const std::uint64_t kept_index = truncate_target_ ? truncate_target_->index : position_.index;
   header.commit_index = std::min(commit_index_, kept_index);
   header.durable_block = durable_ > segment_base_ ? durable_ - segment_base_ : 0;
@@ -229,11 +227,11 @@ void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> paylo
   slot.pieces[0] = {slot.block.data(), block_header_bytes(payload.size())};
   std::size_t pieces = 1;
   if (payload.size() > inline_payload_bytes) {
-    LOCKSTEP_ASSERT(is_padded_for_journal(payload), "a batch's buffer is padded by pad_for_journal()");
+    LOCKSTEP_ASSERT(is_padded_for_journal(payload), "batch buffer must be padded by pad_for_journal()");
     slot.pieces[pieces++] = {const_cast<std::byte*>(payload.data()), round_up_to_block(payload.size())};
   }
   offset_ += slot.total_bytes;
-  vouched_ = header.type == BlockType::mark || header.type == BlockType::seal;
+  tail_marked_ = header.type == BlockType::mark || header.type == BlockType::seal;
   ++counters_.blocks;
   counters_.bytes += slot.total_bytes;
   ++outstanding_;
@@ -250,7 +248,7 @@ int JournalWriter::poll(std::int64_t now_ns) {
   done += sync_written();
   done += mark_when_idle(now_ns);
   done += preallocate_segment(now_ns);
-  done += keep_up();
+  done += start_maintenance();
   return done;
 }
 
@@ -305,7 +303,7 @@ int JournalWriter::sync_written() {
 }
 
 int JournalWriter::roll() {
-  if (stage_ == Stage::seal_wanted && slot_free()) {
+  if (stage_ == Stage::seal_pending && slot_free()) {
     submit_control(BlockType::seal, seal_.payload());
     stage_ = Stage::between;
     return 1;
@@ -319,17 +317,17 @@ int JournalWriter::roll() {
   return 1;
 }
 
-bool JournalWriter::mark_wanted() const {
-  return !failure_ && !vouched_ && !held_ && stage_ == Stage::open && all_durable();
+bool JournalWriter::needs_mark() const {
+  return !failure_ && !tail_marked_ && !held_ && stage_ == Stage::open && all_durable();
 }
 
 int JournalWriter::mark_when_idle(std::int64_t now_ns) {
-  if (!mark_wanted() || (!closing_ && now_ns - idle_since_ns_ < options_.mark_after_ns)) return 0;
+  if (!needs_mark() || (!closing_ && now_ns - idle_since_ns_ < options_.mark_after_ns)) return 0;
   if (fits(block_total_bytes(0))) {
     submit_control(BlockType::mark, {});
     ++counters_.marks;
   } else {
-    stage_ = Stage::seal_wanted;
+    stage_ = Stage::seal_pending;
   }
   return 1;
 }
@@ -339,21 +337,21 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
   if (failure_ || background_running_ || preallocated_.size() >= wanted || now_ns < preallocate_after_ns_) return 0;
   background_running_ = true;
   preallocation_error_.reset();
-  preallocation_done_ = {FileId::none, next_segment_header()};
-  preallocation_state_ = next_hard_state(preallocation_done_.header.segment_id);
+  preallocation_result_ = {FileId::none, next_segment_header()};
+  preallocation_state_ = next_hard_state(preallocation_result_.header.segment_id);
   ++outstanding_;
   disk_->submit_background(
       [this](Disk& disk) -> Result<void> {
-        // What an attempt that failed or a crash left behind.
-        static_cast<void>(disk.remove(directory_ + "/" + segment_name(preallocation_done_.header.segment_id) + ".tmp"));
-        auto file = make_segment(disk, directory_, preallocation_done_.header);
+        // Remove any file left by a failed attempt or a crash.
+        static_cast<void>(disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
+        auto file = make_segment(disk, directory_, preallocation_result_.header);
         if (!file) {
           preallocation_error_ = file.error();
           return std::unexpected(file.error());
         }
-        preallocation_done_.file = *file;
+        preallocation_result_.file = *file;
         auto stored = maintenance_.store(preallocation_state_);
-        // The file has its space: no error of writing it is a matter of space, whatever its number says.
+        // The hard state file is already allocated, so even ENOSPC is a fatal I/O error.
         if (!stored) preallocation_error_ = Error{ErrorCode::io, stored.error().message};
         return stored;
       },
@@ -366,26 +364,27 @@ void JournalWriter::finish_preallocation(std::int64_t now_ns) {
   if (!preallocation_error_) {
     out_of_space_.reset();
     maintenance_.stored(preallocation_state_);
-    last_made_ = preallocation_done_.header;
-    preallocated_.push_back(preallocation_done_);
+    newest_header_ = preallocation_result_.header;
+    preallocated_.push_back(preallocation_result_);
   } else if (preallocation_error_->code == ErrorCode::full) {
     out_of_space_ = preallocation_error_;
     preallocate_after_ns_ = now_ns + options_.space_retry_ns;
   } else {
-    if (preallocation_done_.file != FileId::none) disk_->close(preallocation_done_.file);
+    if (preallocation_result_.file != FileId::none) disk_->close(preallocation_result_.file);
     if (!failure_) failure_ = preallocation_error_;
   }
 }
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
   if (target.index < commit_index_ || target.index > appended_index() || truncate_target_)
-    return fail(ErrorCode::usage, fmt::format("the journal is not taken back to batch {}: {} is committed, {} the last",
+    return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: out of range or another truncation is pending (commit index {}, last index {})",
                                               target.index, commit_index_, appended_index()));
   truncate_target_ = target;
   return {};
 }
 
-/// One step at a time: what is in flight lands, the hard state no longer counts on what goes, then the block.
+/// Advances a pending truncation: drains in-flight writes, lowers the hard state's durable index, then writes the
+/// TRUNCATE block.
 int JournalWriter::truncate() {
   if (!truncate_target_ || held_ || !all_durable() || background_running_) return 0;
   const JournalPosition& target = *truncate_target_;
@@ -395,13 +394,13 @@ int JournalWriter::truncate() {
   }
   const HardState& state = hard_state();
   if ((state.flags & hard_state_has_truncates) == 0 || state.durable_index > target.index) {
-    maintenance_.want_truncates();
+    maintenance_.request_truncate_flag();
     return 0;
   }
   if (stage_ != Stage::open) return 0;
   const TruncateTarget payload = truncate_target(target);
   if (!fits(block_total_bytes(sizeof payload))) {
-    stage_ = Stage::seal_wanted;
+    stage_ = Stage::seal_pending;
     return 1;
   }
   BlockHeader header = control_header(BlockType::truncate, segment_.header, position_);
@@ -415,10 +414,10 @@ int JournalWriter::truncate() {
   return 1;
 }
 
-int JournalWriter::keep_up() {
+int JournalWriter::start_maintenance() {
   if (failure_ || background_running_ || (closing_ && !truncate_target_) || !maintenance_.due(durable_index_)) return 0;
   background_running_ = true;
-  maintenance_.begin(next_hard_state(last_made_.segment_id));
+  maintenance_.begin(next_hard_state(newest_header_.segment_id));
   ++outstanding_;
   disk_->submit_background([this](Disk& disk) { return maintenance_.run(disk); }, maintenance_token);
   return 1;
@@ -428,11 +427,11 @@ void JournalWriter::finish_maintenance() {
   background_running_ = false;
   auto fatal = maintenance_.finish();
   if (fatal && !failure_) failure_ = std::move(fatal);
-  preallocate_after_ns_ = INT64_MIN;  // it may have freed space
+  preallocate_after_ns_ = INT64_MIN;  // Pruning may have freed space.
 }
 
 std::int64_t JournalWriter::deadline_ns() const {
-  std::int64_t deadline = mark_wanted() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
+  std::int64_t deadline = needs_mark() ? idle_since_ns_ + options_.mark_after_ns : INT64_MAX;
   if (!failure_ && !background_running_ && preallocated_.size() < options_.preallocated_segments)
     deadline = std::min(deadline, preallocate_after_ns_);
   return deadline;
@@ -440,21 +439,20 @@ std::int64_t JournalWriter::deadline_ns() const {
 
 Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
   closing_ = true;
-  const auto settled = [this] { return all_durable() && vouched_ && !held_ && !truncate_target_; };
+  const auto settled = [this] { return all_durable() && tail_marked_ && !held_ && !truncate_target_; };
   const auto stuck = [this] { return failure_ || ((held_ || truncate_target_) && out_of_space_); };
-  // Even when stuck, what is in flight must come back: it uses this object's memory and its batches'.
+  // Drain in-flight operations even after a failure. They use this object's memory and the batch buffers.
   while (outstanding_ > 0 || (!stuck() && !settled())) {
     if (poll_disk) poll_disk();
     if (poll(idle_since_ns_) == 0) std::this_thread::yield();
   }
   if (failure_) return std::unexpected(*failure_);
   if (held_ || truncate_target_) return std::unexpected(*out_of_space_);
-  return maintenance_.store(next_hard_state(last_made_.segment_id));
+  return maintenance_.store(next_hard_state(newest_header_.segment_id));
 }
 
 void JournalWriter::fail_with(const std::string& what) {
-  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after {} are not durable and none will be "
-                                              "acknowledged: the node stops; check the disk before starting it again",
+  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after {} are not durable and will not be acknowledged; the node is stopping; check the disk before restarting",
                                               what, durable_index_)};
 }
 

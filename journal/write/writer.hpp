@@ -1,18 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalWriter: appends batches to a recovered journal, up to K blocks in flight, and says which are written and
-/// which are durable. Group commit is natural: one sync at a time, each covering all that had been written when it was
-/// submitted. The first error of a write or a sync, a short write among them, is final: failure() holds it, neither
-/// index moves again, nothing is retried. Which index the node calls committed is the node's business.
+/// JournalWriter appends batches to a recovered journal and tracks the written and durable indexes. It uses group
+/// commit: one sync runs at a time and covers all writes completed before it was submitted. A failed write, short write
+/// or failed sync is fatal: failure() is set, both indexes stop and nothing is retried. The caller decides when a batch
+/// counts as committed.
 ///
-/// A full segment is ended by a SEAL, durable before the next segment's first block is submitted; next segments are
-/// made ahead in the background, and without room can_append() is false: back-pressure, never a write without space.
-/// About 1 ms after the last batch became durable a MARK says so on disk, so that later damage to it is not taken for a
-/// torn tail.
+/// A full segment ends with a SEAL block, which is durable before the next segment is written. Segments are
+/// preallocated in the background. When space runs out, can_append() returns false. About 1 ms after the last batch
+/// becomes durable, a MARK block records that fact, so later corruption is not mistaken for a torn tail.
 ///
-/// One thread, and the only user of its Disk's submitted calls. append() and poll() allocate only where a segment
-/// begins. Reads no clock.
+/// Single-threaded. No other component may submit calls to the same Disk. append() and poll() allocate only at segment
+/// boundaries. The writer never reads a clock.
 
 #include <algorithm>
 #include <functional>
@@ -27,13 +26,13 @@ namespace lockstep {
 
 struct JournalOptions {
   std::uint64_t segment_bytes = 64 << 20;
-  std::uint32_t max_inflight = 8;  ///< K
+  std::uint32_t max_inflight = 8;  ///< Maximum number of blocks submitted but not yet durable.
   std::uint32_t max_batch_bytes = 1 << 20;
   std::uint32_t max_record_bytes = 256 << 10;
   std::uint32_t preallocated_segments = 2;
   std::int64_t mark_after_ns = 1'000'000;
-  std::int64_t space_retry_ns = 1'000'000'000;  ///< wait between attempts to make a segment on a full disk
-  std::uint8_t build_id[32] = {};               ///< hash of the program, for people who look at the file
+  std::int64_t space_retry_ns = 1'000'000'000;  ///< Preallocation retry interval on a full disk.
+  std::uint8_t build_id[32] = {};               ///< Program hash, for diagnostics only.
 };
 
 struct JournalCounters {
@@ -46,9 +45,9 @@ struct JournalCounters {
 
 class JournalWriter {
  public:
-  /// Goes on behind what was recovered, in a new segment, which poll() makes: until there is one, can_append() is
-  /// false, so a node starts on a full disk too. `schema` is the application's .bfbs (may be empty); it is written
-  /// before the first batch of each segment.
+  /// Opens a writer that continues in a new segment. poll() creates that segment, so opening succeeds on a full disk;
+  /// can_append() is false until then. `schema` is the application's .bfbs (may be empty) and is written before the
+  /// first batch of each segment.
   [[nodiscard]] static Result<std::unique_ptr<JournalWriter>> open(Disk& disk, Recovered&& recovered,
                                                                    const JournalOptions& options,
                                                                    std::span<const std::byte> schema);
@@ -56,70 +55,70 @@ class JournalWriter {
   JournalWriter& operator=(const JournalWriter&) = delete;
   ~JournalWriter();
 
-  /// True when append() may be called once: there is room in flight and on disk.
+  /// Returns true if there is a free slot and enough disk space for one append().
   [[nodiscard]] bool can_append() const;
-  /// Takes the next batch. It must follow from the last one, have this journal's schema_id(), and lie in a 4096-aligned
-  /// buffer that was padded by pad_for_journal(); header and payload stay valid and unchanged until durable_index()
-  /// reaches the batch. A payload whose digest differs from its header's is a failure().
-  /// `term` is consensus' own, beside the history; 0 in a stand-alone journal.
+  /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
+  /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. A
+  /// payload digest mismatch sets failure(). `term` is the Raft term (0 if standalone) and is not part of the chain
+  /// hash.
   void append(const BatchView& batch, std::uint64_t term = 0);
 
-  /// What consensus knows committed from now on: each block states it, and nothing up to it is ever taken back.
+  /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
   void set_commit_index(std::uint64_t index) { commit_index_ = std::max(commit_index_, index); }
-  /// Takes back, for a cluster's member, the batches behind `target`, which lost an election: poll() stores that they
-  /// may be gone, then a TRUNCATE says so, and batches from target.index + 1 on may be appended once can_append() is
-  /// true again. `target` is where batch target.index ended when it was appended. Refuses what was committed, and to go
-  /// forward (ErrorCode::usage).
+  /// Starts truncating a member's uncommitted batches after `target`, the end position of batch target.index. poll()
+  /// updates the hard state and then writes a TRUNCATE block. Appends resume at target.index + 1 once can_append() is
+  /// true. Fails with ErrorCode::usage if `target` is below the commit index or beyond the last batch.
   [[nodiscard]] Result<void> truncate_to(const JournalPosition& target);
-  /// From truncate_to() until the TRUNCATE is durable.
+  /// Returns true from truncate_to() until the TRUNCATE block is durable.
   [[nodiscard]] bool truncating() const { return truncate_target_ || durable_ < truncate_block_; }
 
-  /// Reaps what the disk has done and goes on; call it each loop turn, with the steady time. Returns how much it did.
+  /// Handles completions and submits pending work. Call it in every poll iteration with the monotonic time. Returns the
+  /// number of steps performed.
   int poll(std::int64_t now_ns);
-  /// The steady time by which poll() wants to be called although nothing completes; INT64_MAX when there is none.
+  /// Returns the monotonic time by which poll() must run even without a completion, or INT64_MAX.
   [[nodiscard]] std::int64_t deadline_ns() const;
 
   [[nodiscard]] std::uint64_t appended_index() const { return held_ ? held_->header->index : position_.index; }
   [[nodiscard]] std::uint64_t written_index() const { return written_index_; }
   [[nodiscard]] std::uint64_t durable_index() const { return durable_index_; }
   [[nodiscard]] const std::optional<Error>& failure() const { return failure_; }
-  /// Why can_append() is false for lack of space, in an operator's words; nothing when space is there.
+  /// Returns the preallocation error while the disk is full, otherwise nullopt.
   [[nodiscard]] const std::optional<Error>& out_of_space() const { return out_of_space_; }
   [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }
-  /// Cluster, replica, this process' incarnation, and what else was last stored.
+  /// Returns the most recently stored hard state.
   [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
   [[nodiscard]] const JournalCounters& counters() const { return counters_; }
 
-  /// Has the hard state name these snapshots, in the background, once the journal is durable up to the newest of them;
-  /// hard_state() shows when that is done. Their files must be durable under their names before the call. A later call
-  /// replaces one that is not done yet.
-  void store_snapshots(const SnapshotMark& mark) { maintenance_.want_snapshots(mark); }
-  /// Removes, in the background, the segments that hold only batches below `keep_from_index`; never one that reaches
-  /// behind the previous snapshot the hard state names, nor the one with the last durable batch.
-  void prune(std::uint64_t keep_from_index) { maintenance_.want_prune(keep_from_index); }
-  /// Stores a member's vote in the hard state, in the background and behind a task that is under way; hard_state()
-  /// shows when it is durable. A later vote replaces one that is not stored yet.
-  void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.want_vote(term, voted_for); }
-  /// Says in the hard state, in the background, that this member has all it may have acknowledged: for who has the
-  /// leader's proof of it, and no one else.
-  void end_recovering() { maintenance_.want_normal_state(); }
-  /// The first batch the journal still holds, or will.
+  /// Records the snapshots in the hard state, in the background, once the journal is durable up to `mark.index`.
+  /// hard_state() shows completion. The files must already be durable under their final names. A later call replaces a
+  /// pending one.
+  void store_snapshots(const SnapshotMark& mark) { maintenance_.request_snapshot_mark(mark); }
+  /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
+  /// batch and all batches after the previous snapshot.
+  void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }
+  /// Stores the term and vote in the background, after any running task. They are durable once hard_state() shows them.
+  /// A later call replaces a pending one.
+  void store_vote(std::uint64_t term, std::uint64_t voted_for) { maintenance_.request_vote(term, voted_for); }
+  /// Clears the recovering state in the background. Call only after the leader has confirmed that this member holds
+  /// every batch it may have acknowledged.
+  void end_recovering() { maintenance_.request_normal_state(); }
+  /// Returns the index of the first retained batch, which may not be written yet.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
-  /// Makes all that was appended durable and vouched for, then stores the hard state. Blocks; nothing may be appended
-  /// afterwards. After a failure() it only waits for what is still in flight, and returns that failure; so it is to be
-  /// called in any case. `poll_disk` is called while it waits, for a disk that gets on only when its reactor is turned.
+  /// Blocks until all batches are durable and followed by a MARK or SEAL, then stores the hard state. No appends may
+  /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
+  /// runs while waiting, for disks whose reactor must be polled.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
 
  private:
-  /// A block in flight: its header's buffer, and what its completion means.
+  /// An in-flight block and the journal position it completes.
   struct Slot {
     AlignedBuffer block;
     iovec pieces[2] = {};
     std::uint64_t offset = 0;
     std::uint32_t block_no = 0;
     std::uint32_t total_bytes = 0;
-    std::uint64_t index = 0;  ///< of the last batch up to and with it
+    std::uint64_t index = 0;  ///< Last batch index up to and including this block.
     Digest chain;
     bool written = false;
   };
@@ -128,9 +127,9 @@ class JournalWriter {
     SegmentHeader header;
   };
   enum class Stage {
-    open,         ///< segment_ takes blocks
-    seal_wanted,  ///< it will take its SEAL as soon as a slot is free
-    between,      ///< it has its SEAL, or there is none yet: the next spare follows when all is durable
+    open,         ///< segment_ accepts blocks.
+    seal_pending,  ///< Waiting for a free slot to write the SEAL.
+    between,      ///< No open segment. The next one opens once all blocks are durable.
   };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
@@ -160,11 +159,11 @@ class JournalWriter {
   int sync_written();
   int roll();
   int preallocate_segment(std::int64_t now_ns);
-  int keep_up();
+  int start_maintenance();
   int truncate();
   void finish_maintenance();
   int mark_when_idle(std::int64_t now_ns);
-  [[nodiscard]] bool mark_wanted() const;
+  [[nodiscard]] bool needs_mark() const;
   void fail_with(const std::string& what);
 
   Disk* disk_;
@@ -182,26 +181,26 @@ class JournalWriter {
   Stage stage_ = Stage::between;
   SealBuilder seal_;
   std::uint64_t offset_ = 0;
-  std::uint64_t segment_base_ = 0;  ///< submitted_ when the segment began
+  std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool vouched_ = true;  ///< the last block is a MARK or a SEAL, or there is none to vouch for
+  bool tail_marked_ = true;  ///< The last block is a MARK or SEAL, or nothing was written.
 
-  // Blocks ever submitted, written without a gap, durable without a gap. Block n is in slot (n - 1) % K.
+  // Counts of blocks submitted, contiguously written and durable. Block n uses slot (n - 1) % max_inflight.
   std::uint64_t submitted_ = 0;
   std::uint64_t written_ = 0;
   std::uint64_t durable_ = 0;
   std::vector<Slot> slots_;
-  std::size_t outstanding_ = 0;  ///< submitted calls not reaped yet
+  std::size_t outstanding_ = 0;  ///< Submitted calls awaiting completion.
   bool sync_running_ = false;
   std::uint64_t sync_covers_ = 0;
 
   JournalPosition position_;
-  std::optional<BatchView> held_;  ///< appended, but waiting for a segment or a slot
+  std::optional<BatchView> held_;  ///< Appended, but waiting for a segment or a slot.
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
-  std::optional<JournalPosition> truncate_target_;  ///< asked for, its block not submitted yet
-  std::uint64_t truncate_block_ = 0;                ///< the last TRUNCATE's number among the submitted
+  std::optional<JournalPosition> truncate_target_;  ///< Set until the TRUNCATE block is submitted.
+  std::uint64_t truncate_block_ = 0;                ///< Value of submitted_ for the last TRUNCATE.
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
@@ -209,11 +208,11 @@ class JournalWriter {
   bool closing_ = false;
 
   std::vector<Segment> preallocated_;
-  SegmentHeader last_made_;                   ///< of the segment with the highest id
-  bool background_running_ = false;           ///< one task at a time: each may store the hard state
-  Segment preallocation_done_;                ///< by the background task; read when it has completed
-  HardState preallocation_state_;             ///< stored with it
-  std::optional<Error> preallocation_error_;  ///< of the background task
+  SegmentHeader newest_header_;                   ///< Header of the newest segment.
+  bool background_running_ = false;           ///< Tasks run one at a time, since each stores the hard state.
+  Segment preallocation_result_;                ///< Set by the background task. Read after it completes.
+  HardState preallocation_state_;             ///< Stored by the background task.
+  std::optional<Error> preallocation_error_;  ///< Set by the background task.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
 
   std::optional<Error> failure_;
@@ -221,7 +220,7 @@ class JournalWriter {
   JournalCounters counters_;
 };
 
-/// XXH3-64 of a .bfbs; 0 of none.
+/// Returns the XXH3-64 hash of a .bfbs schema, or 0 if it is empty.
 [[nodiscard]] std::uint64_t schema_id_of(std::span<const std::byte> schema);
 
 }  // namespace lockstep

@@ -16,12 +16,12 @@ namespace {
 
 const std::string directory = "data";
 
-/// Record payload bytes that make a one-record batch of this many payload bytes.
+/// Returns the record length that gives a single-record batch of `payload_bytes`.
 constexpr std::uint32_t length_for(std::uint32_t payload_bytes) {
   return payload_bytes - static_cast<std::uint32_t>(sizeof(RecordHeader));
 }
 
-/// The largest payload a segment of 64 KiB has room for: less segment header, block header and SEAL.
+/// Largest payload in a 64 KiB segment, after the segment header, block header and SEAL.
 constexpr std::uint32_t filling_payload = min_segment_bytes - 3 * disk_block_bytes;
 static_assert(block_total_bytes(filling_payload) == min_segment_bytes - 2 * disk_block_bytes);
 constexpr JournalOptions large_batches{
@@ -51,7 +51,7 @@ struct Run {
   std::unique_ptr<JournalRun> run;
 };
 
-TEST_CASE("T53: a batch may fill a segment to the last sector; one sector more begins the next segment") {
+TEST_CASE("T53: a batch can fill a segment exactly, and one more sector starts a new segment") {
   Run exact(large_batches);
   REQUIRE(exact.run->append(exact.run->maker().make({length_for(filling_payload)})));
   REQUIRE(exact.run->settle());
@@ -71,7 +71,7 @@ TEST_CASE("T53: a batch may fill a segment to the last sector; one sector more b
   CHECK(read_and_compare(longer.disk, directory, longer.history).value() == 2);
 }
 
-TEST_CASE("T55: batches of every size around a sector come back bit for bit") {
+TEST_CASE("T55: batches of every size around a sector boundary are read back unchanged") {
   Run every;
   for (std::uint32_t length = 0; length <= disk_block_bytes + 16; ++length)
     REQUIRE(every.run->append(every.run->maker().make({length})));
@@ -83,7 +83,7 @@ TEST_CASE("T55: batches of every size around a sector come back bit for bit") {
   CHECK(read_and_compare(every.disk, directory, every.history).value() == every.history.size());
 }
 
-TEST_CASE("no more than max_inflight blocks are ever ahead of what is durable") {
+TEST_CASE("at most max_inflight blocks are submitted but not durable") {
   Run run;
   REQUIRE(run.run->wait_for_capacity());
   for (int i = 0; i < 4; ++i) {
@@ -96,7 +96,7 @@ TEST_CASE("no more than max_inflight blocks are ever ahead of what is durable") 
   CHECK(run.run->writer().can_append());
 }
 
-TEST_CASE("T41: written comes before durable, and one sync covers all that was written before it") {
+TEST_CASE("T41: written batches become durable together after one sync") {
   Run run;
   for (int i = 0; i < 10; ++i) run.run->poll();
   for (int i = 0; i < 4; ++i) REQUIRE(run.run->append(run.run->maker().make({100})));
@@ -108,7 +108,7 @@ TEST_CASE("T41: written comes before durable, and one sync covers all that was w
   CHECK(run.run->writer().counters().syncs == 1);
 }
 
-TEST_CASE("a MARK follows a millisecond after the last batch became durable, once") {
+TEST_CASE("one MARK is written 1 ms after the last batch becomes durable") {
   Run run;
   REQUIRE(run.run->append_random());
   REQUIRE(run.run->settle());
@@ -123,7 +123,7 @@ TEST_CASE("a MARK follows a millisecond after the last batch became durable, onc
   CHECK(run.run->writer().deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("a closed journal ends with a MARK, or with a SEAL where there is no room for one") {
+TEST_CASE("a closed journal ends with a MARK, or with a SEAL if the segment is full") {
   Run run;
   REQUIRE(run.run->append_random());
   REQUIRE(run.run->writer().close());
@@ -135,7 +135,7 @@ TEST_CASE("a closed journal ends with a MARK, or with a SEAL where there is no r
   CHECK(block_types(full.disk, 1) == std::vector{BlockType::batch, BlockType::seal});
 }
 
-TEST_CASE("each segment with batches starts with the schema they carry") {
+TEST_CASE("every used segment starts with a SCHEMA block") {
   const std::vector<std::byte> schema(4500, std::byte{3});
   Run run(small_journal, schema);
   for (int i = 0; i < 40; ++i) REQUIRE(run.run->append_random());
@@ -144,10 +144,10 @@ TEST_CASE("each segment with batches starts with the schema they carry") {
   REQUIRE_MESSAGE(info, info.error().message);
   CHECK(info->schema_ids == std::vector{schema_id_of(schema)});
   for (const SegmentInfo& segment : info->segments)
-    if (!segment.spare) CHECK(block_types(run.disk, segment.segment_id).front() == BlockType::schema);
+    if (!segment.preallocated) CHECK(block_types(run.disk, segment.segment_id).front() == BlockType::schema);
 }
 
-TEST_CASE("T36: a full disk holds appends back, and lets them go on when there is space again") {
+TEST_CASE("T36: a full disk pauses appends until space is free") {
   Run run;
   for (int i = 0; i < 5; ++i) run.run->poll();
   run.disk.set_free_bytes(0);
@@ -166,7 +166,7 @@ TEST_CASE("T36: a full disk holds appends back, and lets them go on when there i
   CHECK_FALSE(run.run->writer().out_of_space());
 }
 
-TEST_CASE("T36: ENOSPC from a write into space that was reserved is as final as any error") {
+TEST_CASE("T36: ENOSPC on a write to preallocated space is fatal") {
   Run run;
   REQUIRE(run.run->append_random());
   for (int i = 0; i < 10; ++i) run.run->poll();
@@ -178,7 +178,7 @@ TEST_CASE("T36: ENOSPC from a write into space that was reserved is as final as 
   CHECK(run.run->writer().failure()->message.find("No space left on device (errno 28)") != std::string::npos);
 }
 
-TEST_CASE("closing waits for what is in flight, also after a failure") {
+TEST_CASE("close waits for in-flight writes even after a failure") {
   Run run;
   for (int i = 0; i < 10; ++i) run.run->poll();
   run.disk.shuffle_completions();
@@ -203,7 +203,7 @@ TEST_CASE("a batch whose payload changed after it was sealed is not stored") {
   CHECK(run.run->writer().durable_index() == 0);
 }
 
-TEST_CASE("options that cannot work are refused with the numbers that would") {
+TEST_CASE("open rejects invalid options") {
   MemoryDisk disk;
   const auto rejects = [&](JournalOptions options) {
     auto recovered = recover(disk, {.directory = directory});

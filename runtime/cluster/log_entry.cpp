@@ -27,7 +27,7 @@ Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch) 
   std::optional<RecordView> record = records.next();
   if (record && record->header->kind == RecordKind::genesis) record = records.next();
   if (!record) return consensus::batch_entry(term, descriptor_of(*batch.header));
-  // Several only take the history to a checkpoint, and are a batch like any other.
+  // A batch of several barrier records only pads the journal to a checkpoint. It is an ordinary entry.
   if (record->header->kind == RecordKind::barrier && batch.header->record_count == 1)
     return consensus::barrier_entry(term);
   if (record->header->kind != RecordKind::membership) return consensus::batch_entry(term, descriptor_of(*batch.header));
@@ -53,16 +53,16 @@ Result<consensus::Membership> decode_membership(std::span<const std::byte> paylo
   static_assert(static_cast<int>(consensus::MemberRole::learner) == static_cast<int>(control::MemberRole::learner));
   static_assert(static_cast<int>(consensus::MemberRole::voter) == static_cast<int>(control::MemberRole::voter));
   static_assert(static_cast<int>(consensus::MemberRole::spare) == static_cast<int>(control::MemberRole::spare));
-  // A buffer's place in a frame or a slab is 16-aligned behind its record's header.
+  // Record payloads are 16-byte aligned in frames and slabs, so they can be verified in place.
   if (!verify<control::Membership>(payload))
-    return fail(ErrorCode::corrupt, "a record of members is not a lockstep.control.Membership");
+    return fail(ErrorCode::corrupt, "membership record is not a valid lockstep.control.Membership");
   consensus::Membership membership;
   if (const auto* const members = decode<control::Membership>(payload.data()).members(); members != nullptr)
     for (const control::Member* const member : *members)
       membership.push_back({member->id(), member->address() == nullptr ? "" : member->address()->str(),
                             static_cast<consensus::MemberRole>(member->role())});
   if (const auto fault = consensus::fault_of(membership); !fault.empty())
-    return fail(ErrorCode::corrupt, fmt::format("a record of members: {}", fault));
+    return fail(ErrorCode::corrupt, fmt::format("invalid membership record: {}", fault));
   return membership;
 }
 

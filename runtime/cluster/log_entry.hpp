@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LogEntry: what a batch is to consensus. Every entry of a cluster's log is a batch of the history, and entry N is
-/// batch N: a leader's barrier and a change of members are batches too, of one record each that no actor sees. So there
-/// is one numbering, the journal needs no second log beside it, and what the engine was told of a batch can be derived
-/// from the batch again: on a peer that receives it, and at a restart.
+/// Maps journal batches to Raft entries. Entry N is batch N. Leader barriers and membership changes are single-record
+/// batches that no actor sees. The journal is therefore the Raft log, and each entry can be rebuilt from its batch on a
+/// follower or at restart.
 ///
-/// Pure functions; any thread.
+/// Pure functions; thread-safe.
 
 #include <cstddef>
 #include <span>
@@ -18,14 +17,13 @@
 
 namespace lockstep::cluster {
 
-/// What the engine replicates in place of the batch.
+/// Returns the descriptor that represents the batch in the consensus engine.
 [[nodiscard]] consensus::Descriptor descriptor_of(const BatchHeader& batch);
 
-/// The entry that this batch is. An Error (corrupt) when its membership cannot be read. The payload starts on a
-/// multiple of 8.
+/// Returns the Raft entry for `batch`, or `corrupt` if its membership is invalid. The payload must be 8-byte aligned.
 [[nodiscard]] Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch);
 
-/// The payload of a membership record, the same bytes for equal values.
+/// Encodes the payload of a membership record deterministically.
 [[nodiscard]] std::vector<std::byte> encode(const consensus::Membership& membership);
 [[nodiscard]] Result<consensus::Membership> decode_membership(std::span<const std::byte> payload);
 

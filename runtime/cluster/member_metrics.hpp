@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a cluster's member says of itself and of the others at /metrics, beside what every node says. Of the others'
-/// logs only the leader knows. Values and a pure function; any thread.
+/// Cluster metrics for /metrics. Only the leader reports replication lag. Thread-safe.
 
 #include <cstdint>
 #include <vector>
@@ -13,16 +12,16 @@
 
 namespace lockstep::cluster {
 
-/// Counted on the replicator's thread.
+/// Updated on the replicator's thread.
 struct ReplicatorCounters {
-  Counter leaders_total;  ///< terms in which this member heard of a leader
+  Counter leaders_total;  ///< Terms in which this member saw a leader.
 };
 
 struct MemberFacts {
   consensus::NodeId self = 0;
   consensus::Status status;
-  bool stamps = false;     ///< it takes requests
-  bool is_fenced = false;  ///< its state was not the majority's
+  bool stamps = false;     ///< The member accepts requests.
+  bool is_fenced = false;  ///< The member diverged from the majority.
   MembershipView members;
   std::uint64_t leaders_total = 0;
 };

@@ -31,7 +31,7 @@ MemberFacts leader_of_three() {
   return facts;
 }
 
-/// The value of the one sample of this name whose label, if any, is `label`; -1 where there is none.
+/// Returns the value of the only sample with this name and label, or -1 if there is none.
 double value_of(const MemberFacts& facts, const std::string& name, const std::string& label = "") {
   std::vector<Sample> all;
   add_member_samples(facts, all);
@@ -46,7 +46,7 @@ double value_of(const MemberFacts& facts, const std::string& name, const std::st
 
 }  // namespace
 
-TEST_CASE("a leader's metrics say how far each log is, and whom it is connected with") {
+TEST_CASE("a leader reports log indexes, peer lag and connectivity") {
   const MemberFacts facts = leader_of_three();
   CHECK(value_of(facts, "lockstep_cluster_role", "leader") == 1);
   CHECK(value_of(facts, "lockstep_cluster_role", "follower") == 0);
@@ -63,13 +63,13 @@ TEST_CASE("a leader's metrics say how far each log is, and whom it is connected 
   CHECK(value_of(facts, "lockstep_cluster_peer_connected", "2") == 1);
   CHECK(value_of(facts, "lockstep_cluster_peer_connected", "3") == 0);
   CHECK(value_of(facts, "lockstep_cluster_peer_lag_batches", "2") == 10);
-  CHECK(value_of(facts, "lockstep_cluster_peer_lag_batches", "3") == 0);  // the view may be older than the status
+  CHECK(value_of(facts, "lockstep_cluster_peer_lag_batches", "3") == 0);  // Negative lag is clamped.
   CHECK(value_of(facts, "lockstep_cluster_peer_diverged", "2") == 0);
   CHECK(value_of(facts, "lockstep_cluster_peer_diverged", "3") == 1);
   CHECK(value_of(facts, "lockstep_cluster_fenced") == 0);
 }
 
-TEST_CASE("a follower says nothing of logs that it knows nothing of") {
+TEST_CASE("a follower does not report peer lag") {
   MemberFacts facts = leader_of_three();
   facts.status.role = consensus::Role::follower;
   for (MemberView& each : facts.members) each.progress.reset();
@@ -77,7 +77,7 @@ TEST_CASE("a follower says nothing of logs that it knows nothing of") {
   CHECK(value_of(facts, "lockstep_cluster_peer_connected", "2") == 1);
 }
 
-TEST_CASE("samples of one name stand together, as Prometheus wants them") {
+TEST_CASE("samples with the same name are adjacent, as Prometheus requires") {
   std::vector<Sample> all;
   add_member_samples(leader_of_three(), all);
   std::vector<std::string> names;

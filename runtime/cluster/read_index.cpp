@@ -7,8 +7,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Questions and answers are lost with the connection they went by.
-constexpr std::int64_t ask_again_after_ns = 20'000'000;
+/// Retry interval. Requests and replies are lost when a connection drops.
+constexpr std::int64_t retry_interval_ns = 20'000'000;
 
 }  // namespace
 
@@ -18,19 +18,19 @@ int ReadIndex::work(std::int64_t now_ns, const consensus::Status& status, const 
   const bool leads = status.role == consensus::Role::leader && status.settled;
   if (!leads || status.term != term_) {
     is_open_ = false;
-    ask_at_ns_ = INT64_MAX;
+    retry_at_ns_ = INT64_MAX;
   }
   if (!leads) return 0;
   if (!is_open_) begin(status);
   if (!is_confirmed(members)) {
-    if (now_ns < ask_at_ns_) return 0;
-    ask_at_ns_ = now_ns + ask_again_after_ns;
+    if (now_ns < retry_at_ns_) return 0;
+    retry_at_ns_ = now_ns + retry_interval_ns;
     for (const consensus::Member& member : members)
-      if (member.role == consensus::MemberRole::voter && member.id != self_ && !has_said_yes(member.id))
+      if (member.role == consensus::MemberRole::voter && member.id != self_ && !has_confirmed(member.id))
         ask(member.id, {term_, rounds_.begun});
     return 1;
   }
-  ask_at_ns_ = INT64_MAX;
+  retry_at_ns_ = INT64_MAX;
   if (executed < index_) return 0;
   rounds_.passed = rounds_.begun;
   is_open_ = false;
@@ -42,22 +42,22 @@ void ReadIndex::begin(const consensus::Status& status) {
   ++rounds_.begun;
   term_ = status.term;
   index_ = status.commit_index;
-  said_yes_.clear();
-  ask_at_ns_ = 0;
+  confirmed_by_.clear();
+  retry_at_ns_ = 0;
 }
 
 void ReadIndex::take_reply(consensus::NodeId voter, const TermBody& reply) {
-  if (is_open_ && reply.term == term_ && reply.round == rounds_.begun && !has_said_yes(voter))
-    said_yes_.push_back(voter);
+  if (is_open_ && reply.term == term_ && reply.round == rounds_.begun && !has_confirmed(voter))
+    confirmed_by_.push_back(voter);
 }
 
-bool ReadIndex::has_said_yes(consensus::NodeId voter) const {
-  return std::ranges::find(said_yes_, voter) != said_yes_.end();
+bool ReadIndex::has_confirmed(consensus::NodeId voter) const {
+  return std::ranges::find(confirmed_by_, voter) != confirmed_by_.end();
 }
 
 bool ReadIndex::is_confirmed(const consensus::Membership& members) const {
   const auto yes = std::ranges::count_if(members, [this](const consensus::Member& member) {
-    return member.role == consensus::MemberRole::voter && (member.id == self_ || has_said_yes(member.id));
+    return member.role == consensus::MemberRole::voter && (member.id == self_ || has_confirmed(member.id));
   });
   return 2 * static_cast<std::size_t>(yes) > consensus::voter_count(members);
 }

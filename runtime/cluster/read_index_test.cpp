@@ -9,7 +9,7 @@ using namespace lockstep::consensus;
 
 namespace {
 
-/// Node 1 leads in term 3, of as many voters as the test wants; who is asked, and what they say, is the test's.
+/// Node 1 is the leader in term 3. The test supplies the voters' replies.
 struct Fixture {
   explicit Fixture(NodeId voters) {
     for (NodeId id = 1; id <= voters; ++id) members.push_back({id, std::to_string(id), MemberRole::voter});
@@ -18,14 +18,14 @@ struct Fixture {
     status.term = 3;
     status.commit_index = 10;
   }
-  int turn() {
+  int poll_once() {
     now_ns += 100'000;
     return read_index.work(now_ns, status, members, executed, [this](NodeId voter, const TermBody& question) {
       asked.push_back(voter);
       last = question;
     });
   }
-  /// A query comes; true once it may be answered.
+  /// Submits a query and returns the round it waits for.
   std::uint64_t query() { return rounds.join(); }
   [[nodiscard]] bool passes(std::uint64_t round) const { return round <= rounds.passed; }
 
@@ -41,119 +41,119 @@ struct Fixture {
 
 }  // namespace
 
-TEST_CASE("a query passes when a majority is still in the leader's term, and nobody is asked without one") {
+TEST_CASE("a query starts a round and is released when a quorum confirms the term") {
   Fixture fixture(5);
-  CHECK(fixture.turn() == 0);
+  CHECK(fixture.poll_once() == 0);
   CHECK(fixture.asked.empty());
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
   const std::uint64_t query = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.asked == std::vector<NodeId>{2, 3, 4, 5});
   CHECK(fixture.last.term == 3);
   fixture.read_index.take_reply(2, fixture.last);
-  fixture.read_index.take_reply(2, fixture.last);  // twice is once
-  fixture.turn();
+  fixture.read_index.take_reply(2, fixture.last);  // A duplicate counts once.
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(query));
   fixture.read_index.take_reply(5, fixture.last);
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.passes(query));
   CHECK(fixture.asked.size() == 4);
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("a query that comes while a round is under way waits for the next, with all others that do") {
+TEST_CASE("queries that arrive during a round share the next round") {
   Fixture fixture(3);
   const std::uint64_t first = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   const TermBody question = fixture.last;
   const std::uint64_t second = fixture.query();
   const std::uint64_t third = fixture.query();
   fixture.read_index.take_reply(2, question);
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.passes(first));
   CHECK_FALSE(fixture.passes(second));
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.last.round == question.round + 1);
-  fixture.read_index.take_reply(3, question);  // late, and of the round before
-  fixture.turn();
+  fixture.read_index.take_reply(3, question);  // A late reply to the previous round.
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(second));
   fixture.read_index.take_reply(3, fixture.last);
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.passes(third));
 }
 
-TEST_CASE("a query waits until what was committed when its round began is executed, and for nothing later") {
+TEST_CASE("a query waits only for execution up to its round's commit index") {
   Fixture fixture(3);
   fixture.executed = 9;
   const std::uint64_t query = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   fixture.status.commit_index = 12;
   fixture.read_index.take_reply(2, fixture.last);
-  CHECK(fixture.turn() == 0);
+  CHECK(fixture.poll_once() == 0);
   CHECK_FALSE(fixture.passes(query));
-  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // executors wake it
+  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // The executors wake the thread.
   fixture.executed = 10;
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.passes(query));
 }
 
-TEST_CASE("nothing passes in a term that is over, nor before a leader has applied an entry of its own") {
+TEST_CASE("no query is released in a stale term or before the leader applies an entry of its term") {
   Fixture fixture(3);
   const std::uint64_t query = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   const TermBody old = fixture.last;
   fixture.status.role = Role::follower;
   fixture.status.term = 4;
   fixture.read_index.take_reply(2, old);
-  fixture.turn();
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(query));
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
   fixture.status.role = Role::leader;
   fixture.status.term = 5;
   fixture.status.settled = false;
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.asked.size() == 2);
   fixture.status.settled = true;
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.last.term == 5);
   fixture.read_index.take_reply(2, old);
   fixture.read_index.take_reply(3, {old.term, fixture.last.round});
-  fixture.turn();
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(query));
   fixture.read_index.take_reply(3, fixture.last);
-  fixture.turn();
-  CHECK(fixture.passes(query));  // it came before that round, too
+  fixture.poll_once();
+  CHECK(fixture.passes(query));  // The later round also covers the query.
 }
 
-TEST_CASE("who has not answered is asked again after a while, and only he") {
+TEST_CASE("retries go only to voters that have not replied") {
   Fixture fixture(5);
   const std::uint64_t query = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   fixture.read_index.take_reply(3, fixture.last);
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.asked.size() == 4);
   fixture.asked.clear();
   fixture.now_ns = fixture.read_index.deadline_ns();
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.asked == std::vector<NodeId>{2, 4, 5});
   fixture.read_index.take_reply(4, fixture.last);
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.passes(query));
 }
 
-TEST_CASE("only voters count, as they are when the answers are counted") {
+TEST_CASE("the quorum is computed from the current voters") {
   Fixture fixture(4);
   fixture.members[3].role = MemberRole::learner;
   const std::uint64_t query = fixture.query();
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.asked == std::vector<NodeId>{2, 3});
   fixture.read_index.take_reply(4, fixture.last);
-  fixture.turn();
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(query));
-  fixture.members[3].role = MemberRole::voter;  // promoted meanwhile: two of four are no majority
-  fixture.turn();
+  fixture.members[3].role = MemberRole::voter;  // Two of four voters are not a quorum.
+  fixture.poll_once();
   CHECK_FALSE(fixture.passes(query));
-  fixture.members.erase(fixture.members.begin() + 2);  // and another removed
-  fixture.turn();
+  fixture.members.erase(fixture.members.begin() + 2);  // Two of three voters are a quorum.
+  fixture.poll_once();
   CHECK(fixture.passes(query));
 }

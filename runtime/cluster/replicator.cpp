@@ -15,12 +15,12 @@ namespace {
 using consensus::AppendRequest;
 using consensus::Role;
 
-/// When a commit is told by itself, if no entries take it along before.
+/// Delay before a new commit index is sent on its own, if no append has carried it.
 constexpr std::int64_t hint_after_ns = 100'000;
 
-/// How old what operators are shown of the other members may be.
+/// Refresh interval of the published MembershipView.
 constexpr std::uint64_t show_members_every_ms = 50;
-constexpr std::uint64_t ask_end_every_ms = 100;
+constexpr std::uint64_t leader_query_interval_ms = 100;
 
 }  // namespace
 
@@ -35,11 +35,11 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       committed_before_(committed.index),
       submitted_(parts_.sequencer.end().index),
       repair_source_(parts_.disk, parts_.directory, parts_.peers.max_body()) {
-  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index, "the pool and the history it holds differ");
+  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index, "pool commit index must match the committed position");
   uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
     uncommitted_.push_back(position_after(parts_.pool.header(index)));
-  parts_.peers.say_state({.is_empty = submitted_ == 0, .is_log_only = parts_.is_log_only});  // the first turn greets
+  parts_.peers.set_local_state({.is_empty = submitted_ == 0, .is_log_only = parts_.is_log_only});  // For the first hello.
 }
 
 consensus::Status Replicator::status() const {
@@ -57,14 +57,14 @@ int Replicator::do_work(const Now& now) {
   now_real_ns_ = now.real_ns;
   now_ms_ = std::max(now_ms_, static_cast<std::uint64_t>(now.steady_ns / 1'000'000));
   int done = work_on_log(now);
-  // Whatever the log is up to: a network's events have to be taken.
+  // Drain network events even if the replicator has not started or has stopped.
   done += parts_.peers.poll(now, *this);
-  if (is_working()) done += carry_on(now);
+  if (is_working()) done += advance(now);
   parts_.peers.flush();
   return done;
 }
 
-/// What this node's own disk and sequencer have done.
+/// Polls the journal writer and reports sealed and durable batches to the engine.
 int Replicator::work_on_log(const Now& now) {
   if (has_ended()) return 0;
   const int done = parts_.writer.poll(now.steady_ns);
@@ -80,8 +80,8 @@ int Replicator::work_on_log(const Now& now) {
   return done + submit_sealed() + report_durable();
 }
 
-int Replicator::carry_on(const Now& now) {
-  take_time();
+int Replicator::advance(const Now& now) {
+  check_timeout();
   int done = run_actions() + publish_commit(now) + advance_readers() + keep_snapshots() + fetch_snapshot(now);
   follow_membership();
   parts_.changer.work(now_ms_, parts_.engine, *this);
@@ -92,7 +92,7 @@ int Replicator::carry_on(const Now& now) {
   end_fenced();
   end_recovering();
   follow_leadership();
-  done += let_queries_pass(now);
+  done += poll_read_index(now);
   publish_status();
   return done;
 }
@@ -106,10 +106,10 @@ void Replicator::take_checkpoint(const Checkpoint& checkpoint) {
   if (!is_working()) return;
   parts_.peers.broadcast(checkpoint);
   newest_checkpoint_ = checkpoint;
-  judge(parts_.agreement.note(parts_.agreement.self(), checkpoint));
+  handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
 }
 
-/// What it was told before may have been lost with a connection, and where nobody sends anything no checkpoint follows.
+/// Resends the newest checkpoint. The old connection may have lost it, and an idle cluster produces no new one.
 void Replicator::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   parts_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)
@@ -117,29 +117,29 @@ void Replicator::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
 }
 
 void Replicator::on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) {
-  if (is_working()) judge(parts_.agreement.note(peer, checkpoint));
+  if (is_working()) handle_verdict(parts_.agreement.note(peer, checkpoint));
 }
 
 void Replicator::on_clock(consensus::NodeId peer, const ClockBody& clock) {
   clock_watch_.note(peer, clock.real_ns, {.real_ns = now_real_ns_, .steady_ns = now_ns_});
 }
 
-/// Whose clock is off does not lead, and what it would have stamped meanwhile its clients ask of the next leader.
+/// Exchanges clock readings with peers. A node with a skewed clock gives up leadership.
 void Replicator::watch_clock(const Now& now) {
-  if (now.steady_ns < look_at_clock_ns_) return;
-  look_at_clock_ns_ = now.steady_ns + ClockWatch::every_ns;
+  if (now.steady_ns < next_clock_check_ns_) return;
+  next_clock_check_ns_ = now.steady_ns + ClockWatch::every_ns;
   for (const consensus::NodeId peer : parts_.peers.connected())
     parts_.peers.send(peer, PeerFrameKind::clock, object_bytes(ClockBody{now.real_ns}));
-  const std::int64_t ahead_ns = clock_watch_.judge(parts_.engine.membership(), now);
+  const std::int64_t ahead_ns = clock_watch_.evaluate(parts_.engine.membership(), now);
   if (is_clock_off_ != (ahead_ns != 0)) {
     is_clock_off_ = ahead_ns != 0;
     parts_.engine.may_lead(!is_clock_off_ && !fenced_ && !parts_.is_log_only);
     if (is_clock_off_)
       log(LogLevel::error, "cluster",
-          "this node's clock is {} s {} a majority's: it leads no more until that is mended; look at its time service",
+          "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected, check its time service",
           std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind");
     else
-      log(LogLevel::info, "cluster", "this node's clock is a majority's again");
+      log(LogLevel::info, "cluster", "this node's clock agrees with the majority again");
   }
   const consensus::Status& status = parts_.engine.status();
   if (is_clock_off_ && status.role == Role::leader && status.transferring_to == 0) transfer_leadership();
@@ -147,30 +147,30 @@ void Replicator::watch_clock(const Now& now) {
 
 void Replicator::step_down() {
   const consensus::Status& status = parts_.engine.status();
-  if (!hand_over_.load(std::memory_order_relaxed) || status.role != Role::leader || status.transferring_to != 0) return;
+  if (!transfer_requested_.load(std::memory_order_relaxed) || status.role != Role::leader || status.transferring_to != 0) return;
   if (const auto asked = parts_.engine.transfer(now_ms_, next_transfer_target(), update_); !asked)
-    log(LogLevel::info, "cluster", "{}; the others elect a leader when this one is gone", asked.error().message);
+    log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", asked.error().message);
   accept({});
   run_actions();
   publish_status();
-  hand_over_.store(false, std::memory_order_release);  // whoever sees it sees to whom
+  transfer_requested_.store(false, std::memory_order_release);  // Publishes status_.transferring_to.
 }
 
-bool Replicator::is_handing_over() const {
-  if (failed() || wants_reopening()) return false;  // nothing more is done here
-  const bool is_asked = hand_over_.load(std::memory_order_acquire);
+bool Replicator::is_transferring_leadership() const {
+  if (failed() || wants_reopening()) return false;
+  const bool is_asked = transfer_requested_.load(std::memory_order_acquire);
   const consensus::Status now = status();
   return now.role == Role::leader && (is_asked || now.transferring_to != 0);
 }
 
-/// Until the leader has brought this log as far as may ever have been acknowledged here: a tail was cut, a damaged
-/// journal was mended, or this node is new. How far that is, the leader knows best.
+/// Leaves the recovering state once the log covers every entry this node may have acknowledged. Until then, polls the
+/// leader for its last index, which bounds the recovery target.
 void Replicator::end_recovering() {
   if (parts_.writer.hard_state().recovery_state == RecoveryState::normal) return;
   const consensus::Status& status = parts_.engine.status();
   if (!status.recovering) return parts_.writer.end_recovering();
-  if (status.leader == 0 || now_ms_ < ask_end_ms_) return;
-  ask_end_ms_ = now_ms_ + ask_end_every_ms;
+  if (status.leader == 0 || now_ms_ < next_leader_query_ms_) return;
+  next_leader_query_ms_ = now_ms_ + leader_query_interval_ms;
   parts_.peers.send(status.leader, PeerFrameKind::batch_fetch, object_bytes(BatchFetch{.first = 1, .last = 0}));
 }
 
@@ -179,11 +179,11 @@ void Replicator::on_batch_piece(consensus::NodeId /*peer*/, const BatchPieceView
     parts_.engine.limit_recovery_target(reply.piece.term, reply.piece.last_index);
 }
 
-/// A new cluster's first batch is durable before this node says anything.
+/// Starts the engine. In a new cluster, waits until the first batch is durable.
 bool Replicator::start() {
   JournalWriter& writer = parts_.writer;
   if (writer.appended_index() < submitted_) {
-    LOCKSTEP_ASSERT(submitted_ == 1, "a history that is not in the journal is more than its first batch");
+    LOCKSTEP_ASSERT(submitted_ == 1, "only the first batch may be missing from the journal at startup");
     if (!writer.can_append()) return false;
     writer.append(parts_.pool.view(1), stored_.entries.front().term);
   }
@@ -194,7 +194,7 @@ bool Replicator::start() {
   return true;
 }
 
-void Replicator::take_time() {
+void Replicator::check_timeout() {
   if (now_ms_ < parts_.engine.status().deadline_ms) return;
   accept(parts_.engine.timeout(now_ms_, update_));
 }
@@ -208,7 +208,7 @@ int Replicator::submit_sealed() {
     uncommitted_.push_back(position_after(parts_.pool.header(index)));
   }
   const auto first = parts_.engine.submit(now_ms_, descriptors, update_);
-  LOCKSTEP_ASSERT(!first || *first == submitted_ + 1, "the engine's log and the sequencer's end differ");
+  LOCKSTEP_ASSERT(!first || *first == submitted_ + 1, "engine log must end at the sequencer's last batch");
   submitted_ = sealed;
   accept(first ? Result<void>{} : std::unexpected(first.error()));
   return static_cast<int>(descriptors.size());
@@ -229,7 +229,7 @@ bool Replicator::on_message(PeerMessage message) {
   if (!is_working()) return true;
   consensus::Index first_batch = 0;
   if (auto* const request = std::get_if<AppendRequest>(&message.message.body); request != nullptr) {
-    sent_log_ms_ = now_ms_;
+    last_append_ms_ = now_ms_;
     fit(*request, message.batches);
     first_batch = request->previous_index + 1;
   }
@@ -272,7 +272,7 @@ int Replicator::publish_commit(const Now& now) {
   return moved;
 }
 
-/// The writer reads a slab until it is durable. While it takes batches back, what it calls durable are these.
+/// Releases the slabs of durable batches. Skipped during truncation, when the durable index refers to the old suffix.
 int Replicator::release_slabs() {
   const std::uint64_t durable = parts_.writer.durable_index();
   if (parts_.writer.truncating() || durable <= parts_.pool.written().read()) return 0;
@@ -288,14 +288,14 @@ void Replicator::hint(const Now& now) {
   run_actions();
 }
 
-int Replicator::let_queries_pass(const Now& now) {
+int Replicator::poll_read_index(const Now& now) {
   return read_index_.work(now.steady_ns, parts_.engine.status(), parts_.engine.membership(),
                           parts_.pool.executed_by_all(), [this](consensus::NodeId voter, const TermBody& question) {
                             parts_.peers.send(voter, PeerFrameKind::term_question, object_bytes(question));
                           });
 }
 
-/// A later term than the leader's is a later leader's, or one that wants to be; of an earlier one nothing is known yet.
+/// Confirms a ReadIndex round only if this node is in exactly the leader's term.
 void Replicator::on_term_question(consensus::NodeId peer, const TermBody& question) {
   if (is_working() && parts_.engine.status().term == question.term)
     parts_.peers.send(peer, PeerFrameKind::term_reply, object_bytes(question));
@@ -305,19 +305,19 @@ void Replicator::on_term_reply(consensus::NodeId peer, const TermBody& reply) {
   read_index_.take_reply(peer, reply);
 }
 
-/// The sequencer stamps only behind all that was ever acknowledged.
+/// Enables the sequencer only on a leader that has applied every previously committed batch.
 void Replicator::follow_leadership() {
   if (!started_) return;
   const consensus::Status& status = parts_.engine.status();
-  // A sole voter leads whether it executes or not.
+  // A sole voter becomes leader even if it is fenced or log-only.
   const bool may_stamp = status.role == Role::leader && status.settled && status.transferring_to == 0 && !fenced_ &&
                          !parts_.is_log_only && !is_clock_off_ && !has_ended();
   Leadership& leadership = parts_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
   if (leadership.stamping.load(std::memory_order_relaxed) == may_stamp) return;
-  log(LogLevel::info, "cluster", "{} in term {}, behind batch {}",
-      may_stamp ? "this node leads" : "this node leads no more", status.term, parts_.sequencer.end().index);
+  log(LogLevel::info, "cluster", "{} in term {}, after batch {}",
+      may_stamp ? "this node is the leader" : "this node stepped down", status.term, parts_.sequencer.end().index);
   parts_.sequencer.set_stamping(may_stamp);
   leadership.stamping.store(may_stamp, std::memory_order_relaxed);
 }
@@ -327,10 +327,10 @@ void Replicator::watch_space() {
   if (lacks == lacks_space()) return;
   lacks_space_.store(lacks, std::memory_order_relaxed);
   if (lacks)
-    log(LogLevel::error, "journal", "{}; this node's log does not grow until there is space",
+    log(LogLevel::error, "journal", "{}; appends are paused until disk space is available",
         parts_.writer.out_of_space()->message);
   else
-    log(LogLevel::info, "journal", "there is space again");
+    log(LogLevel::info, "journal", "disk space is available again");
 }
 
 void Replicator::publish_status() {

@@ -1,32 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replicator: what makes a node a member of a cluster. It stands where a node that stands alone has its JournalAgent,
-/// and drives the consensus engine: it submits what the sequencer seals, carries out what the engine asks for, on the
-/// journal and towards the peers, and says what is committed.
+/// Replicator drives the consensus engine on a cluster member, in place of a standalone node's JournalAgent. It submits
+/// sealed batches, performs the engine's journal writes and sends, and publishes the commit index.
 ///
-///     sequencer ──sealed──▶ submit ─┐                        ┌─▶ vote: hard state, durable before anything behind it
-///     peers ─────messages─▶ receive ├─▶ engine ──▶ actions ──┼─▶ append: slab ▸ journal (a take-back first, if any)
+///     sequencer ──sealed──▶ submit ─┐                        ┌─▶ vote: hard state, durable before later actions
+///     peers ─────messages─▶ receive ├─▶ engine ──▶ actions ──┼─▶ append: slab ▸ journal (after any truncation)
 ///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer, with the batches it refers to
 ///     clock ──────────────▶ timeout ┘     └─▶ commit index ──▶ pool.committed ──▶ executors ──▶ applied
 ///
-/// * One log, one numbering: entry N is batch N (log_entry.hpp), and `sequencer.end()` is the end of this node's log as
-///   far as it lies in slabs, whoever sealed it.
-/// * Actions are carried out in the order the engine gave them, and none overtakes another: so no message leaves before
-///   a vote that came before it is durable, and a message that refers to a batch finds it in its slab. A leader's own
-///   write and its sends still overlap: an append is done when the journal has been given it, not when it is durable.
-/// * The engine hears of durable appends in their order. Before a suffix is taken back, all of it is durable and has
-///   been reported; its slabs are written again only behind the journal's TRUNCATE.
-/// * Nothing is stamped but while this node leads, has applied an entry of its own term, and hands nothing over.
-/// * Executors run committed batches only. They may be ahead of this node's own disk: a majority's disks commit.
-/// * What the pool has no room for is cut off a request, which is then one of fewer entries, or a mere heartbeat.
-/// * Of a member that may not execute nobody but the journal reads the slabs: what is committed has passed the pool.
-///   Such a member stores, acknowledges and votes, and never leads.
+/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch placed in a slab.
+/// * Actions run in the engine's order, except as described at send_ahead(). A message is sent only after earlier votes
+///   are durable and its batches are in slabs. An append action completes on submission to the journal, so the leader's
+///   write overlaps its sends.
+/// * Durable appends are reported in order. A suffix is truncated only after all of it is durable and reported. Its
+///   replacement is written after the TRUNCATE block.
+/// * The sequencer runs only on a leader that has applied an entry of its term and is not transferring leadership.
+/// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
+/// * An append request is shortened to fit the free slabs, possibly to a heartbeat.
+/// * A log-only member stores, acknowledges and votes, but never leads. It marks batches as executed on commit.
 ///
-/// A failed write or sync, whatever contradicts what was committed, and states of which none is a majority's end it for
-/// good: failure() tells the node why. A state that is not the majority's ends it too, but the node goes on, opened
-/// anew as one that only stores; and so does damage of its own journal, which is mended then. One thread, the one that
-/// owns the journal's Disk, the sequencer and the peers' Network; failed() and status() are for any.
+/// A failed write or sync, a conflict with committed data, or a checkpoint without a majority is fatal; see failure().
+/// After local divergence the node reopens as log-only. After journal corruption it reopens for repair.
+///
+/// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -63,76 +60,74 @@ namespace lockstep::cluster {
 
 class Replicator final : public Agent, private PeerHandler, private BatchSource, private MembershipLog {
  public:
-  /// What outlives the replicator.
+  /// Dependencies. Referenced objects must outlive the replicator.
   struct Parts {
-    consensus::Engine& engine;  ///< not started
+    consensus::Engine& engine;  ///< Must not be started yet.
     JournalWriter& writer;
     BatchPool& pool;
-    Sequencer& sequencer;  ///< told not to stamp
+    Sequencer& sequencer;  ///< Must have stamping disabled.
     PeerMesh& peers;
-    Disk& disk;             ///< the journal's
-    std::string directory;  ///< the journal's, to serve those who are far behind
+    Disk& disk;             ///< The journal's disk.
+    std::string directory;  ///< Journal directory, read for lagging peers.
     Leadership& leadership;
     CheckpointAgreement agreement;
     MembershipChanger& changer;
-    SnapshotControl* snapshots = nullptr;  ///< null: no snapshots are made
-    bool is_log_only = false;              ///< the pool is this one's alone: no executor reads it
+    SnapshotControl* snapshots = nullptr;  ///< Null disables snapshots.
+    bool is_log_only = false;              ///< No executor reads the pool.
   };
 
-  /// `stored` is what the journal holds; the sequencer stands at its end, the pool's `committed` at `committed`, and
-  /// what is between them lies in slabs. Of a new cluster the first batch is one of these, and `stored` holds it
-  /// although the journal does not yet.
+  /// `stored` describes the journal. The sequencer must be at its end, the pool's commit index at `committed`, and the
+  /// batches in between in slabs. In a new cluster, `stored` includes the first batch, which is not yet written.
   Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
-  /// What this node's executors came to at a checkpoint: the others are told, and it is held against what they came to.
-  /// On the replicator's thread.
+  /// Broadcasts a local checkpoint and compares it with those of peers. Call on the replicator's thread.
   void take_checkpoint(const Checkpoint& checkpoint);
 
-  /// Before a planned stop: lets another member lead, if this one does. Any thread.
-  void transfer_leadership() { hand_over_.store(true, std::memory_order_relaxed); }
-  /// Whether this one still leads while another is to take over. Any thread.
-  [[nodiscard]] bool is_handing_over() const;
+  /// Requests a leadership transfer, for example before shutdown. Thread-safe.
+  void transfer_leadership() { transfer_requested_.store(true, std::memory_order_relaxed); }
+  /// Returns true while this node is the leader and a transfer is pending. Thread-safe.
+  [[nodiscard]] bool is_transferring_leadership() const;
 
-  /// There is no space for the next segment: the log does not grow here until there is.
+  /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
-  /// Its work has ended, and the directory is to be opened anew: something waits there that is carried out at a start.
+  /// Returns true if the replicator has stopped and the node must be reopened for fencing, repair or a snapshot
+  /// install.
   [[nodiscard]] bool wants_reopening() const { return wants_reopening_.load(std::memory_order_acquire); }
-  /// Why; once failed() has been seen.
+  /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return failure_; }
-  /// As of the last turn.
+  /// Returns the engine status as of the last poll iteration.
   [[nodiscard]] consensus::Status status() const;
-  /// As of a moment ago.
+  /// Returns the periodically refreshed view of the members.
   [[nodiscard]] MembershipView members() const;
-  /// Likewise: the snapshot that is being fetched.
+  /// Returns the progress of the current snapshot download, if any.
   [[nodiscard]] std::optional<FetchProgress> fetching() const;
   [[nodiscard]] const ReplicatorCounters& counters() const { return counters_; }
 
  private:
-  /// An append of the engine's on its way into slabs and journal. Where the content of an entry comes from: it lies in
-  /// its slab already (sealed here), it came with a message, or it is a barrier, made here.
+  /// A pending append. Each entry was sealed locally, arrived in a message, or is a barrier that has yet to be sealed.
   struct AppendAction {
     consensus::Append append;
-    std::size_t placed = 0;               ///< entries handed to the journal
-    bool has_way = false;                 ///< the log ends before it, or its take-back has been asked for
-    std::vector<BatchView> batches = {};  ///< of the message, by entry; empty where sealed here
-    std::vector<std::byte> kept = {};     ///< what they point into, once the message is gone
+    std::size_t placed = 0;               ///< Entries submitted to the journal.
+    bool conflicts_truncated = false;                 ///< Any required truncation has been requested.
+    std::vector<BatchView> batches = {};  ///< One per entry; empty if sealed locally.
+    std::vector<std::byte> kept = {};     ///< Backs `batches` after the message is released.
   };
   struct VoteAction {
     consensus::HardVote vote;
     bool asked = false;
   };
-  /// A snapshot, fetched and sound, in the place of the journal: what ends this replicator's work.
+  /// Replaces the journal with a verified snapshot and stops the replicator.
   struct InstallAction {
     consensus::Snapshot snapshot;
   };
   using Action = std::variant<VoteAction, AppendAction, InstallAction, consensus::Message>;
 
-  /// An append that the journal has been given, until it is durable.
+  /// An append that is submitted to the journal but not yet reported as durable.
   struct Placed {
     consensus::Ticket ticket = 0;
     consensus::Index last_index = 0;
@@ -153,16 +148,16 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;
-  [[nodiscard]] Result<void> bring_up(consensus::NodeId learner) override;
+  [[nodiscard]] Result<void> start_catch_up(consensus::NodeId learner) override;
 
   [[nodiscard]] bool has_ended() const {
     return failed_.load(std::memory_order_relaxed) || wants_reopening_.load(std::memory_order_relaxed);
   }
   [[nodiscard]] bool is_working() const { return started_ && !has_ended(); }
   int work_on_log(const Now& now);
-  int carry_on(const Now& now);
+  int advance(const Now& now);
   [[nodiscard]] bool start();
-  void take_time();
+  void check_timeout();
   int submit_sealed();
   int report_durable();
   int run_actions();
@@ -171,9 +166,9 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   [[nodiscard]] bool run(AppendAction& action);
   [[nodiscard]] bool run(const InstallAction& action);
   [[nodiscard]] bool run(consensus::Message& message);
-  [[nodiscard]] bool make_way(AppendAction& action);
-  [[nodiscard]] bool lay(const AppendAction& action, std::size_t entry);
-  [[nodiscard]] bool lay_from_peer(const BatchView& batch);
+  [[nodiscard]] bool truncate_conflicts(AppendAction& action);
+  [[nodiscard]] bool place_entry(const AppendAction& action, std::size_t entry);
+  [[nodiscard]] bool place_peer_batch(const BatchView& batch);
   void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches);
   void queue(const std::vector<BatchView>& batches, consensus::Index first_batch);
   void keep_batches();
@@ -189,12 +184,12 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   void note_corruption(const Error& error);
   void repair_own_journal();
   void hint(const Now& now);
-  int let_queries_pass(const Now& now);
+  int poll_read_index(const Now& now);
   void follow_membership();
-  void judge(const AgreementVerdict& verdict);
+  void handle_verdict(const AgreementVerdict& verdict);
   void fence(const AgreementVerdict& verdict);
   void end_fenced();
-  int forget_entries();
+  int compact_engine_log();
   void step_down();
   [[nodiscard]] consensus::NodeId next_transfer_target();
   void end_recovering();
@@ -202,23 +197,23 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   void watch_space();
   void follow_leadership();
   void publish_status();
-  /// What the engine asks for goes to the actions; its Error ends this node's work.
+  /// Queues the engine's actions, or stops the node if the engine call failed.
   void accept(const Result<void>& done);
   void fail_with(Error error);
   [[nodiscard]] const JournalPosition& position_following(consensus::Index index) const;
 
-  /// Of a segment, on the way to the batch that a peer needs: what a slow disk gives well within an election.
-  static constexpr std::uint64_t pass_at_once_bytes = 8U << 20U;
+  /// Bytes scanned per step when seeking a batch for a peer. A slow disk reads this well within an election timeout.
+  static constexpr std::uint64_t seek_step_bytes = 8U << 20U;
 
   Parts parts_;
   consensus::StoredState stored_;
   MembershipHistory membership_;
-  std::uint64_t sent_log_ms_ = 0;  ///< when a leader last sent something of the log, or a heartbeat; 0: never
-  std::uint64_t ask_end_ms_ = 0;   ///< in limbo: when the leader is asked again where its log ends
-  bool membership_moved_ = true;   ///< peers and voters have to follow
+  std::uint64_t last_append_ms_ = 0;  ///< Time of the last append request from a leader, or 0.
+  std::uint64_t next_leader_query_ms_ = 0;   ///< While recovering: next query for the leader's last index.
+  bool membership_changed_ = true;   ///< The peer and voter sets need updating.
   SnapshotRetention retention_;
-  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< since another member fetches one
-  /// The batch of the last one that each has fetched from here, and how far it has got.
+  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< Defers pruning while a peer downloads a snapshot.
+  /// The highest (snapshot index, offset) requested by each peer.
   std::map<consensus::NodeId, std::pair<std::uint64_t, std::uint64_t>> fetched_up_to_;
   SnapshotFetch fetch_;
   ReadIndex read_index_;
@@ -227,39 +222,39 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   std::int64_t now_ns_ = 0;
   std::int64_t now_real_ns_ = 0;
   ClockWatch clock_watch_;
-  std::int64_t look_at_clock_ns_ = 0;
-  std::optional<Checkpoint> newest_checkpoint_;  ///< of this node's own
-  bool is_clock_off_ = false;                    ///< this node stamps nothing
+  std::int64_t next_clock_check_ns_ = 0;
+  std::optional<Checkpoint> newest_checkpoint_;  ///< The last local checkpoint.
+  bool is_clock_off_ = false;                    ///< Clock skew prevents this node from leading.
   consensus::Update update_;
   std::deque<Action> actions_;
-  std::size_t kept_bytes_ = 0;  ///< of batches that wait in actions_
+  std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
-  bool fenced_ = false;             ///< its state is wrong: nothing more is executed, and the rest is an orderly end
-  consensus::Index forgotten_ = 0;  ///< of one that only stores: the engine was last told to forget here
-  const consensus::Index committed_before_;  ///< this node started, by what its journal says
-  consensus::Index submitted_ = 0;           ///< of what the sequencer sealed, the engine has up to here
-  /// Where the log ended at each index from the last committed one on.
+  bool fenced_ = false;             ///< The state diverged; execution has stopped.
+  consensus::Index compacted_index_ = 0;  ///< Log-only member: index of the last in-memory log compaction.
+  const consensus::Index committed_before_;  ///< The journal's commit index at startup.
+  consensus::Index submitted_ = 0;           ///< Last sealed batch known to the engine.
+  /// The journal position after each batch, starting at the last committed one.
   std::deque<JournalPosition> uncommitted_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< of peers that are behind the slabs
-  std::set<consensus::NodeId> passing_;                 ///< whose reader is on its way to where it starts
-  RepairSource repair_source_;                          ///< for peers whose journals are damaged
-  bool is_corrupt_ = false;                             ///< this node's own journal, as it was read for a peer
-  std::uint64_t look_at_corruption_ms_ = 0;  ///< when something is done about it, or the next is taken note of
-  consensus::NodeId serving_ = 0;            ///< whom a message is being encoded for
-  std::int64_t commit_seen_ns_ = 0;          ///< when the commit index moved and nobody was told; 0: all were
+  std::map<consensus::NodeId, JournalReader> readers_;  ///< For peers whose next batch has left the pool.
+  std::set<consensus::NodeId> seeking_;                 ///< Peers whose reader is still seeking.
+  RepairSource repair_source_;
+  bool is_corrupt_ = false;                             ///< A read for a peer found local corruption.
+  std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time to handle corruption again.
+  consensus::NodeId serving_ = 0;            ///< Recipient of the message being encoded.
+  std::int64_t commit_seen_ns_ = 0;          ///< Time of the last commit not yet sent to peers, or 0.
   std::int64_t deadline_ns_ = 0;
-  std::atomic<bool> hand_over_{false};        // release in step_down, acquire in is_handing_over
-  std::atomic<bool> lacks_space_{false};      // a sign for people, so relaxed
-  std::atomic<bool> wants_reopening_{false};  // release where it is set, acquire in wants_reopening()
-  std::atomic<bool> failed_{false};           // release in fail_with, acquire in failed(): who sees it sees failure_
+  std::atomic<bool> transfer_requested_{false};        // Release in step_down(), acquire in is_transferring_leadership().
+  std::atomic<bool> lacks_space_{false};      // Relaxed: used only for status output.
+  std::atomic<bool> wants_reopening_{false};  // Release stores pair with the acquire in wants_reopening().
+  std::atomic<bool> failed_{false};           // Publishes failure_: release in fail_with(), acquire in failed().
   Error failure_;
-  mutable std::mutex status_mutex_;  // taken once a turn in which something changed, and by readers
+  mutable std::mutex status_mutex_;  // Guards status_, members_ and fetching_.
   consensus::Status status_;
   ReplicatorCounters counters_;
-  consensus::Term led_term_ = 0;                  ///< the last one in which a leader was heard of
-  std::set<consensus::NodeId> transfer_targets_;  ///< who was asked to lead instead of this node, since all were
+  consensus::Term led_term_ = 0;                  ///< Last term with a known leader.
+  std::set<consensus::NodeId> transfer_targets_;  ///< Targets already tried in this round.
   MembershipView members_;
-  std::uint64_t show_members_ms_ = 0;  ///< when members_ is to be brought up to date
+  std::uint64_t show_members_ms_ = 0;  ///< Next refresh of members_.
   std::optional<FetchProgress> fetching_;
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How a Replicator carries out what the engine asks for: votes, appends and messages, in their order.
+// Replicator: ordered execution of the engine's votes, appends and messages.
 #include "runtime/cluster/replicator.hpp"
 
 #include <fmt/format.h>
@@ -21,12 +21,12 @@ namespace {
 using consensus::AppendRequest;
 using consensus::EntryKind;
 
-/// Of batches that came while the journal was not ready for them; beyond it, entries are cut off what comes.
+/// Limit on batches buffered while the journal is busy. Above it, incoming entries are dropped.
 constexpr std::size_t kept_bytes_limit = 16U << 20U;
 
 }  // namespace
 
-/// The pool has no room for more: the leader sends the rest again.
+/// Drops the entries that do not fit in the pool. The leader resends them.
 void Replicator::fit(AppendRequest& request, std::vector<BatchView>& batches) {
   std::size_t fitting = 0;
   while (fitting < request.entries.size()) {
@@ -49,7 +49,7 @@ void Replicator::queue(const std::vector<BatchView>& batches, consensus::Index f
   for (consensus::Append& append : update_.appends) {
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
-    if (membership_.append(first, action.append.entries)) membership_moved_ = true;
+    if (membership_.append(first, action.append.entries)) membership_changed_ = true;
     if (!batches.empty() && first >= first_batch && first - first_batch < batches.size())
       action.batches.assign(
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch),
@@ -61,7 +61,7 @@ void Replicator::queue(const std::vector<BatchView>& batches, consensus::Index f
   update_.clear();
 }
 
-/// What could not be carried out yet outlives the message it came with.
+/// Copies the batches of pending appends out of the receive buffer before it is reused.
 void Replicator::keep_batches() {
   for (Action& each : actions_) {
     auto* const action = std::get_if<AppendAction>(&each);
@@ -94,8 +94,8 @@ int Replicator::run_actions() {
   return done;
 }
 
-/// While an append waits for room, votes and answers behind it go ahead: the room may come of them alone. A barrier
-/// that lost an election may have none until the leader has heard where this log ends.
+/// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's barrier may get
+/// no slab until the new leader learns where this log ends.
 int Replicator::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
@@ -122,11 +122,11 @@ bool Replicator::run(VoteAction& action) {
 }
 
 bool Replicator::run(AppendAction& action) {
-  if (!make_way(action)) return false;
+  if (!truncate_conflicts(action)) return false;
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
-    if (!lay(action, action.placed) || !parts_.writer.can_append()) return false;
-    // So that as few as ever wait in slabs behind what this journal alone knows to be committed.
+    if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
+    // Record the latest commit index, so that the journal's uncommitted suffix still fits in the pool after a restart.
     parts_.writer.set_commit_index(committed_here());
     parts_.writer.append(parts_.pool.view(index), action.append.entries[action.placed].term);
   }
@@ -134,15 +134,15 @@ bool Replicator::run(AppendAction& action) {
   return true;
 }
 
-/// Whether the log ends before the append; what is there instead, and lost an election, is taken back first.
-bool Replicator::make_way(AppendAction& action) {
+/// Truncates any conflicting suffix. Returns true when the append can proceed.
+bool Replicator::truncate_conflicts(AppendAction& action) {
   const consensus::Index first = action.append.first_index;
   JournalWriter& writer = parts_.writer;
-  action.has_way = action.has_way || first > writer.appended_index();
-  if (action.has_way) return true;
+  action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
+  if (action.conflicts_truncated) return true;
   if (writer.durable_index() != writer.appended_index() || !placed_.empty()) return false;
   const JournalPosition target = position_following(first - 1);
-  log(LogLevel::info, "cluster", "batches {} to {} lost an election, and are taken back", first,
+  log(LogLevel::info, "cluster", "truncating uncommitted batches {} to {}, which conflict with the leader's log", first,
       writer.appended_index());
   if (auto asked = writer.truncate_to(target); !asked) {
     fail_with(asked.error());
@@ -152,19 +152,19 @@ bool Replicator::make_way(AppendAction& action) {
   parts_.sequencer.rewind_to(target);
   submitted_ = target.index;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
-  action.has_way = true;
+  action.conflicts_truncated = true;
   return true;
 }
 
-/// Whether the entry's batch lies in its slab.
-bool Replicator::lay(const AppendAction& action, std::size_t entry) {
+/// Places the entry's batch in its slab. Returns false if that is not yet possible.
+bool Replicator::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= parts_.sequencer.end().index) return true;
   if (!action.batches.empty()) {
-    if (!lay_from_peer(action.batches[entry])) return false;
+    if (!place_peer_batch(action.batches[entry])) return false;
   } else {
-    LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier, "an entry has no batch");
-    // Two leaders' barriers at one place are two histories, and their chains say so.
+    LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier, "an entry without a batch must be a barrier");
+    // Include the term, so that different leaders' barriers at the same index have different chain hashes.
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
   }
@@ -173,15 +173,14 @@ bool Replicator::lay(const AppendAction& action, std::size_t entry) {
   return true;
 }
 
-bool Replicator::lay_from_peer(const BatchView& batch) {
+bool Replicator::place_peer_batch(const BatchView& batch) {
   BatchPool& pool = parts_.pool;
   const BatchHeader& header = *batch.header;
   const JournalPosition& end = parts_.sequencer.end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
       header.schema_id != parts_.writer.schema_id() || batch.payload.size() > pool.max_batch_bytes()) {
     fail_with({ErrorCode::diverged,
-               fmt::format("{}: batch {} of the leader does not follow this node's history (chain {}, here {}), or "
-                           "exceeds this node's [batches] max_bytes; compare the two journals",
+               fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or exceeds [batches] max_bytes; compare the two journals",
                            parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }
@@ -194,13 +193,13 @@ bool Replicator::lay_from_peer(const BatchView& batch) {
   return true;
 }
 
-/// An engine that has just started knows of no commit until one of its own term. Who lacks more than it has slabs for
-/// would never get there without being told of those before.
+/// Sends a message with at least the commit index recovered at startup. A restarted engine knows no commit index until
+/// it commits in its own term, and a follower that lags by more than its pool needs one to free slabs.
 bool Replicator::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      commit_seen_ns_ = 0;  // entries go to all; a request without any may be for this peer alone
+      commit_seen_ns_ = 0;  // Entries go to all peers; an empty request may go to only one.
   }
   serving_ = message.peer;
   parts_.peers.send(message, *this);
@@ -212,10 +211,10 @@ Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Ent
     return entry.kind != EntryKind::batch || descriptor_of(*found.header) == entry.descriptor;
   };
   const auto missing = [&] {
-    return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not at hand", parts_.directory, index));
+    return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not available", parts_.directory, index));
   };
   const std::uint64_t end = parts_.sequencer.end().index;
-  // The slab behind the last batch may be being filled, and others were given to batches that have been taken back.
+  // The slab may have been reused by the open batch or by a batch that was later truncated.
   if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {
     const BatchView found = parts_.pool.view(index);
     return matches(found) ? Result<BatchView>(found) : missing();
@@ -227,9 +226,9 @@ Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Ent
     if (!begun) return std::unexpected(begun.error());
     reader = readers_.insert_or_assign(serving_, std::move(*begun)).first;
   }
-  if (!reader->second.pass(pass_at_once_bytes).value_or(true)) {
-    passing_.insert(serving_);
-    return missing();  // it is asked for again
+  if (!reader->second.pass(seek_step_bytes).value_or(true)) {
+    seeking_.insert(serving_);
+    return missing();  // The engine retries.
   }
   const auto found = reader->second.next();
   if (!found) note_corruption(found.error());
@@ -238,22 +237,21 @@ Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Ent
   return missing();
 }
 
-/// A little at a time: this thread's votes and commits do not wait until a slow disk has given a segment.
+/// Advances seeking readers in bounded steps, so that a slow disk does not delay votes and commits.
 int Replicator::advance_readers() {
-  const auto done = static_cast<int>(passing_.size());
-  std::erase_if(passing_, [&](consensus::NodeId peer) {
+  const auto done = static_cast<int>(seeking_.size());
+  std::erase_if(seeking_, [&](consensus::NodeId peer) {
     const auto reader = readers_.find(peer);
-    return reader == readers_.end() || reader->second.pass(pass_at_once_bytes).value_or(true);
+    return reader == readers_.end() || reader->second.pass(seek_step_bytes).value_or(true);
   });
   return done;
 }
 
-/// How far what lies in slabs is the engine's log. The engine knows of a take-back, and of commits behind it, before it
-/// has been carried out here.
+/// Returns the last index at which the pool matches the engine's log. The two differ while a truncation is queued.
 consensus::Index Replicator::agreed_end() const {
   consensus::Index end = parts_.sequencer.end().index;
   for (const Action& each : actions_)
-    if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->has_way)
+    if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)
       end = std::min(end, action->append.first_index - 1);
   return end;
 }
@@ -264,7 +262,7 @@ consensus::Index Replicator::committed_here() const {
 
 const JournalPosition& Replicator::position_following(consensus::Index index) const {
   LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
-                  "a batch is taken back that was committed");
+                  "a committed batch must not be truncated");
   return uncommitted_[index - uncommitted_.front().index];
 }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a Replicator does when members' states differ, and how it goes on where nothing is executed.
+// Replicator: divergence handling and log-only operation.
 #include <fmt/format.h>
 
 #include <utility>
@@ -10,7 +10,7 @@
 
 namespace lockstep::cluster {
 
-void Replicator::judge(const AgreementVerdict& verdict) {
+void Replicator::handle_verdict(const AgreementVerdict& verdict) {
   if (fenced_) return;
   switch (verdict.kind) {
     case Agreement::pending:
@@ -18,63 +18,58 @@ void Replicator::judge(const AgreementVerdict& verdict) {
       return;
     case Agreement::other_differs:
       log(LogLevel::error, "cluster",
-          "node {} has come to another state than the majority at batch {}; its own log says how to mend it:\n{}",
+          "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}",
           verdict.node, verdict.batch, parts_.agreement.describe(verdict.batch));
       return;
     case Agreement::self_differs:
       return fence(verdict);
-    case Agreement::nobody_knows:
+    case Agreement::undecided:
       break;
   }
   const std::string known = parts_.agreement.describe(verdict.batch);
-  if (auto left = leave_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known); !left)
+  if (auto left = write_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known); !left)
     log(LogLevel::error, "cluster", "{}", left.error().message);
   fail_with(
       {ErrorCode::diverged,
-       fmt::format("no majority of members has come to one state at batch {}, and nobody goes on: {}/{} has what "
-                   "each came to. Compare the members' directories by 'lockstep hash compare', find and mend what "
-                   "made them differ, then run 'lockstep cluster unfence --data {}' on each member and serve it:\n{}",
+       fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); compare their directories with 'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
                    verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
-/// Evidence first. Once it is durable this member executes nothing more, whatever ends it now.
+/// Fences this member. Persists the marker file first, so that the fence survives a crash.
 void Replicator::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
-  if (auto left = leave_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
+  if (auto left = write_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
       !left)
-    return fail_with({left.error().code, fmt::format("this member has come to another state than the majority at batch "
-                                                     "{}, and cannot leave that in its directory: {}",
+    return fail_with({left.error().code, fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
                                                      verdict.batch, left.error().message)});
   log(LogLevel::error, "cluster",
-      "this member has come to another state than the majority at batch {} (seq {}). It is fenced: it goes on storing "
-      "and voting, and executes nothing. {}/{} has what each came to; find and mend the cause, stop this member, run "
-      "'lockstep cluster unfence --data {}', and serve it again:\n{}",
+      "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but does not execute (hashes in {}/{}); fix the cause, stop this member, run 'lockstep cluster unfence --data {}' and restart it:\n{}",
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
   fenced_ = true;
   parts_.engine.may_lead(false);
   transfer_leadership();
 }
 
-/// One that leads goes on until it has handed over, or cannot. What it was stamping is dropped.
+/// Requests a reopen of a fenced member once any leadership transfer has ended. The open batch is dropped.
 void Replicator::end_fenced() {
   if (!fenced_ || has_ended()) return;
   const consensus::Status& status = parts_.engine.status();
-  const bool hands_over = hand_over_.load(std::memory_order_relaxed) || status.transferring_to != 0;
-  if (status.role == consensus::Role::leader && hands_over) return;
+  const bool is_transferring = transfer_requested_.load(std::memory_order_relaxed) || status.transferring_to != 0;
+  if (status.role == consensus::Role::leader && is_transferring) return;
   wants_reopening_.store(true, std::memory_order_release);
   parts_.leadership.stamping.store(false, std::memory_order_relaxed);
 }
 
-/// Who may not lead is asked for no old entries, and takes no snapshots behind which they could go: so the engine is
-/// told of one that nobody is ever given. The journal keeps all of them. A leader sends none again that is further
-/// behind than it has slabs.
-int Replicator::forget_entries() {
+/// Compacts the engine's in-memory log on a log-only member by reporting a placeholder snapshot. The member never
+/// leads, so it never sends that snapshot. The journal keeps every entry, and a leader resends no entry older than its
+/// pool.
+int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
   const consensus::Index applied = parts_.engine.status().applied_index;
-  if (applied < forgotten_ + remembered) return 0;
+  if (applied < compacted_index_ + remembered) return 0;
   auto mark = parts_.engine.mark(applied);
-  if (!mark) return 0;  // not durable yet
-  forgotten_ = applied;
+  if (!mark) return 0;  // Not durable yet.
+  compacted_index_ = applied;
   accept(parts_.engine.snapshot_taken(now_ms_, {std::move(*mark), {}}, remembered, update_));
   return 1 + run_actions();
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Replicator: snapshots: those of its own node, and those that members give each other.
+// Replicator: snapshot retention and transfer.
 #include "base/assert.hpp"
 #include "base/log.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
@@ -9,23 +9,23 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Without a question for a piece, after which nobody fetches any more.
+/// A peer's download counts as inactive after this long without progress.
 constexpr std::uint64_t fetch_pause_ms = 1'000;
 
 }  // namespace
 
 int Replicator::keep_snapshots() {
   if (has_ended()) return 0;
-  if (parts_.is_log_only) return forget_entries();
-  // The next one but one takes away what another member fetches, and the log behind that.
+  if (parts_.is_log_only) return compact_engine_log();
+  // Defer new snapshots during a peer's download. They would prune its snapshot and the log after it.
   const bool waits = now_ms_ < hold_snapshots_until_ms_ && !lacks_space();
   const auto kept = retention_.keep(parts_.engine, waits ? 0 : parts_.agreement.agreed_batch(), now_ms_, update_);
   accept(kept ? Result<void>{} : std::unexpected(kept.error()));
   return kept.value_or(0) + run_actions();
 }
 
-/// Whether it is a snapshot that has to be fetched before the engine may hear of it. Of one whose batches are all here,
-/// the engine says so by itself.
+/// Intercepts a snapshot offer that must be downloaded before the engine sees it. Returns true if it consumed the
+/// message. The engine handles stale offers itself.
 bool Replicator::take_offer(consensus::Message& message) {
   auto* const request = std::get_if<consensus::InstallRequest>(&message.body);
   const consensus::Status& status = parts_.engine.status();
@@ -35,7 +35,7 @@ bool Replicator::take_offer(consensus::Message& message) {
   return true;
 }
 
-/// A snapshot is given to the engine when it is whole: then it is installed, or is of no use any more.
+/// Advances the download and passes the verified snapshot to the engine, which installs or ignores it.
 int Replicator::fetch_snapshot(const Now& now) {
   if (has_ended()) return 0;
   fetch_.drop_through(parts_.engine.status().commit_index);
@@ -54,7 +54,7 @@ int Replicator::fetch_snapshot(const Now& now) {
 
 void Replicator::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!is_working()) return;
-  // Who begins again and again, for want of space perhaps, holds nothing up.
+  // Only progress extends the hold, so a peer that keeps restarting its download cannot block pruning.
   const std::pair asked(wanted.index, wanted.offset);
   if (auto& furthest = fetched_up_to_[peer]; asked > furthest)
     furthest = asked, hold_snapshots_until_ms_ = now_ms_ + fetch_pause_ms;
@@ -67,19 +67,19 @@ void Replicator::on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece
   if (is_working()) fetch_.take_piece(piece, bytes, now_ns_);
 }
 
-/// The last thing that is done here: a start on this directory goes on from the snapshot, and nothing that has been
-/// asked for behind this matters to it.
+/// Persists the install decision and stops the replicator. The node reopens from the snapshot, so the remaining actions
+/// are dropped.
 bool Replicator::run(const InstallAction& action) {
   const auto manifest = decode_manifest(action.snapshot.manifest);
-  LOCKSTEP_ASSERT(manifest.has_value(), "a snapshot is installed that was not fetched");
-  auto decided = decide_install(parts_.disk, parts_.directory, parts_.writer.hard_state().cluster_id, manifest->chain,
+  LOCKSTEP_ASSERT(manifest.has_value(), "an installed snapshot must have a valid manifest");
+  auto decided = commit_install(parts_.disk, parts_.directory, parts_.writer.hard_state().cluster_id, manifest->chain,
                                 manifest->digest, base_of(action.snapshot.mark));
   if (!decided) {
     fail_with(decided.error());
     return false;
   }
   log(LogLevel::info, "cluster",
-      "the snapshot of batch {} takes the place of this node's journal, which ends at batch {}", manifest->index,
+      "installing the snapshot of batch {} in place of the local journal, which ends at batch {}", manifest->index,
       parts_.writer.appended_index());
   wants_reopening_.store(true, std::memory_order_release);
   parts_.leadership.stamping.store(false, std::memory_order_relaxed);

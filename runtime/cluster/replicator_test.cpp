@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a driver owes its engine, with an engine that does as the test says.
+// Tests the Replicator's side of the engine contract, using a scripted engine.
 #include "runtime/cluster/replicator.hpp"
 
 #include <doctest/doctest.h>
@@ -20,8 +20,8 @@ using namespace lockstep::consensus;
 
 namespace {
 
-/// A follower's engine that takes whatever it is sent for the log, and asks for what the test puts into `next`.
-class CredulousEngine final : public Engine {
+/// A fake engine that accepts every append and emits the actions that the test puts in `next`.
+class ScriptedEngine final : public Engine {
  public:
   Result<void> start(std::uint64_t, StoredState state, Update&) override {
     status_.last_index = state.entries.size();
@@ -73,22 +73,22 @@ class CredulousEngine final : public Engine {
   [[nodiscard]] const Membership& membership() const override { return membership_; }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return std::nullopt; }
 
-  // Nobody asks for these here.
-  Result<void> installed(std::uint64_t, Update&) override { return unasked(); }
-  Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unasked(); }
-  Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unasked(); }
+  // Unused by these tests.
+  Result<void> installed(std::uint64_t, Update&) override { return unexpected_call(); }
+  Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
+  Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
 
   Update next;
   Ticket ticket = 0;
-  std::vector<std::size_t> received;  ///< entries of each request
+  std::vector<std::size_t> received;  ///< Entry count of each request.
   std::vector<Ticket> persisted_tickets;
-  std::vector<NodeId> transfer_targets;  ///< to whom leadership was to go
+  std::vector<NodeId> transfer_targets;
   int hints = 0;
   Status status_;
   Membership membership_;
 
  private:
-  static std::unexpected<Error> unasked() { return fail(ErrorCode::unsupported, "the test does not ask for this"); }
+  static std::unexpected<Error> unexpected_call() { return fail(ErrorCode::unsupported, "unexpected engine call"); }
   Result<void> give(Update& update) {
     if (next.vote) update.vote = std::exchange(next.vote, std::nullopt);
     for (Append& append : std::exchange(next.appends, {})) update.appends.push_back(std::move(append));
@@ -97,17 +97,17 @@ class CredulousEngine final : public Engine {
   }
 };
 
-/// The batches of a leader, as it has them.
+/// A fake leader that generates batches and records received messages.
 struct Leader final : BatchSource, PeerHandler {
   Result<BatchView> batch(Index index, const Entry&) override { return batches[index - 1].view(); }
   bool on_message(PeerMessage message) override {
-    heard.push_back(std::move(message.message));
+    inbox.push_back(std::move(message.message));
     return true;
   }
   void on_checkpoint(NodeId, const Checkpoint&) override {}
   void on_removed(NodeId, Index) override {}
 
-  /// The batches from `first` on are others from now on.
+  /// Truncates the log at `first`. Batches generated afterwards have different contents.
   void rewind_to(Index first) {
     const JournalPosition end = first == 1 ? JournalPosition{} : position_after(batches[first - 2].header);
     batches.resize(first - 1);
@@ -123,10 +123,10 @@ struct Leader final : BatchSource, PeerHandler {
 
   BatchMaker maker{1};
   std::deque<OwnedBatch> batches;
-  std::deque<Message> heard;
+  std::deque<Message> inbox;
 };
 
-/// A replicator, node 1, and its leader, node 2, which is the test.
+/// Node 1 runs the replicator. The test acts as its leader, node 2.
 struct Fixture {
   explicit Fixture(RecoveryState found = RecoveryState::normal, bool is_voter = false) : fabric(clock, 1) {
     auto recovered = recover(disk, {.directory = "data", .cluster = true, .seed = 1});
@@ -175,19 +175,19 @@ struct Fixture {
     options.draw_nonce = [](std::span<std::uint8_t> into) { std::ranges::fill(into, std::uint8_t{4}); };
     return std::make_unique<PeerMesh>(fabric.plug_in(self, address_of(self).at.text()), std::move(options));
   }
-  void turn() {
+  void poll_once() {
     const Now now{.real_ns = clock.real_ns(), .steady_ns = clock.steady_ns()};
     replicator->do_work(now);
     for (PeerMesh* const other : {leader_mesh.get(), third_mesh.get()})
       if (other != nullptr) other->poll(now, leader), other->flush();
     clock.advance(100'000);
   }
-  void iterations(int count) {
-    for (int i = 0; i < count; ++i) turn();
+  void poll_times(int count) {
+    for (int i = 0; i < count; ++i) poll_once();
   }
   template <class Condition>
   bool wait(Condition holds) {
-    for (int left = 3000; left > 0; --left, turn())
+    for (int left = 3000; left > 0; --left, poll_once())
       if (holds()) return true;
     return false;
   }
@@ -201,42 +201,42 @@ struct Fixture {
   std::unique_ptr<JournalWriter> writer;
   BatchPool pool{{.slabs = 4, .max_batch_bytes = 4096, .executors = 1}};
   Sequencer sequencer{pool, {}, {}};
-  CredulousEngine engine;
+  ScriptedEngine engine;
   Leadership leadership;
   SnapshotControl snapshots;
   MembershipChanger changer{1};
   std::unique_ptr<PeerMesh> mesh;
   std::unique_ptr<PeerMesh> leader_mesh;
-  std::unique_ptr<PeerMesh> third_mesh;  ///< of node 3, where there is one
+  std::unique_ptr<PeerMesh> third_mesh;  ///< Optional node 3.
   Leader leader;
   std::unique_ptr<Replicator> replicator;
 };
 
 }  // namespace
 
-TEST_CASE("nothing is said before the vote that came before it is durable") {
+TEST_CASE("a message is not sent until the preceding vote is durable") {
   Fixture fixture;
   fixture.disk.complete_only(0);
   fixture.engine.next.vote = HardVote{5, 2};
   fixture.engine.next.messages.push_back({2, VoteReply{5, true, false}});
   fixture.engine.status_.deadline_ms = 0;
-  fixture.iterations(200);
-  CHECK(fixture.leader.heard.empty());
+  fixture.poll_times(200);
+  CHECK(fixture.leader.inbox.empty());
   fixture.disk.complete_only(UINT64_MAX);
-  REQUIRE(fixture.wait([&] { return !fixture.leader.heard.empty(); }));
-  const auto stored = look_at_hard_state(fixture.disk, "data");
+  REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
+  const auto stored = load_hard_state(fixture.disk, "data");
   REQUIRE(stored);
   CHECK(stored->term == 5);
   CHECK(stored->voted_for == 3);
 }
 
-TEST_CASE("votes and answers do not wait for a barrier that has no slab") {
+TEST_CASE("votes and replies overtake a barrier that is waiting for a slab") {
   Fixture fixture;
   fixture.send(0, 4, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
   const auto give = [&] {
     fixture.engine.status_.deadline_ms = 0;
-    fixture.iterations(100);
+    fixture.poll_times(100);
   };
   fixture.engine.next.appends.push_back({99, 5, {barrier_entry(2)}});
   give();
@@ -244,12 +244,12 @@ TEST_CASE("votes and answers do not wait for a barrier that has no slab") {
   fixture.engine.next.messages.push_back({2, AppendReply{3, 5, 4}});
   give();
   CHECK(fixture.pool.sealed() == 4);
-  REQUIRE(fixture.leader.heard.size() == 1);
-  CHECK(look_at_hard_state(fixture.disk, "data")->term == 3);
-  CHECK(std::get<AppendReply>(fixture.leader.heard.front().body).rejected_index == 5);
+  REQUIRE(fixture.leader.inbox.size() == 1);
+  CHECK(load_hard_state(fixture.disk, "data")->term == 3);
+  CHECK(std::get<AppendReply>(fixture.leader.inbox.front().body).rejected_index == 5);
 }
 
-TEST_CASE("a batch's block states what is committed by the message that brought it") {
+TEST_CASE("a journal block records the commit index of the request that carried its batch") {
   Fixture fixture;
   fixture.send(0, 1, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
@@ -263,26 +263,26 @@ TEST_CASE("a batch's block states what is committed by the message that brought 
   CHECK(reader->commit_index() == 1);
 }
 
-TEST_CASE("what a damaged end forbids is over for the next start too when the leader has made it good") {
+TEST_CASE("leaving the recovering state is persisted") {
   for (const RecoveryState found : {RecoveryState::recovering, RecoveryState::repairing}) {
     Fixture fixture(found);
-    const auto stored = [&] { return look_at_hard_state(fixture.disk, "data")->recovery_state; };
-    fixture.iterations(200);
+    const auto stored = [&] { return load_hard_state(fixture.disk, "data")->recovery_state; };
+    fixture.poll_times(200);
     CHECK(stored() == found);
     fixture.engine.status_.recovering = false;
     CHECK(fixture.wait([&] { return stored() == RecoveryState::normal; }));
-    CHECK(look_at_hard_state(fixture.disk, "data")->recovery_target_index == 0);
+    CHECK(load_hard_state(fixture.disk, "data")->recovery_target_index == 0);
   }
 }
 
-TEST_CASE("what a follower is sent is reported when it is durable, and committed when the engine says so") {
+TEST_CASE("a follower reports appends when durable and commits independently of its disk") {
   Fixture fixture;
   fixture.disk.complete_only(0);
   fixture.send(0, 2, 1);
-  fixture.iterations(100);
+  fixture.poll_times(100);
   CHECK(fixture.engine.persisted_tickets.empty());
   CHECK(fixture.pool.sealed() == 2);
-  CHECK(fixture.pool.committed().read() == 1);  // a majority's disks have it, if not this one
+  CHECK(fixture.pool.committed().read() == 1);  // Committed by a quorum before the local write.
   fixture.disk.complete_only(UINT64_MAX);
   REQUIRE(fixture.wait([&] { return !fixture.engine.persisted_tickets.empty(); }));
   CHECK(fixture.engine.persisted_tickets == std::vector<Ticket>{1});
@@ -290,20 +290,20 @@ TEST_CASE("what a follower is sent is reported when it is durable, and committed
   CHECK(std::ranges::equal(fixture.pool.view(2).payload, fixture.leader.batches[1].view().payload));
 }
 
-TEST_CASE("batches that are to be taken back are not executed, though the engine calls their places committed") {
+TEST_CASE("batches awaiting truncation are not executed even if their indexes are committed") {
   Fixture fixture;
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
   fixture.disk.complete_only(0);
-  fixture.send(2, 3, 2);  // on its way to the disk when the next leader's comes
+  fixture.send(2, 3, 2);  // Still being written when the new leader's request arrives.
   REQUIRE(fixture.wait([&] { return fixture.pool.sealed() == 3; }));
   fixture.leader.rewind_to(3);
   fixture.send(2, 4, 4, 2);
-  fixture.iterations(200);
+  fixture.poll_times(200);
   CHECK(fixture.engine.status_.commit_index == 4);
   CHECK(fixture.pool.committed().read() == 2);
   CHECK(fixture.pool.written().read() == 2);
-  // One completion a turn: slabs are written again meanwhile, and none is given away before its batch is durable.
+  // Complete one write per iteration, and check that no slab is released before its batch is durable.
   bool kept = true;
   REQUIRE(fixture.wait([&] {
     fixture.disk.complete_only(1);
@@ -326,7 +326,7 @@ TEST_CASE("batches that are to be taken back are not executed, though the engine
   CHECK(reader->term() == 2);
 }
 
-TEST_CASE("a peer is sent a batch whose slab was given to one that has been taken back since") {
+TEST_CASE("a batch can be sent after a truncated batch has reused its slab") {
   Fixture fixture;
   const auto is_durable = [&](Index last) {
     return fixture.wait([&] { return !fixture.writer->truncating() && fixture.writer->durable_index() == last; });
@@ -334,7 +334,7 @@ TEST_CASE("a peer is sent a batch whose slab was given to one that has been take
   fixture.send(0, 3, 3);
   REQUIRE(is_durable(3));
   fixture.pool.executed(0).publish(3);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   fixture.send(3, 7, 3);
   REQUIRE(is_durable(7));
   fixture.leader.rewind_to(5);
@@ -342,13 +342,13 @@ TEST_CASE("a peer is sent a batch whose slab was given to one that has been take
   REQUIRE(is_durable(5));
   fixture.engine.next.messages.push_back({2, fixture.leader.request(2, 3, 3, 1)});
   fixture.send(5, 5, 3, 2);
-  REQUIRE(fixture.wait([&] { return !fixture.leader.heard.empty(); }));
-  const auto* const sent = std::get_if<AppendRequest>(&fixture.leader.heard.front().body);
+  REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
+  const auto* const sent = std::get_if<AppendRequest>(&fixture.leader.inbox.front().body);
   REQUIRE(sent != nullptr);
   CHECK(sent->entries == fixture.leader.request(2, 3, 3, 1).entries);
 }
 
-TEST_CASE("a request is cut to what there are slabs for, and a heartbeat always gets through") {
+TEST_CASE("an append request is shortened to the free slabs but still acts as a heartbeat") {
   Fixture fixture;
   fixture.send(0, 6, 0);
   REQUIRE(fixture.wait([&] { return !fixture.engine.received.empty(); }));
@@ -359,28 +359,28 @@ TEST_CASE("a request is cut to what there are slabs for, and a heartbeat always 
   CHECK(fixture.pool.committed().read() == 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
   fixture.pool.executed(0).publish(2);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   fixture.send(4, 6, 2);
   REQUIRE(fixture.wait([&] { return fixture.engine.received.size() == 3; }));
   CHECK(fixture.engine.received.back() == 2);
 }
 
-TEST_CASE("all are told of a commit, though one of them was told by itself") {
+TEST_CASE("a heartbeat to one peer does not suppress the commit broadcast") {
   Fixture fixture;
   fixture.send(0, 1, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
   fixture.engine.status_.role = Role::leader;
   fixture.engine.status_.commit_index = 1;
-  fixture.turn();
+  fixture.poll_once();
   REQUIRE(fixture.pool.committed().read() == 1);
   CHECK(fixture.engine.hints == 0);
   fixture.engine.next.messages.push_back({2, AppendRequest{1, 1, 1, 1, {}}});
   fixture.engine.status_.deadline_ms = 0;
-  fixture.turn();
+  fixture.poll_once();
   CHECK(fixture.engine.hints == 1);
 }
 
-TEST_CASE("a batch that does not follow this node's history ends the node") {
+TEST_CASE("a batch that breaks the hash chain stops the node") {
   Fixture fixture;
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
@@ -392,17 +392,17 @@ TEST_CASE("a batch that does not follow this node's history ends the node") {
   CHECK(fixture.replicator->failure().message.find("does not follow") != std::string::npos);
 }
 
-TEST_CASE("who is to let another lead asks one after the other, and nobody whose state is known to differ") {
+TEST_CASE("leadership transfer rotates through connected voters and skips diverged ones") {
   Fixture fixture;
   fixture.engine.status_.role = Role::leader;
   for (NodeId id = 1; id <= 3; ++id) fixture.engine.membership_.push_back({id, "n", MemberRole::voter});
   fixture.mesh->set_peers({Fixture::address_of(2), Fixture::address_of(3)}, {});
   const auto asked = [&](int times) {
     fixture.engine.transfer_targets.clear();
-    for (int i = 0; i < times; ++i) fixture.replicator->transfer_leadership(), fixture.turn();
+    for (int i = 0; i < times; ++i) fixture.replicator->transfer_leadership(), fixture.poll_once();
     return fixture.engine.transfer_targets;
   };
-  CHECK(asked(2) == std::vector<NodeId>{2, 2});  // node 3 cannot be asked
+  CHECK(asked(2) == std::vector<NodeId>{2, 2});  // Node 3 is not connected.
   fixture.third_mesh = fixture.make_mesh(3, 1);
   REQUIRE(fixture.wait([&] { return fixture.mesh->is_connected(3); }));
   CHECK(asked(4) == std::vector<NodeId>{3, 2, 3, 2});
@@ -413,19 +413,19 @@ TEST_CASE("who is to let another lead asks one after the other, and nobody whose
   fixture.leader_mesh->broadcast(checkpoint);
   checkpoint.root = {1, 1};
   fixture.third_mesh->broadcast(checkpoint);
-  fixture.iterations(200);
+  fixture.poll_times(200);
   CHECK(asked(2) == std::vector<NodeId>{2, 2});
 }
 
-TEST_CASE("a voter that has nothing of the log says so in its first greeting, and is no peer") {
+TEST_CASE("a voter with an empty log is rejected in its first handshake") {
   Fixture fixture(RecoveryState::normal, true);
-  fixture.iterations(1000);
+  fixture.poll_times(1000);
   CHECK_FALSE(fixture.mesh->is_connected(2));
   CHECK_FALSE(fixture.leader_mesh->is_connected(1));
 }
 
 TEST_CASE(
-    "who mends its journal is offered no snapshot but one that a majority has agreed on, and none by who stores") {
+    "only an agreed snapshot is offered for repair, and never by a log-only member") {
   for (const bool is_log_only : {false, true}) {
     CAPTURE(is_log_only);
     Fixture fixture;
@@ -436,23 +436,23 @@ TEST_CASE(
     fixture.send(0, 2, 2);
     REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
     const auto offers = [&] {
-      fixture.leader.heard.clear();
+      fixture.leader.inbox.clear();
       const BatchFetch wanted{.first = 1, .last = 0, .flags = batch_fetch_snapshot};
       fixture.leader_mesh->send(1, PeerFrameKind::batch_fetch, object_bytes(wanted));
-      fixture.iterations(200);
-      return std::ranges::count_if(fixture.leader.heard, [](const Message& message) {
+      fixture.poll_times(200);
+      return std::ranges::count_if(fixture.leader.inbox, [](const Message& message) {
         return std::holds_alternative<InstallRequest>(message.body);
       });
     };
     CHECK(offers() == 0);
-    CHECK(fixture.snapshots.needed.load() != is_log_only);  // so there will be one
+    CHECK(fixture.snapshots.needed.load() != is_log_only);  // An executing member schedules a snapshot.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));
   }
 }
 
-TEST_CASE("a snapshot waits while another member gets on with one of this node's, and not for one that begins anew") {
+TEST_CASE("a new snapshot is deferred only while a peer's download makes progress") {
   Fixture fixture;
   fixture.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
   fixture.send(0, 2, 2);
@@ -460,14 +460,14 @@ TEST_CASE("a snapshot waits while another member gets on with one of this node's
   const auto ask = [&](std::uint64_t offset) {
     const SnapshotPiece piece{.digest = {}, .index = 1, .offset = offset, .length = 4096};
     fixture.leader_mesh->send(1, PeerFrameKind::snapshot_fetch, object_bytes(piece));
-    fixture.iterations(1000);
+    fixture.poll_times(1000);
   };
   const auto is_stored = [&] { return fixture.snapshots.stored.read() == 2; };
   ask(0);
-  Checkpoint come_to;
-  come_to.batch = 2;
-  fixture.replicator->take_checkpoint(come_to);
-  fixture.leader_mesh->broadcast(come_to);
+  Checkpoint agreed_checkpoint;
+  agreed_checkpoint.batch = 2;
+  fixture.replicator->take_checkpoint(agreed_checkpoint);
+  fixture.leader_mesh->broadcast(agreed_checkpoint);
   fixture.snapshots.mark.index = 2;
   fixture.snapshots.published.publish(2);
   for (std::uint64_t piece = 1; piece <= 20; ++piece) {

@@ -17,7 +17,7 @@ namespace {
 using consensus::EntryKind;
 using consensus::SnapshotMark;
 
-/// Behind which batch the log begins, with what is known of it; index 0: with the first one.
+/// Returns the mark of the batch just before the log's first entry. Index 0 means that the log starts at batch 1.
 Result<SnapshotMark> find_base(const std::string& directory, const HardState& hard_state,
                                const SnapshotReader* snapshot) {
   if (snapshot == nullptr) return SnapshotMark{};
@@ -26,15 +26,14 @@ Result<SnapshotMark> find_base(const std::string& directory, const HardState& ha
   if (!*base) return SnapshotMark{};
   if ((*base)->index > snapshot->header().index)
     return fail(ErrorCode::corrupt,
-                fmt::format("{}: the log begins behind batch {}, and its newest sound snapshot is of batch {}; copy a "
-                            "newer one (snap-*.snp) from another member into it",
+                fmt::format("{}: the log starts after batch {}, but the newest valid snapshot is of batch {}; copy a newer snap-*.snp from another member into this directory",
                             directory, (*base)->index, snapshot->header().index));
   auto mark = mark_of(**base);
   if (!mark) return fail(mark.error().code, fmt::format("{}: {}", directory, mark.error().message));
   return mark;
 }
 
-/// What stands at the snapshot: in the entries behind the base up to there, or in the base itself.
+/// Computes the term and membership at `index` from `base` and the entries after it.
 SnapshotMark mark_at(consensus::Index index, const SnapshotMark& base, const consensus::StoredState& log) {
   SnapshotMark mark = base;
   for (consensus::Index at = log.first_index; at <= index; ++at) {
@@ -71,7 +70,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
     auto entry = LOCKSTEP_TRY(entry_of(reader.term(), *batch));
     log.state.entries.push_back(std::move(entry));
   }
-  // The first members begin in term 1 without a vote, which nothing stores.
+  // The initial members start in term 1, which is not written to the hard state.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
   const consensus::Index last = base.index + log.state.entries.size();
   log.commit_index = std::min<std::uint64_t>(reader.commit_index(), last);

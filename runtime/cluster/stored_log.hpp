@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StoredLog: what a member finds of the cluster's log in its own journal at a start: the snapshot it goes on from and
-/// the entries, from which the engine starts, and how far they are known to be committed. What is behind that may still
-/// lose an election, and must not be executed yet. Reads the journal once, from where the hard state says that the log
-/// begins (journal/format/log_base.hpp). Blocking; one thread.
+/// StoredLog is the Raft state read from the journal at startup: snapshot, entries and commit index. Entries after the
+/// commit index may still be truncated and must not be executed yet. The journal is read once, from the log base
+/// (journal/format/log_base.hpp). Blocking. Single-threaded.
 
 #include <string>
 
@@ -18,24 +17,24 @@ namespace lockstep::cluster {
 
 struct StoredLog {
   consensus::StoredState state;
-  std::uint64_t commit_index = 0;  ///< of what is there; never more than was committed
+  std::uint64_t commit_index = 0;  ///< A lower bound, never past the last entry.
 };
 
-/// `hard_state` is what recovery left, `snapshot` what the state is made from; null: it is executed from the first
-/// batch. Refuses a journal that does not reach back to that.
+/// Reads the log after recovery. `snapshot` is the starting state, or null to replay from the first batch. Fails if the
+/// journal does not cover that starting point.
 [[nodiscard]] Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, const HardState& hard_state,
                                                 const SnapshotReader* snapshot);
 
-/// What can be read of a log in whose journal batches are missing.
+/// The Raft state that can still be read from a journal with gaps.
 struct CorruptLog {
-  consensus::Membership members;       ///< the newest that are left; empty: none
-  consensus::Index members_index = 0;  ///< of the batch that made them
-  std::uint64_t commit_index = 0;      ///< as far as some block knows
+  consensus::Membership members;       ///< The newest readable membership; may be empty.
+  consensus::Index members_index = 0;  ///< Index of that membership entry.
+  std::uint64_t commit_index = 0;      ///< Highest commit index in any readable block.
 };
 [[nodiscard]] Result<CorruptLog> read_corrupt_log(Disk& disk, const std::string& directory,
                                                   const HardState& hard_state);
 
-/// How the hard state keeps a vote.
+/// Convert a vote from and to its hard state encoding: node ID + 1, or 0 for no vote.
 [[nodiscard]] consensus::HardVote vote_of(const HardState& state);
 [[nodiscard]] constexpr std::uint64_t stored_vote(consensus::NodeId voted_for) {
   return voted_for == 0 ? 0 : voted_for + 1;

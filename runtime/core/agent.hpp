@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Agent: a role of the node (perimeter, sequencer, journal, executor) as a thing that is polled. It never blocks,
-/// never reads a clock and never learns which thread runs it; so agents can share one thread, have one each, or run
-/// under a simulator. Source of the shape: Agrona's Agent (https://github.com/aeron-io/agrona).
+/// An agent is a polled component of a node, such as the sequencer or an executor. Agents never block, read a clock or
+/// depend on a particular thread, so they can share a thread, have one each, or run in the simulator. Modelled on
+/// Agrona's Agent (https://github.com/aeron-io/agrona).
 
 #include <cstdint>
 #include <string_view>
 
 namespace lockstep {
 
-/// The clocks as read once at the start of a loop turn.
+/// Clock readings taken at the start of a poll iteration.
 struct Now {
-  std::int64_t real_ns = 0;    ///< for stamps
-  std::int64_t steady_ns = 0;  ///< for deadlines and idle policies
+  std::int64_t real_ns = 0;    ///< For record timestamps.
+  std::int64_t steady_ns = 0;  ///< For deadlines and idle policies.
 };
 
 class Agent {
  public:
   virtual ~Agent() = default;
   [[nodiscard]] virtual std::string_view name() const = 0;
-  /// Does what can be done now; returns how many things it did, 0 when there was nothing.
+  /// Performs pending work. Returns the number of work items, or 0 if idle.
   virtual int do_work(const Now& now) = 0;
-  /// The steady time by which do_work wants to be called even if nothing arrives; INT64_MAX when there is none.
+  /// Returns the steady time by which do_work() must run even without input, or INT64_MAX.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
 };
 

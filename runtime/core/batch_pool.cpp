@@ -11,7 +11,7 @@
 namespace lockstep {
 namespace {
 
-Region take_memory(const BatchPool::Options& options) {
+Region allocate_slabs(const BatchPool::Options& options) {
   auto memory = Region::allocate(std::size_t{options.slabs} * options.max_batch_bytes, "batch pool");
   if (!memory) throw std::bad_alloc();
   return std::move(*memory);
@@ -22,7 +22,7 @@ Region take_memory(const BatchPool::Options& options) {
 BatchPool::BatchPool(const Options& options)
     : options_(options),
       mask_(options.slabs - 1),
-      memory_(take_memory(options)),
+      memory_(allocate_slabs(options)),
       headers_(options.slabs),
       flags_(options.slabs),
       read_index_(options.last_index),
@@ -30,10 +30,10 @@ BatchPool::BatchPool(const Options& options)
       written_(options.last_index),
       committed_(options.last_index),
       executed_(options.executors) {
-  LOCKSTEP_ASSERT(std::has_single_bit(options.slabs) && options.slabs >= 2, "slabs must be a power of two from 2");
+  LOCKSTEP_ASSERT(std::has_single_bit(options.slabs) && options.slabs >= 2, "slabs must be a power of two and at least 2");
   LOCKSTEP_ASSERT(options.max_batch_bytes != 0 && options.max_batch_bytes % slab_alignment == 0,
                   "max_batch_bytes must be a multiple of 4096");
-  LOCKSTEP_ASSERT(options.executors != 0, "a pool needs an executor");
+  LOCKSTEP_ASSERT(options.executors != 0, "batch pool requires at least one executor");
   for (Cursor& cursor : executed_) cursor.publish(options.last_index);
 }
 
@@ -43,16 +43,16 @@ bool BatchPool::can_open(std::uint64_t index) {
   return index - read_index_ <= options_.slabs;
 }
 
-void BatchPool::take_back(std::uint64_t index) {
+void BatchPool::truncate(std::uint64_t index) {
   LOCKSTEP_ASSERT(committed_.read() <= index && index <= sealed(),
-                  "a batch is taken back that is committed, or not there");
+                  "truncation index must be between the committed and sealed indexes");
   sealed_.publish(index);
   if (written_.read() > index) written_.publish(index);
 }
 
 BatchView BatchPool::view(std::uint64_t index) const {
   const BatchHeader& header = headers_[index & mask_];
-  LOCKSTEP_ASSERT(header.index == index, "a batch was read after its slab was given to another");
+  LOCKSTEP_ASSERT(header.index == index, "batch must not be read after its slab is reused");
   return {&header, {slab(index), header.payload_bytes}};
 }
 

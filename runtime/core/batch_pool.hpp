@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BatchPool: the fixed memory in which batches are packed, journaled and executed, without a copy in between. It is a
-/// ring of slabs, batch N in slab N mod slabs, gated by cursors as a Disruptor gates its ring
-/// (https://lmax-exchange.github.io/disruptor/disruptor.html): a slab is used again only when every reader has passed
-/// the batch in it. When none is free the sequencer cannot open a batch, and that is the node's back-pressure.
+/// Fixed memory in which batches are built, journaled and executed without copying. Batch N occupies slab N mod slabs.
+/// As in the Disruptor (https://lmax-exchange.github.io/disruptor/disruptor.html), a slab is reused only after every
+/// reader's cursor has passed it. If no slab is free, the sequencer cannot open a batch, which applies backpressure.
 ///
 ///       sequencer fills N+1    journal           executors
 ///             │                  │                 │
@@ -13,10 +12,11 @@
 ///     ──┴────────┴────────┴────────┴────────┴────────┴──
 ///             sealed = N    written = N - 2   committed = N - 3   executed[i] = N - 4
 ///
-/// Cursors only grow: written <= sealed, executed[i] <= committed <= sealed. `committed` does not gate: with
-/// durability=none it runs ahead of `written`. Only in a cluster do `sealed` and `written` go back, by take_back().
+/// Invariants: written <= sealed and executed[i] <= committed <= sealed. `committed` does not gate slab reuse; with
+/// durability=none it runs ahead of `written`. Cursors only increase, except that truncate() lowers `sealed` and
+/// `written` in a cluster.
 ///
-/// One thread (the sequencer) calls can_open, payload, header, publish_sealed and take_back; any thread reads batches
+/// Only the sequencer thread calls can_open, payload, header, publish_sealed and truncate. Any thread may read batches
 /// up to the cursor it follows.
 
 #include <cstddef>
@@ -34,13 +34,13 @@ namespace lockstep {
 class BatchPool {
  public:
   struct Options {
-    std::uint32_t slabs = 64;                    ///< a power of two, at least 2
-    std::uint32_t max_batch_bytes = 256 * 1024;  ///< payload of one batch; a multiple of 4096
+    std::uint32_t slabs = 64;                    ///< A power of two, at least 2.
+    std::uint32_t max_batch_bytes = 256 * 1024;  ///< Payload limit; a multiple of 4096.
     std::uint32_t executors = 1;
-    std::uint64_t last_index = 0;  ///< the last batch of the recovered history; every cursor starts there
+    std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
   };
 
-  /// Takes all its memory, on huge pages where the host has them; throws std::bad_alloc when there is not enough.
+  /// Allocates all memory up front, on huge pages if available. Throws std::bad_alloc on failure.
   explicit BatchPool(const Options& options);
   BatchPool(const BatchPool&) = delete;
   BatchPool& operator=(const BatchPool&) = delete;
@@ -49,46 +49,44 @@ class BatchPool {
   [[nodiscard]] std::uint32_t slabs() const { return options_.slabs; }
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
 
-  // The sequencer's side.
+  // Sequencer interface.
 
-  /// Whether every reader has passed the batch whose slab batch `index` needs.
+  /// Returns true if all readers have released the slab for batch `index`.
   [[nodiscard]] bool can_open(std::uint64_t index);
-  /// The slab of batch `index`, for writing: max_batch_bytes from a multiple of 4096.
+  /// Returns the writable slab of batch `index`: max_batch_bytes long and 4096-aligned.
   [[nodiscard]] std::byte* payload(std::uint64_t index) { return slab(index); }
   [[nodiscard]] BatchHeader& header(std::uint64_t index) { return headers_[index & mask_]; }
-  /// Whether a snapshot is to be taken at the end of batch `index`; set before it is handed over, like the batch
-  /// itself.
+  /// Returns the flag that requests a snapshot after batch `index`. Set it before publish_sealed().
   [[nodiscard]] bool& snapshot_wanted(std::uint64_t index) { return flags_[index & mask_].snapshot_wanted; }
-  /// Takes the lines that a batch of one record fills back from the cores that read them a lap ago. Once a batch, for
-  /// the one to come.
+  /// Prefetches for writing the cache lines of a one-record batch, which reader cores may still hold. Call once per
+  /// batch, with the next index.
   void prefetch(std::uint64_t index) {
     prefetch_for_write(payload(index));
     prefetch_for_write(payload(index) + 64);
     prefetch_for_write(&header(index));
     prefetch_for_write(&header(index).prev_chain);
   }
-  /// Hands batch `index` over to the readers; from here on nobody writes to it.
+  /// Publishes batch `index` to the readers. The batch is immutable afterwards.
   void publish_sealed(std::uint64_t index) { sealed_.publish(index); }
 
-  /// Of a cluster's member: the batches behind `index` lost an election. None of them is committed, and nothing reads
-  /// their slabs any more.
-  void take_back(std::uint64_t index);
+  /// Discards the batches after `index` following a leader change. They must be uncommitted and have no readers.
+  void truncate(std::uint64_t index);
 
-  // The readers' side.
+  // Reader interface.
 
-  /// A batch at or below sealed() that the caller has not released yet.
+  /// Returns a sealed batch. The caller must not have released it.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
-  /// All of the slab up to the journal's block size: the payload and its padding.
+  /// Returns the payload padded to the journal's block size.
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
-  /// Moved by the journal when it needs the slab no more.
+  /// The journal advances this cursor to release a slab.
   [[nodiscard]] Cursor& written() { return written_; }
-  /// Moved by the journal when the batch may be executed and its replies may leave.
+  /// The journal advances this cursor when a batch may be executed and its replies sent.
   [[nodiscard]] Cursor& committed() { return committed_; }
-  /// Moved by executor `i` when it needs the slab no more.
+  /// Executor `i` advances this cursor to release a slab.
   [[nodiscard]] Cursor& executed(std::uint32_t i) { return executed_[i]; }
-  /// The slowest executor.
+  /// Returns the cursor of the slowest executor.
   [[nodiscard]] std::uint64_t executed_by_all() const;
 
  private:
@@ -105,8 +103,8 @@ class BatchPool {
     bool snapshot_wanted = false;
   };
   std::vector<BatchHeader> headers_;
-  std::vector<Flags> flags_;  // what is about a batch and no part of it
-  std::uint64_t read_index_;  ///< the slowest reader as last seen; the sequencer's own
+  std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
+  std::uint64_t read_index_;  ///< Cached cursor of the slowest reader. Sequencer thread only.
   Cursor sealed_;
   Cursor written_;
   Cursor committed_;

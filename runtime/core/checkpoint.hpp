@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Checkpoints: where the state of all shards is summed up. A checkpoint is the end of the first batch whose last seq
-/// reaches the next multiple of the interval. Each executor publishes its shards' digests into the board's
-/// slot for that checkpoint when it gets there, and goes on; whoever polls the board combines a slot once the last
-/// executor has filled it. So no executor waits for another: only for the poller, when it is a whole board behind.
+/// A checkpoint is a hash of the state of all shards. It is taken after the first batch whose last sequence number
+/// reaches the next multiple of the checkpoint interval. Each executor writes its shards' digests into a
+/// CheckpointCollector slot and continues. The polling thread combines a slot once all executors have filled it. An
+/// executor waits only if all slots are full.
 ///
 ///     slot = checkpoint number mod slots:   | batch, seq, time, chain | shard 0 | shard 1 | … |   (each by its owner)
 
@@ -21,20 +21,20 @@
 
 namespace lockstep {
 
-/// What one shard comes to at the end of a batch.
+/// Digests of one shard at the end of a batch.
 struct ShardDigests {
   Digest state;
-  Digest effects;  ///< running hash over all effects of the shard, from the first batch on
+  Digest effects;  ///< Running hash of the shard's effects since the first batch.
 };
 static_assert(sizeof(ShardDigests) == 32);
 
 struct Checkpoint {
   std::uint64_t batch = 0;
-  std::uint64_t seq = 0;     ///< the last one executed
-  std::int64_t time_ns = 0;  ///< its stamp
-  Digest root;               ///< of the state
-  Digest effects;            ///< of all that was emitted up to here
-  Digest chain;              ///< of the batches
+  std::uint64_t seq = 0;     ///< Last executed sequence number.
+  std::int64_t time_ns = 0;  ///< Timestamp of the end of the batch.
+  Digest root;               ///< State root.
+  Digest effects;            ///< Hash of all effects so far.
+  Digest chain;              ///< Batch chain hash.
 
   friend bool operator==(const Checkpoint&, const Checkpoint&) = default;
 };
@@ -55,10 +55,10 @@ class CheckpointCollector {
 
   CheckpointCollector(std::uint32_t shards, std::uint32_t executors, const Digest& genesis);
 
-  // An executor's side; each calls these for every checkpoint, in order.
+  // Executor interface. Each executor calls open() and publish() for every checkpoint, in order.
 
-  /// The slot for executor `index`'s next checkpoint: it fills in its own shards and, if it is executor 0, the batch.
-  /// Nothing when the poller is a whole board behind.
+  /// Each executor fills in its own shards; executor 0 also fills in `batch`. open() returns nullopt if all slots are
+  /// full.
   struct Slot {
     BatchHeader* batch = nullptr;
     std::span<ShardDigests> shards;
@@ -66,9 +66,9 @@ class CheckpointCollector {
   [[nodiscard]] std::optional<Slot> open(std::uint32_t index);
   void publish(std::uint32_t index);
 
-  // The poller's side; one thread.
+  // Consumer interface; single-threaded.
 
-  /// The next checkpoint that all executors have reached, if there is one.
+  /// Returns the next checkpoint that all executors have reached, if any.
   [[nodiscard]] std::optional<Checkpoint> poll();
 
  private:
@@ -79,8 +79,8 @@ class CheckpointCollector {
 
   Digest genesis_;
   std::vector<Entry> slots_;
-  std::vector<Cursor> filled_;  // per executor: checkpoints published
-  Cursor taken_;                // checkpoints polled
+  std::vector<Cursor> filled_;  // Checkpoints published by each executor.
+  Cursor taken_;                // Checkpoints consumed by poll().
 };
 
 }  // namespace lockstep

@@ -5,7 +5,7 @@
 
 namespace lockstep {
 
-/// What "committed" means on one node: synced to disk, written to the kernel's device queue, or in memory.
+/// Selects when a standalone node commits a batch: after a disk sync, after the write, or while still in memory.
 enum class Durability : std::uint8_t { fsync, write, none };
 
 }  // namespace lockstep

@@ -1,56 +1,52 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Frames that perimeters and executors pass each other over ByteRings: answers one way, queries the other. A frame is
-/// its header and `length` bytes of message behind it; ring payloads start on a multiple of 16 and both headers are
-/// multiples of 16, so the message is aligned. They never leave the process: no version, no check.
+/// Frames exchanged over ByteRings: executors send ReplyFrames to perimeters, and perimeters send QueryFrames to
+/// executors. A frame is a header followed by `length` message bytes. Ring payloads and header sizes are multiples of
+/// 16, so messages are aligned. Frames never leave the process and have no version or checksum.
 ///
-///     executor ── ReplyFrame ──▶ perimeter of the route          perimeter ── QueryFrame ──▶ owner of the actor's
-///     shard
-///
-/// There are two kinds of sessions. A *durable* one is opened by a record and numbered by that record's seq; it
-/// outlives its connections and the node, and its requests run once. An *ephemeral* one has the top bit set, is its
-/// connection, and ends with it: RESP, queries, tests. The same numbers name connections: a *route* is where answers
-/// go.
+/// A *durable* session is opened by a journal record, whose sequence number becomes the session id. It survives
+/// reconnects and restarts, and its requests are deduplicated. An *ephemeral* session (RESP, queries, tests) has the
+/// top id bit set and ends with its connection. A *route* is the ephemeral id of the connection that receives a reply.
 
 #include <cstddef>
 #include <cstdint>
 
 namespace lockstep {
 
-/// How a request, a query or a session's record ended.
+/// Result of a request, query or session record.
 enum class Outcome : std::uint8_t {
-  reply = 1,     ///< a message of message_type
-  trapped = 2,   ///< the handler trapped; detail is the TrapKind
-  no_reply = 3,  ///< it ran and has nothing to say
-  rejected = 4,  ///< it did not run, or its answer was not kept; detail is the wire::WireError
-  session = 5,   ///< `request` is a session; detail is the SessionEvent
+  reply = 1,     ///< The payload is a message of message_type.
+  trapped = 2,   ///< The handler trapped; `detail` is the TrapKind.
+  no_reply = 3,  ///< The handler ran without replying.
+  rejected = 4,  ///< Not executed, or the reply was not cached; `detail` is the wire::WireError.
+  session = 5,   ///< `request` is a session id; `detail` is the SessionEvent.
 };
 
-/// What became of a session, as its connection is told.
+/// A session state change reported to the connection.
 enum class SessionEvent : std::uint8_t {
   opened = 1,
   resumed = 2,
-  unknown = 3,   ///< none to resume: it expired, or the secret is another
-  rejected = 4,  ///< too many sessions
-  closed = 5,    ///< as its client asked
-  moved = 6,     ///< it was resumed over another connection
+  unknown = 3,   ///< Resume failed: the session expired or the secret is wrong.
+  rejected = 4,  ///< Too many sessions.
+  closed = 5,    ///< Closed by the client.
+  moved = 6,     ///< Resumed on another connection.
   expired = 7,
 };
 
 struct ReplyFrame {
-  std::uint64_t route = 0;  ///< the connection it goes to; perimeter_of(route) has it
+  std::uint64_t route = 0;  ///< Destination connection, owned by perimeter_of(route).
   std::uint64_t request = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
   Outcome outcome = Outcome::reply;
   std::uint8_t zero = 0;
-  std::uint16_t replies = 1;  ///< how many frames that the connection sent are answered by this
+  std::uint16_t replies = 1;  ///< Number of client frames that this reply completes.
   std::uint32_t detail = 0;
 };
 static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, replies) == 26);
 
-/// Answered by a ReplyFrame with the same route and request.
+/// The executor responds with a ReplyFrame that has the same route and request.
 struct QueryFrame {
   std::uint64_t route = 0;
   std::uint64_t request = 0;
@@ -59,19 +55,19 @@ struct QueryFrame {
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
   std::uint32_t zero = 0;
-  std::uint64_t round = 0;  ///< that it waits for before it goes to an executor; 0: none
+  std::uint64_t round = 0;  ///< ReadIndex round that must complete before execution, or 0.
 };
 static_assert(sizeof(QueryFrame) == 48 && offsetof(QueryFrame, length) == 32 && offsetof(QueryFrame, round) == 40);
 
 inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 
-/// Whether the session's requests are remembered; 0 is the node itself.
+/// Returns true if the session's requests are deduplicated. Session 0 is the node itself.
 [[nodiscard]] constexpr bool is_durable(std::uint64_t session) {
   return session != 0 && (session & ephemeral_bit) == 0;
 }
 
-/// The number of an ephemeral session, and of a connection: below the top bit the node's incarnation, in bits 32…39 the
-/// perimeter that holds the connection, then a counter.
+/// Builds an ephemeral session id, which also identifies the connection. Bits 40-62 hold the node's incarnation, bits
+/// 32-39 the perimeter and bits 0-31 a counter.
 [[nodiscard]] constexpr std::uint64_t session_number(std::uint64_t incarnation, std::uint8_t perimeter,
                                                      std::uint32_t counter) {
   return ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter;

@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Refuses `value` outside [low, high].
+/// Fails if `value` is outside [low, high].
 template <class T>
 Result<void> in_range(const char* field, T value, T low, T high) {
   if (value >= low && value <= high) return {};

@@ -6,7 +6,7 @@
 namespace lockstep {
 namespace {
 
-TEST_CASE("a genesis reads back as it was written, and equal values give equal bytes") {
+TEST_CASE("genesis encoding round-trips and is deterministic") {
   Genesis genesis;
   genesis.application = 7;
   genesis.shards = 3;
@@ -29,7 +29,7 @@ TEST_CASE("every field is part of the digest") {
   CHECK(genesis_digest(other) != digest);
 }
 
-TEST_CASE("values out of range are refused by name") {
+TEST_CASE("validation names the out-of-range field") {
   Genesis genesis;
   genesis.shards = 0;
   REQUIRE_FALSE(validate(genesis));
@@ -40,7 +40,7 @@ TEST_CASE("values out of range are refused by name") {
   CHECK_FALSE(decode_genesis(encode(genesis)));
 }
 
-TEST_CASE("bytes that are no genesis are refused") {
+TEST_CASE("decoding rejects a truncated or empty genesis") {
   std::vector<std::byte> payload = encode(Genesis{});
   payload.resize(payload.size() / 2);
   CHECK_FALSE(decode_genesis(payload));

@@ -1,32 +1,31 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Leadership: what a cluster's replicator tells those who face clients: whether this node may stamp, and who leads if
-/// it does not; and how their queries wait until it is sure that it still leads. A node that stands alone has none.
-/// Written by one thread, read by any, but for `reads`.
+/// Leadership state that the replicator publishes to the perimeter. Standalone nodes do not use it. One thread writes
+/// and any thread may read, except for `reads`.
 
 #include <atomic>
 #include <cstdint>
 
 namespace lockstep {
 
-/// A query that has to see all that was ever answered waits for a round that begins after it came
-/// (runtime/cluster/read_index.hpp). Rounds are numbered, and go on over changes of leadership. One thread, which the
-/// member's perimeter and its replicator share.
+/// A linearizable query waits for a ReadIndex round that starts after its arrival (runtime/cluster/read_index.hpp).
+/// Round numbers keep increasing across leader changes. Accessed only on the thread shared by the perimeter and the
+/// replicator.
 struct ReadRounds {
-  std::uint64_t wanted = 0;  ///< the newest that a query waits for; the perimeter's
-  std::uint64_t begun = 0;   ///< the newest that has begun; the replicator's, as is the next
-  std::uint64_t passed = 0;  ///< who waits for one up to here may be answered
+  std::uint64_t wanted = 0;  ///< Highest round that a query waits for. Written by the perimeter.
+  std::uint64_t begun = 0;   ///< Highest round started. Written by the replicator.
+  std::uint64_t passed = 0;  ///< Highest round completed. Written by the replicator.
 
-  /// What a query that comes now waits for.
+  /// Requests and returns the round that a new query must wait for.
   [[nodiscard]] std::uint64_t join() { return wanted = begun + 1; }
 };
 
 struct Leadership {
-  /// This node leads, and knows all that was ever acknowledged. What is let in while it says so may still be refused by
-  /// the sequencer, so nothing is decided by it: hence relaxed.
+  /// True if this node is the leader and has all acknowledged batches. Relaxed ordering suffices because the flag is
+  /// only a hint: the sequencer may still reject an admitted request.
   std::atomic<bool> stamping{false};
-  std::atomic<std::uint64_t> leader{0};  ///< the node that leads, as far as this one knows; 0: none is known
+  std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
   ReadRounds reads;
 };
 

@@ -6,9 +6,9 @@
 
 namespace lockstep {
 
-/// When an executor wants time to pass: the stamped time of its earliest timer, `messages_deferred` when messages wait
-/// for the next batch, or `nothing_due`. The executor stores it (release) before it publishes its cursor; the sequencer
-/// loads it (acquire) once that cursor has reached the last sealed batch.
+/// The time at which an executor needs another batch: its earliest timer deadline, `messages_deferred` (immediately) or
+/// `nothing_due`. The executor stores it (release) before publishing its cursor. The sequencer loads it (acquire) once
+/// that cursor reaches the last sealed batch.
 struct alignas(128) NextDue {
   static constexpr std::int64_t nothing_due = INT64_MAX;
   static constexpr std::int64_t messages_deferred = INT64_MIN;

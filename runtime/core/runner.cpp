@@ -19,7 +19,7 @@ void pin_this_thread(const std::string& name, int cpu) {
   CPU_ZERO(&set);
   CPU_SET(static_cast<unsigned>(cpu), &set);
   if (const int error = pthread_setaffinity_np(pthread_self(), sizeof set, &set); error != 0)
-    log(LogLevel::warning, "runner", "{}: cannot pin to cpu {} (errno {}); it runs unpinned", name, cpu, error);
+    log(LogLevel::warning, "runner", "{}: cannot pin to cpu {} (errno {}); running unpinned", name, cpu, error);
 }
 
 }  // namespace
@@ -33,7 +33,7 @@ Runner::~Runner() {
 }
 
 void Runner::start() {
-  LOCKSTEP_ASSERT(!thread_.joinable(), "a runner is started once");
+  LOCKSTEP_ASSERT(!thread_.joinable(), "runner must be started only once");
   thread_ = std::thread([this] {
     pthread_setname_np(pthread_self(), options_.name.substr(0, 15).c_str());
     if (options_.cpu >= 0) pin_this_thread(options_.name, options_.cpu);
@@ -43,7 +43,7 @@ void Runner::start() {
 }
 
 void Runner::request_stop() {
-  stop_.store(true, std::memory_order_release);  // pairs with the acquire load in loop()
+  stop_.store(true, std::memory_order_release);  // Pairs with the acquire load in loop().
   notify();
 }
 
@@ -51,17 +51,17 @@ void Runner::join() {
   if (thread_.joinable()) thread_.join();
 }
 
-int Runner::turn() {
+int Runner::poll() {
   const Now now{clock_.real_ns(), clock_.steady_ns()};
-  int done = reactor_ != nullptr ? reactor_->turn() : 0;
+  int done = reactor_ != nullptr ? reactor_->run_once() : 0;
   for (Agent* agent : agents_) done += agent->do_work(now);
   return done;
 }
 
 void Runner::loop() {
   std::int64_t idle_since_ns = -1;
-  while (!stop_.load(std::memory_order_acquire)) {  // pairs with request_stop()
-    if (turn() > 0) {
+  while (!stop_.load(std::memory_order_acquire)) {  // Pairs with request_stop().
+    if (poll() > 0) {
       idle_since_ns = -1;
       wake_peers();
       continue;
@@ -74,8 +74,8 @@ void Runner::loop() {
     }
     sched_yield();
     asleep_.store(1, std::memory_order_relaxed);
-    std::atomic_thread_fence(std::memory_order_seq_cst);  // pairs with the fence in wake_peers() and notify()
-    if (turn() > 0) {
+    std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in notify().
+    if (poll() > 0) {
       asleep_.store(0, std::memory_order_relaxed);
       idle_since_ns = -1;
       wake_peers();
@@ -98,16 +98,16 @@ void Runner::sleep(std::int64_t timeout_ns) {
 }
 
 void Runner::notify() {
-  std::atomic_thread_fence(std::memory_order_seq_cst);  // pairs with the fence in loop()
+  std::atomic_thread_fence(std::memory_order_seq_cst);  // Pairs with the fence in loop().
   if (asleep_.load(std::memory_order_relaxed) == 0) return;
-  if (asleep_.exchange(0, std::memory_order_relaxed) == 0) return;  // somebody else is waking it
+  if (asleep_.exchange(0, std::memory_order_relaxed) == 0) return;  // Another thread is waking the runner.
   if (reactor_ != nullptr)
     reactor_->wake();
   else
     futex_wake(asleep_);
 }
 
-void Runner::introduce(std::span<const std::unique_ptr<Runner>> runners) {
+void Runner::connect_peers(std::span<const std::unique_ptr<Runner>> runners) {
   for (const auto& runner : runners) {
     runner->peers_.clear();
     for (const auto& peer : runners)

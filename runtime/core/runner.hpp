@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runner: a thread that polls its agents in order and knows how to sleep. Agents never learn about threads: after a
-/// turn that did something, the runner wakes those of its peers that sleep, whatever it was that they wait for.
+/// A thread that polls its agents in order. After any iteration that did work, the runner wakes its sleeping peers.
 ///
-/// Idle policy: spin for `spin_ns`, yield once (the disk's completions run on the CPU that took its interrupt, and a
-/// thread that never yields there delays them to the next tick), then sleep: in the reactor where the runner has one,
-/// else on a futex. A sleeper raises its flag, looks at its agents once more, and only then sleeps; a peer that worked
-/// raises a fence and looks at the flag; so no wake is lost and no system call is made while all are awake.
+/// An idle runner spins for `spin_ns`, yields once, then sleeps in its reactor or, without one, on a futex. The yield
+/// lets disk completions run on this CPU before the next scheduler tick. To avoid lost wakeups, the runner sets
+/// `asleep_` and polls once more before sleeping, and peers issue a fence before reading the flag. Notifying a runner
+/// that is awake needs no system call.
 ///
-/// start(), request_stop(), join() belong to the thread that made the runner; notify() to any thread; turn()
-/// to one thread when it is not start()ed: the simulator, or a node that runs all of itself in its caller.
+/// The creating thread calls start(), request_stop() and join(). notify() is thread-safe. Instead of calling start(),
+/// one thread (such as the simulator) may poll the runner directly.
 
 #include <atomic>
 #include <cstdint>
@@ -28,9 +27,9 @@
 namespace lockstep {
 
 struct RunnerOptions {
-  std::string name;          ///< thread name, at most 15 bytes are shown by the kernel
-  int cpu = -1;              ///< CPU to pin to; -1 leaves it to the scheduler
-  std::int64_t spin_ns = 0;  ///< how long to poll without work before sleeping
+  std::string name;          ///< Thread name; truncated to 15 bytes.
+  int cpu = -1;              ///< CPU to pin to, or -1 for no pinning.
+  std::int64_t spin_ns = 0;  ///< Idle polling time before sleeping.
 };
 
 class Runner {
@@ -40,26 +39,26 @@ class Runner {
   Runner(const Runner&) = delete;
   Runner& operator=(const Runner&) = delete;
 
-  /// Runners to wake when this one has done something. Before start().
+  /// Sets the runners to wake after doing work. Call before start().
   void set_peers(std::vector<Runner*> peers) { peers_ = std::move(peers); }
-  /// Makes each of `runners` a peer of all the others. Before their start().
-  static void introduce(std::span<const std::unique_ptr<Runner>> runners);
+  /// Makes all `runners` peers of each other. Call before start().
+  static void connect_peers(std::span<const std::unique_ptr<Runner>> runners);
 
-  /// Work for the thread to do when it leaves its loop, on things that belong to it. Before start().
+  /// Sets a callback that runs on the runner's thread when the loop exits. Call before start().
   void set_on_stop(std::function<void()> on_stop) { on_stop_ = std::move(on_stop); }
 
   void start();
-  /// Asks the thread to leave its loop after the turn it is in.
+  /// Stops the thread after the current poll iteration.
   void request_stop();
   void join();
 
-  /// One turn without sleeping; returns how much was done.
-  int turn();
+  /// Runs one poll iteration without sleeping. Returns the number of work items.
+  int poll();
 
   /// Wakes the runner if it sleeps.
   void notify();
 
-  /// How often it went to sleep; for metrics and tests.
+  /// Returns the number of times the runner has slept.
   [[nodiscard]] std::uint64_t sleeps() const { return sleeps_.load(std::memory_order_relaxed); }
   [[nodiscard]] const std::string& name() const { return options_.name; }
 
@@ -78,8 +77,8 @@ class Runner {
   std::thread thread_;
   std::atomic<bool> stop_{false};
   std::atomic<std::uint64_t> sleeps_{0};
-  // 1 while asleep or about to be. Set by the owner before its last look at the agents, cleared by whoever wakes it;
-  // both sides put a sequentially consistent fence between their store and their load (Dekker).
+  // 1 while sleeping or about to sleep. The runner sets it before its final poll; the waking thread clears it. Both put
+  // a seq_cst fence between their store and their load (Dekker).
   alignas(64) std::atomic<std::uint32_t> asleep_{0};
 };
 

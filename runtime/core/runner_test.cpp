@@ -10,17 +10,17 @@ using namespace lockstep;
 
 namespace {
 
-/// Passes a token back and forth through two cells, so that each runner sleeps and is woken over and over.
+/// Passes a counter back and forth, so that both runners repeatedly sleep and wake.
 class Paddle final : public Agent {
  public:
   Paddle(std::atomic<std::uint64_t>& in, std::atomic<std::uint64_t>& out, std::uint64_t last)
       : in_(in), out_(out), last_(last) {}
   [[nodiscard]] std::string_view name() const override { return "paddle"; }
   int do_work(const Now&) override {
-    const std::uint64_t value = in_.load(std::memory_order_acquire);  // pairs with the other paddle's store
+    const std::uint64_t value = in_.load(std::memory_order_acquire);  // Pairs with the other agent's store.
     if (value == seen_ || value > last_) return 0;
     seen_ = value;
-    out_.store(value + 1, std::memory_order_release);  // pairs with the other paddle's load
+    out_.store(value + 1, std::memory_order_release);  // Pairs with the other agent's load.
     return 1;
   }
 
@@ -49,7 +49,7 @@ class Alarm final : public Agent {
 
 }  // namespace
 
-TEST_CASE("runners that only sleep and wake each other lose no wake") {
+TEST_CASE("no wakeup is lost between two runners") {
   constexpr std::uint64_t passes = 20'000;
   SystemClock clock;
   std::atomic<std::uint64_t> ping{0};
@@ -73,7 +73,7 @@ TEST_CASE("runners that only sleep and wake each other lose no wake") {
   CHECK(std::max(ping.load(), pong.load()) >= passes);
 }
 
-TEST_CASE("a runner without work sleeps, and wakes for its agents' deadline") {
+TEST_CASE("an idle runner sleeps until an agent's deadline") {
   SystemClock clock;
   Alarm alarm(clock.steady_ns() + 20'000'000);
   Runner runner({.name = "alarm"}, clock, nullptr, {&alarm});

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotControl: what the SnapshotAgent, the sequencer, the executors and the journal tell each other about
-/// snapshots; a few words in memory. At most one snapshot is under way.
+/// Shared state that coordinates a snapshot between the SnapshotAgent, sequencer, executors and journal. At most one
+/// snapshot is in progress.
 ///
-///     agent ──wanted──▶ sequencer ──flag of a batch──▶ executors ══swept pages══▶ agent ──published──▶ journal
+///     agent ──wanted──▶ sequencer ──flag of a batch──▶ executors ══state pages══▶ agent ──published──▶ journal
 ///       ◀─────────────────────────── abandoned ───────────▶                          ◀────stored─────────
-///
-/// Each member names who writes it; the others read.
 
 #include <atomic>
 #include <cstdint>
@@ -18,26 +16,26 @@
 namespace lockstep {
 
 struct SnapshotControl {
-  /// Set by the agent; cleared by the sequencer as it flags a batch. Release and acquire: who sees it set sees
-  /// `abandoned` cleared.
+  /// Set by the agent and cleared by the sequencer when it flags a batch. Release/acquire ordering ensures that a
+  /// reader of `true` also sees `abandoned` cleared.
   alignas(128) std::atomic<bool> wanted{false};
-  /// Set by an executor out of quota or by the agent: everybody lets go of the snapshot under way. Cleared by the agent
-  /// when all have. Nothing is read by it, so it is relaxed.
+  /// Aborts the current snapshot. Set by the agent or by an executor that exceeds its quota. The agent clears it once
+  /// all executors have stopped. Relaxed: it guards no data.
   std::atomic<bool> abandoned{false};
-  /// Set by who found that another member needs a snapshot and that there is none: the agent then takes this node's
-  /// first one unasked. Never cleared; nothing is read by it, so it is relaxed.
+  /// Set when a peer needs a snapshot and none exists, so that the agent takes the first one. Never cleared. Relaxed:
+  /// it guards no data.
   std::atomic<bool> needed{false};
-  /// Bytes that sealed batches take in the journal, since the node started. The sequencer's.
+  /// Journal bytes sealed since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};
 
-  /// The agent's: `published` moves to a snapshot's index once its file is durable and `mark` and `keep_from_index`
-  /// (the first batch the journal has to keep) and the rest are of it. The journal's: `stored` follows once the hard
-  /// state names the snapshot; until then none of them changes.
+  /// The agent advances `published` once the snapshot file is durable and the fields below describe it. The journal
+  /// advances `stored` once the hard state references the snapshot; the fields must not change until then.
+  /// `keep_from_index` is the first batch that the journal must retain.
   Cursor published;
   Cursor stored;
   SnapshotMark mark;
-  Digest root;                   ///< of the same snapshot
-  std::uint64_t file_bytes = 0;  ///< likewise
+  Digest root;                   ///< State root of the snapshot.
+  std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;
 };
 

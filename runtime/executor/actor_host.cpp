@@ -72,7 +72,7 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   return TrapKind::none;
 }
 
-/// The handler's own lines stand before this one.
+/// Logs the rollback after any lines that the handler logged.
 void ActorHost::log_undone(const Delivery& delivery, TrapKind trap) {
   LogLine line(delivery.cause_seq, application_.actor(delivery.target.type)->name, delivery.target.key);
   line.add("-- undone: {}", trap_text(trap));
@@ -108,11 +108,11 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
   } catch (const TrapError& error) {
     trap = error.kind;
   } catch (const std::bad_alloc&) {
-    LOCKSTEP_ASSERT(false, "the host has no memory left for a handler; that is never a trap");
+    LOCKSTEP_ASSERT(false, "host ran out of memory in a handler");
   } catch (...) {
     trap = TrapKind::exception;
   }
-  // What was raised and swallowed counts all the same.
+  // A trap applies even if the handler caught the exception.
   if (stage_.raised() != TrapKind::none) trap = stage_.raised();
   if (barrier_.raised() != TrapKind::none) trap = barrier_.raised();
   return trap;
@@ -139,7 +139,7 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     }
     if (stage_.raised() != TrapKind::none) trap = stage_.raised();
   }
-  LOCKSTEP_ASSERT(barrier_.used_bytes() == 0, "a query wrote to state: it cast const away");
+  LOCKSTEP_ASSERT(barrier_.used_bytes() == 0, "a query handler must not modify state");
   if (trap != TrapKind::none) stage_.replace_by_trap(header_of(query), trap);
   return stage_.staged();
 }
@@ -152,9 +152,9 @@ std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Hom
   return stage_.staged();
 }
 
-std::span<const std::byte> ActorHost::drop(const EffectHeader& mail, std::uint32_t shard, TrapKind kind) {
+std::span<const std::byte> ActorHost::drop(const EffectHeader& dropped, std::uint32_t shard, TrapKind kind) {
   ++traps_;
-  EffectHeader header = mail;
+  EffectHeader header = dropped;
   header.length = 0;
   stage_.begin({1, effect_bytes(0)});
   stage_.replace_by_trap(header, kind);
@@ -179,7 +179,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry) {
   ActorTimers timers(*actor->arena, *actor->header);
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
-  // A step of its own, so that a timer whose handler traps is gone all the same and not due for ever.
+  // Commit the removal separately. Otherwise a trapping handler would restore the timer and fire it forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
   timers.cancel(entry.id);
@@ -198,14 +198,14 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
   Shard& shard = *shards_[number];
   const std::uint32_t index = shard.memory().arena_count();
   if (actor_type == 0) {
-    if (key >= Shard::own_arenas) return fail(ErrorCode::corrupt, "a snapshot has a shard's arena that there is not");
+    if (key >= Shard::own_arenas) return fail(ErrorCode::corrupt, "snapshot contains an unknown internal shard arena");
     return shard.restore_own(static_cast<std::uint32_t>(key), image_bytes, fill);
   }
   const ActorType* const type = application_.actor(actor_type);
   const Address address{actor_type, 0, key};
   if (type == nullptr || home_of(address, genesis_.shards).shard != number)
     return fail(ErrorCode::incompatible,
-                fmt::format("arena {} of shard {} of a snapshot is of an actor that this program does not have there",
+                fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             index, number));
   const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, fill));
   ActorTimers(*actor->arena, *actor->header).for_each([&](std::int64_t deadline_ns, TimerId id) {
@@ -227,7 +227,7 @@ EffectHeader ActorHost::header_of(const Delivery& delivery) const {
 
 void ActorHost::index_timers(const Actor& actor) {
   for (const StagedTimer& timer : stage_.timers()) {
-    timers_.sweep([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
+    timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
     timers_.add({timer.deadline_ns, actor.address, TimerId{timer.id}});
   }
 }

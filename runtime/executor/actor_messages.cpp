@@ -13,9 +13,9 @@ namespace {
 
 constexpr std::size_t first_entries = 4096;
 
-/// No round has more mail than all shards may emit in a batch, and a trap, which is no longer, for each message of the
-/// round before.
-std::size_t most_bytes(const Genesis& genesis) {
+/// Returns an upper bound on one round's messages: the effect budget of all shards, plus one trap per message of the
+/// previous round. A trap is never larger than its message.
+std::size_t max_round_bytes(const Genesis& genesis) {
   return std::size_t{2} * genesis.shards * genesis.shard_effect_bytes;
 }
 
@@ -31,17 +31,17 @@ MessageRings::MessageRings(std::uint32_t executors, std::size_t ring_bytes) : ex
 }
 
 Mailbox::Mailbox(const Genesis& genesis)
-    : memory_(or_stop(Region::reserve(most_bytes(genesis), "mail of a round"))), frames_(memory_.bytes()) {
+    : memory_(or_abort(Region::reserve(max_round_bytes(genesis), "actor mailbox"))), frames_(memory_.bytes()) {
   entries_.reserve(first_entries);
 }
 
 std::uint64_t Mailbox::reserved_bytes(const Genesis& genesis) {
-  return most_bytes(genesis);
+  return max_round_bytes(genesis);
 }
 
 void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
   std::byte* const kept = frames_.allocate_bytes(static_cast<std::uint32_t>(frame.size()));
-  LOCKSTEP_ASSERT(kept != nullptr, "the shards sent more in a round than their budgets allow");
+  LOCKSTEP_ASSERT(kept != nullptr, "messages of one round must fit the shard budgets");
   std::memcpy(kept, frame.data(), frame.size());
   const auto& effect = *reinterpret_cast<const EffectHeader*>(kept);
   entries_.push_back({shard, effect.cause_seq, effect.sender(), effect.counter, entries_.size(), &effect});
@@ -49,8 +49,8 @@ void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
 
 void Mailbox::sort() {
   std::ranges::sort(entries_, [](const Entry& a, const Entry& b) {
-    return std::tie(a.shard, a.cause_seq, a.sender, a.counter, a.place) <
-           std::tie(b.shard, b.cause_seq, b.sender, b.counter, b.place);
+    return std::tie(a.shard, a.cause_seq, a.sender, a.counter, a.arrival_index) <
+           std::tie(b.shard, b.cause_seq, b.sender, b.counter, b.arrival_index);
   });
 }
 

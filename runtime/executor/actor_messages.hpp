@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Mail: how messages from actor to actor travel between executors and wait for their round.
+/// Transport and buffering of actor-to-actor messages.
 ///
-/// A frame on a mail ring is an effect (EffectHeader and payload, lockstep/detail/effects.hpp): a message to an actor,
-/// or a reply or trap on its way to the shard that its request came to; or it is a RoundMarker that closes its sender's
-/// round. Every executor has one ring to every other; what it sends to
-/// its own shards goes into its mailbox at once.
+/// Each executor has a ring to every other executor. A frame is either an effect (lockstep/detail/effects.hpp) or a
+/// RoundMarker. The effect is an actor message, or a reply or trap returning to the shard that received the request.
+/// Messages for local shards go directly into the mailbox.
 ///
-/// A Mailbox holds the mail of one round until it is handled, sorted by (shard, cause, sender, send counter): the order
-/// that does not depend on who ran where. One thread.
+/// A Mailbox buffers one round of messages and sorts them by (shard, cause, sender, send counter). That order is
+/// independent of the number of executors. A Mailbox is single-threaded.
 
 #include <cstddef>
 #include <cstdint>
@@ -25,10 +24,10 @@
 
 namespace lockstep {
 
-/// The last frame of a round on a mail ring.
+/// Marks the end of a round on a message ring.
 struct RoundMarker {
-  std::uint64_t round = 0;  ///< counted over the executor's whole life
-  std::uint64_t sent = 0;   ///< whether the sender sent any message in the round, to itself included
+  std::uint64_t round = 0;  ///< Counted since the executor started.
+  std::uint64_t sent = 0;   ///< Nonzero if the executor sent any message in the round, including to itself.
 };
 static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHeader));
 
@@ -37,20 +36,20 @@ static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHe
   return xxh3_64_of(std::uint64_t{address.zero} << 32 | address.type, address.key);
 }
 [[nodiscard]] constexpr std::uint32_t shard_of(std::uint64_t hash, std::uint32_t shards) {
-  // Where they are a power of two, as by default, without waiting for a division.
+  // Avoid the division if the shard count is a power of two, as it is by default.
   const bool is_power = (shards & (shards - 1)) == 0;
   return static_cast<std::uint32_t>(is_power ? hash & (shards - 1) : hash % shards);
 }
-/// Where an actor lives; found once a message, since it costs a hash and a division.
+/// Location of an actor. Computed once per message because it costs a hash and a division.
 struct Home {
-  std::uint64_t hash = 0;   ///< address_hash: the shard's directory is by it
-  std::uint32_t shard = 0;  ///< hash mod shards
+  std::uint64_t hash = 0;   ///< address_hash(); the key in the shard's actor directory.
+  std::uint32_t shard = 0;
 };
 [[nodiscard]] inline Home home_of(const Address& address, std::uint32_t shards) {
   const std::uint64_t hash = address_hash(address);
   return {hash, shard_of(hash, shards)};
 }
-/// The shard that an effect which travels by mail is for.
+/// Returns the destination shard of an effect.
 [[nodiscard]] inline std::uint32_t receiving_shard(const EffectHeader& effect, std::uint32_t shards) {
   return effect.kind == EffectKind::send ? home_of(effect.target(), shards).shard : effect.origin;
 }
@@ -58,13 +57,13 @@ struct Home {
   return shard % executors;
 }
 
-/// The rings between `executors`, one for each ordered pair. Each must hold the longest message twice.
+/// One ring per ordered pair of executors. Each ring must fit two messages of maximum size.
 class MessageRings {
  public:
   MessageRings(std::uint32_t executors, std::size_t ring_bytes);
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
-  /// `from` and `to` differ.
+  /// Requires from != to.
   [[nodiscard]] ByteRing& ring(std::uint32_t from, std::uint32_t to) { return *rings_[from * executors_ + to]; }
 
  private:
@@ -79,21 +78,21 @@ class Mailbox {
     std::uint64_t cause_seq = 0;
     Address sender;
     std::uint64_t counter = 0;
-    std::size_t place = 0;  ///< among all that was added: parts what one sender made under one counter, as traps are
-    const EffectHeader* effect = nullptr;  ///< the payload lies behind it, 16-aligned
+    std::size_t arrival_index = 0;  ///< Insertion order. Breaks ties between effects with equal counters, such as traps.
+    const EffectHeader* effect = nullptr;  ///< Followed by the 16-byte aligned payload.
   };
 
-  /// Room for the mail of a round, as genesis bounds it; of which only what is used takes memory.
+  /// Reserves address space for the largest possible round. Only used pages consume memory.
   explicit Mailbox(const Genesis& genesis);
-  /// Address space that each takes.
+  /// Returns the address space reserved per mailbox.
   [[nodiscard]] static std::uint64_t reserved_bytes(const Genesis& genesis);
 
-  /// `frame` is an effect; it is copied.
+  /// Copies the effect in `frame` into the mailbox.
   void add(std::uint32_t shard, std::span<const std::byte> frame);
-  /// Puts what was added into the order of handling.
+  /// Sorts the entries into delivery order.
   void sort();
   [[nodiscard]] std::span<const Entry> entries() const { return entries_; }
-  /// Forgets all mail, keeps the memory for the next round.
+  /// Removes all messages but keeps the memory.
   void clear();
 
  private:
@@ -102,7 +101,7 @@ class Mailbox {
   std::vector<Entry> entries_;
 };
 
-/// The payload of an effect that lies in memory.
+/// Returns the payload that follows `effect` in memory.
 [[nodiscard]] inline std::span<const std::byte> effect_payload(const EffectHeader& effect) {
   return {reinterpret_cast<const std::byte*>(&effect + 1), effect.length};
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The bank on the production executor: from a stamped record to a reply.
+// Runs a bank actor on the production executor, from journal record to reply.
 #include <doctest/doctest.h>
 
 #include <chrono>
@@ -50,7 +50,7 @@ struct Bank {
   }
 };
 
-/// One client of one bank, at hand.
+/// A single client of a single bank actor.
 class BankTest {
  public:
   explicit BankTest(std::uint32_t executors = 1)
@@ -70,7 +70,7 @@ class BankTest {
   }
   void tick() { replica_.run(history_.seal(now_ns)); }
 
-  /// The next reply, if it is an M.
+  /// Returns the next reply, or null if it is not an M.
   template <class M>
   [[nodiscard]] const M* reply() {
     const auto* const frame = next();
@@ -107,7 +107,7 @@ class BankTest {
   bool peeked_ = false;
 };
 
-TEST_CASE("a stamped message runs its handler and is answered") {
+TEST_CASE("a request runs its handler and gets a reply") {
   BankTest test;
   test.send<Deposit>(1U, 100);
   test.send<Deposit>(1U, 20);
@@ -123,7 +123,7 @@ TEST_CASE("a stamped message runs its handler and is answered") {
   CHECK(rejected->amount() == -5);
 }
 
-TEST_CASE("a handler that throws is undone and its client gets an error") {
+TEST_CASE("a throwing handler is rolled back and the client gets an error") {
   BankTest test;
   test.send<Deposit>(1U, 100);
   const Digest before = test.replica().end().root;
@@ -137,7 +137,7 @@ TEST_CASE("a handler that throws is undone and its client gets an error") {
   CHECK(balance->amount() == 0);
 }
 
-TEST_CASE("a timer fires at stamped time") {
+TEST_CASE("a timer fires when journal time reaches its deadline") {
   BankTest test;
   test.send<Deposit>(1U, 1'000'000);
   CHECK(test.replica().next_due_ns() == std::chrono::nanoseconds(24h).count());
@@ -151,7 +151,7 @@ TEST_CASE("a timer fires at stamped time") {
   CHECK(balance->amount() == 1'000'051);
 }
 
-TEST_CASE("the same history gives the same roots, effects and chain with any number of executors") {
+TEST_CASE("replay produces the same checkpoints with any number of executors") {
   BankTest test;
   for (int i = 0; i < 40; ++i) test.send<Deposit>(static_cast<unsigned>(i % 8), i - 3);
   for (const std::uint32_t executors : {1U, 2U, 4U}) {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Breadcrumb: where an executor says which sequence number it is executing, in memory that outlives its process
-/// (runtime/executor/crash_markers.hpp). Leaving one costs three plain stores. The executor's thread writes; any thread
-/// reads.
+/// Records the sequence number that an executor is running, in memory that survives a process crash (see
+/// crash_markers.hpp). Costs three plain stores per handler call. The executor thread writes; any thread may read.
 ///
 ///      0     8          16       128
 ///     +-----+----------+--------+
@@ -17,11 +16,11 @@
 namespace lockstep {
 
 struct alignas(128) CrashMarker {
-  std::atomic<std::uint64_t> seq{0};       ///< of the record that caused what is being executed; 0 is nothing
-  std::atomic<std::uint64_t> handlers{0};  ///< executed so far
+  std::atomic<std::uint64_t> seq{0};       ///< Record that caused the running handler call, or 0.
+  std::atomic<std::uint64_t> handlers{0};  ///< Completed handler calls.
 
-  // Relaxed: after a crash the kernel shows what this thread had stored in the order of its program, and a reader on
-  // another thread only wants to see whether anything moves. The fences keep the compiler to that order.
+  // Relaxed ordering suffices: stores are visible in program order after a crash, and the watchdog only checks for
+  // progress. The fences prevent compiler reordering.
   void enter(std::uint64_t cause_seq) {
     seq.store(cause_seq, std::memory_order_relaxed);
     std::atomic_signal_fence(std::memory_order_seq_cst);

@@ -8,7 +8,7 @@
 namespace lockstep {
 namespace {
 
-constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // the bytes "LOCKCRUM"
+constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
 constexpr std::uint32_t crash_markers_version = 1;
 
 }  // namespace
@@ -25,11 +25,11 @@ Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory
   static_assert(sizeof(File) == 8320 && offsetof(File, crashes) == 16 && offsetof(File, slots) == 128);
   auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
   CrashMarkers crash_markers(std::move(memory));
-  crash_markers.make_sense();
+  crash_markers.initialize();
   return crash_markers;
 }
 
-Result<CrashMarkers> CrashMarkers::look(Disk& disk, const std::string& directory) {
+Result<CrashMarkers> CrashMarkers::inspect(Disk& disk, const std::string& directory) {
   CrashMarkers crash_markers(std::shared_ptr<std::byte[]>(
       new (std::align_val_t{alignof(File)}) std::byte[sizeof(File)]{},
       [](std::byte* memory) { operator delete[](memory, std::align_val_t{alignof(File)}); }));
@@ -40,11 +40,11 @@ Result<CrashMarkers> CrashMarkers::look(Disk& disk, const std::string& directory
     disk.close(file);
     if (!read) return std::unexpected(read.error());
   }
-  crash_markers.make_sense();
+  crash_markers.initialize();
   return crash_markers;
 }
 
-void CrashMarkers::make_sense() {
+void CrashMarkers::initialize() {
   if (file().magic != crash_markers_magic || file().version != crash_markers_version) new (memory_.get()) File;
   count_crashes();
 }
@@ -57,8 +57,8 @@ CrashMarker* CrashMarkers::slots() {
   return file().slots;
 }
 
-/// Executors that died with another's message in the same process are counted too; only one that dies again with the
-/// same sequence number comes to two. The table has the latest deaths first and forgets the earliest.
+/// Counts a crash for every marker left set. This includes executors that did not cause the crash, but a count reaches
+/// two only if the same sequence number recurs. The table is ordered newest first and evicts the oldest entry.
 void CrashMarkers::count_crashes() {
   for (CrashMarker& slot : file().slots) {
     const std::uint64_t seq = slot.seq.exchange(0, std::memory_order_relaxed);

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Breadcrumbs: what a process leaves behind when it dies in a handler, and what the next one makes of it. A message
-/// that crashes the program would crash it at every restart, since history is executed again; so deaths are counted by
-/// the sequence number in execution, and after `crashes_before_halt` the node halts before that one.
+/// Detects poison messages. Recovery replays the journal, so a message that crashes its handler would crash every
+/// restart. Crashes are therefore counted per sequence number. After `crashes_before_halt` crashes, the node halts
+/// before that message.
 ///
-/// A file of the data directory, mapped; it is to survive the process, not the machine: after a power cut it may say
-/// anything that it once said, and a file that makes no sense starts anew.
+/// The markers are in a memory-mapped file in the data directory. The file survives a process crash but may be stale
+/// after a power failure. An invalid file is reset.
 ///
-///      0       8         12     16                 128            256
-///     +-------+---------+------+------------------+--------------+--------------+--
-///     | magic | version | zero | deaths: 7 × 16 B | breadcrumb 0 | breadcrumb 1 | ... 64
-///     +-------+---------+------+------------------+--------------+--------------+--
+///      0       8         12     16                  128        256
+///     +-------+---------+------+-------------------+----------+----------+--
+///     | magic | version | zero | crashes: 7 × 16 B | marker 0 | marker 1 | ... 64
+///     +-------+---------+------+-------------------+----------+----------+--
 ///
-/// One thread, but for the breadcrumbs themselves, which are their executors'.
+/// Single-threaded, except that each executor writes its own marker.
 
 #include <memory>
 #include <optional>
@@ -37,25 +37,24 @@ class CrashMarkers {
     std::uint64_t count = 0;
   };
 
-  /// Counts what the last process left.
+  /// Maps the file and counts the markers left by the previous process.
   [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
-  /// The same of a copy: the file stays as it is, and what is done to the copy goes nowhere.
-  [[nodiscard]] static Result<CrashMarkers> look(Disk& disk, const std::string& directory);
+  /// Like open(), but works on an in-memory copy and never modifies the file.
+  [[nodiscard]] static Result<CrashMarkers> inspect(Disk& disk, const std::string& directory);
 
-  /// The lowest sequence number that must not be executed again and is not among `skipped` (ascending); nothing in
-  /// good times.
+  /// Returns the poison message with the lowest sequence number that is not in `skipped` (sorted), if any.
   [[nodiscard]] std::optional<Crashes> poison(std::span<const std::uint64_t> skipped = {}) const;
-  /// History has been executed up to here, and nothing that was counted was in the way.
+  /// Clears the crash counts up to `last_seq`, after those records have executed successfully.
   void forget(std::uint64_t last_seq = UINT64_MAX);
 
-  /// One for each of executors_limit; they live as long as this.
+  /// Returns an array of executors_limit markers, valid for the lifetime of this object.
   [[nodiscard]] CrashMarker* slots();
 
  private:
   struct File;
   explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
   [[nodiscard]] File& file() const;
-  void make_sense();
+  void initialize();
   void count_crashes();
 
   std::shared_ptr<std::byte[]> memory_;

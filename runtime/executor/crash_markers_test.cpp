@@ -9,8 +9,8 @@
 namespace lockstep {
 namespace {
 
-/// A process that dies while executor `executor` executes `seq`: its breadcrumbs are simply left as they are.
-void die_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t seq) {
+/// Simulates a crash while `executor` runs `seq` by leaving its marker set.
+void crash_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t seq) {
   PosixDisk disk;
   auto crash_markers = CrashMarkers::open(disk, scratch.path());
   REQUIRE(crash_markers);
@@ -26,21 +26,21 @@ std::optional<CrashMarkers::Crashes> poison_after(const ScratchDirectory& scratc
 
 }  // namespace
 
-TEST_CASE("the second death at one sequence number makes it poison, on whichever executor") {
+TEST_CASE("two crashes at one sequence number mark it as poison, even on different executors") {
   const ScratchDirectory scratch;
-  die_at(scratch, 0, 42);
+  crash_at(scratch, 0, 42);
   CHECK_FALSE(poison_after(scratch));
-  die_at(scratch, 3, 42);
+  crash_at(scratch, 3, 42);
   const auto poison = poison_after(scratch);
   REQUIRE(poison);
   CHECK(poison->seq == 42);
   CHECK(poison->count == 2);
-  CHECK(poison_after(scratch)->count == 2);  // looking does not count
+  CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
 
-TEST_CASE("a poison that is skipped gives way to the next") {
+TEST_CASE("poison() ignores skipped sequence numbers") {
   const ScratchDirectory scratch;
-  for (const std::uint64_t seq : {7U, 9U, 9U, 7U}) die_at(scratch, 0, seq);
+  for (const std::uint64_t seq : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, seq);
   PosixDisk disk;
   auto crash_markers = CrashMarkers::open(disk, scratch.path());
   REQUIRE(crash_markers);
@@ -52,18 +52,18 @@ TEST_CASE("a poison that is skipped gives way to the next") {
   CHECK_FALSE(crash_markers->poison(both));
 }
 
-TEST_CASE("looking sees the deaths that an open counts, and leaves the file as it is") {
+TEST_CASE("inspection counts crashes without modifying the file") {
   const ScratchDirectory scratch;
   PosixDisk disk;
-  CHECK_FALSE(CrashMarkers::look(disk, scratch.path())->poison());
-  die_at(scratch, 0, 42);
-  die_at(scratch, 1, 42);
-  for (int i = 0; i < 3; ++i) CHECK(CrashMarkers::look(disk, scratch.path())->poison()->count == 2);
+  CHECK_FALSE(CrashMarkers::inspect(disk, scratch.path())->poison());
+  crash_at(scratch, 0, 42);
+  crash_at(scratch, 1, 42);
+  for (int i = 0; i < 3; ++i) CHECK(CrashMarkers::inspect(disk, scratch.path())->poison()->count == 2);
   CHECK(poison_after(scratch)->count == 2);
-  CHECK_FALSE(CrashMarkers::look(disk, scratch.path() + "/nowhere"));
+  CHECK_FALSE(CrashMarkers::inspect(disk, scratch.path() + "/nowhere"));
 }
 
-TEST_CASE("a process that ends between handlers leaves nothing") {
+TEST_CASE("an exit between handler calls does not count as a crash") {
   const ScratchDirectory scratch;
   for (int start = 0; start < 3; ++start) {
     PosixDisk disk;
@@ -75,9 +75,9 @@ TEST_CASE("a process that ends between handlers leaves nothing") {
   CHECK_FALSE(poison_after(scratch));
 }
 
-TEST_CASE("deaths at different sequence numbers do not add up, and the lowest poison comes first") {
+TEST_CASE("crashes are counted per sequence number and the lowest poison message is reported") {
   const ScratchDirectory scratch;
-  for (std::uint64_t seq = 1; seq <= 20; ++seq) die_at(scratch, 0, seq);
+  for (std::uint64_t seq = 1; seq <= 20; ++seq) crash_at(scratch, 0, seq);
   CHECK_FALSE(poison_after(scratch));
   for (int i = 0; i < 2; ++i) {
     PosixDisk disk;
@@ -90,23 +90,23 @@ TEST_CASE("deaths at different sequence numbers do not add up, and the lowest po
   CHECK(poison_after(scratch)->seq == 80);
 }
 
-TEST_CASE("what was executed past is forgotten") {
+TEST_CASE("forget() clears crash counts") {
   const ScratchDirectory scratch;
-  die_at(scratch, 0, 5);
+  crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
     auto crash_markers = CrashMarkers::open(disk, scratch.path());
     REQUIRE(crash_markers);
     crash_markers->forget();
   }
-  die_at(scratch, 0, 5);
+  crash_at(scratch, 0, 5);
   CHECK_FALSE(poison_after(scratch));
 }
 
-TEST_CASE("what lies behind the history that was executed is remembered") {
+TEST_CASE("forget() keeps crash counts after the given sequence number") {
   const ScratchDirectory scratch;
   for (const std::uint64_t seq : {7U, 5U, 7U}) {
-    die_at(scratch, 0, seq);
+    crash_at(scratch, 0, seq);
     PosixDisk disk;
     auto crash_markers = CrashMarkers::open(disk, scratch.path());
     REQUIRE(crash_markers);
@@ -115,10 +115,10 @@ TEST_CASE("what lies behind the history that was executed is remembered") {
   CHECK(poison_after(scratch)->seq == 7);
 }
 
-TEST_CASE("a file that makes no sense starts anew") {
+TEST_CASE("a corrupt crash marker file is reset") {
   const ScratchDirectory scratch;
-  die_at(scratch, 0, 5);
-  die_at(scratch, 0, 5);
+  crash_at(scratch, 0, 5);
+  crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
     const auto memory = disk.map_shared(scratch.file(CrashMarkers::file_name), 8320);

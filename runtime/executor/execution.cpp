@@ -16,15 +16,15 @@ namespace {
 constexpr std::size_t reply_ring_bytes = 4U << 20;
 constexpr std::size_t query_ring_bytes = 1U << 20;
 
-/// A mail ring must hold the longest message twice; four times lets a sender run ahead.
+/// A ring must fit two messages of maximum size. Fitting four lets the sender run ahead.
 std::size_t message_ring_bytes(const Genesis& genesis) {
   return std::bit_ceil(std::size_t{4} * effect_bytes(genesis.message_bytes));
 }
 
-/// More than this part of the host's memory is not taken for what has to be there before the first message.
+/// Startup allocations may use at most 1/memory_share of physical memory.
 constexpr std::uint64_t memory_share = 2;
 
-std::uint64_t memory_of_host() {
+std::uint64_t physical_memory_bytes() {
   return static_cast<std::uint64_t>(::sysconf(_SC_PHYS_PAGES)) * static_cast<std::uint64_t>(::sysconf(_SC_PAGESIZE));
 }
 
@@ -32,20 +32,18 @@ std::string gib(std::uint64_t bytes) {
   return fmt::format("{:.1f} GiB", static_cast<double>(bytes) / static_cast<double>(1ULL << 30U));
 }
 
-/// Takes the address space of all shards and mailboxes and gives it back: whether there is enough depends on limits,
-/// overcommitment and what lies in the process already.
+/// Reserves and releases the address space of all shards and mailboxes. A trial is needed because the result depends on
+/// resource limits, overcommit policy and existing mappings.
 Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) {
   const std::uint64_t shard_bytes = Shard::reserved_bytes(genesis);
   const std::uint64_t actor_message_bytes = 2 * Mailbox::reserved_bytes(genesis);
   std::vector<Region> held;
   for (std::uint64_t i = 0; i != std::uint64_t{genesis.shards} + executors; ++i) {
-    auto region = Region::reserve(i < genesis.shards ? shard_bytes : actor_message_bytes, "shards and mail");
+    auto region = Region::reserve(i < genesis.shards ? shard_bytes : actor_message_bytes, "shards and mailboxes");
     if (!region)
       return fail(
           ErrorCode::full,
-          fmt::format("{} shards ([genesis]) on {} executors ([threads]) need {} of address space, of which next "
-                      "to nothing becomes memory, but this host gives {}; begin with fewer shards, raise "
-                      "`ulimit -v`, or set vm.overcommit_memory to 0 or 1",
+          fmt::format("{} shards ([genesis]) on {} executors ([threads]) need {} of address space (not physical memory), but only {} is available; use fewer shards, raise `ulimit -v`, or set vm.overcommit_memory to 0 or 1",
                       genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
                       gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
                           (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
@@ -67,14 +65,12 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
 Result<void> Execution::require_capacity(const Application& application, const Genesis& genesis,
                                          const Options& options) {
   const std::uint64_t bytes = memory_bytes(application, genesis, options);
-  if (bytes > memory_of_host() / memory_share)
+  if (bytes > physical_memory_bytes() / memory_share)
     return fail(
         ErrorCode::usage,
-        fmt::format("{} executors and {} perimeters ([threads]) with {} batches of {} bytes ([batches]) take {} "
-                    "of memory for batches and rings alone, and this host has {}; each executor has rings to "
-                    "each perimeter and to each other executor, so fewer of them take much less",
+        fmt::format("{} executors and {} perimeters ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
                     options.executors, options.perimeters, options.slabs, options.max_batch_bytes, gib(bytes),
-                    gib(memory_of_host())));
+                    gib(physical_memory_bytes())));
   return try_address_space(genesis, options.executors);
 }
 
@@ -88,7 +84,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .last_index = options.last_index}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
-  if (options.executors > 1 && application.has_sends()) mail_.emplace(options.executors, message_ring_bytes(genesis));
+  if (options.executors > 1 && application.has_sends()) message_rings_.emplace(options.executors, message_ring_bytes(genesis));
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
     replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes));
@@ -99,7 +95,7 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     parts.genesis = genesis_;
     parts.index = i;
     parts.executors = options.executors;
-    parts.mail = mail_ ? &*mail_ : nullptr;
+    parts.message_rings = message_rings_ ? &*message_rings_ : nullptr;
     for (std::uint32_t p = 0; p < options.perimeters; ++p) {
       parts.replies.push_back(&replies(i, p));
       parts.queries.push_back(&queries(i, p));
@@ -108,9 +104,9 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     parts.due = &due_[i];
     parts.skips = options.skips;
     parts.crash_marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr;
-    if (options.sweep.quota_bytes != 0) {
-      captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.sweep));
-      parts.sweep = captures_.back().get();
+    if (options.capture.quota_bytes != 0) {
+      captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.capture));
+      parts.capture = captures_.back().get();
     }
     executors_.push_back(std::make_unique<Executor>(parts));
     agents_.push_back(std::make_unique<ExecutorAgent>(*executors_.back(), pool_, i));
@@ -127,7 +123,7 @@ void Execution::discard_replies(std::uint32_t perimeter) {
 
 Result<void> Execution::restore(SnapshotReader& snapshot) {
   if (snapshot.header().shard_count != genesis_.shards || snapshot.header().index != options_.last_index)
-    return fail(ErrorCode::incompatible, fmt::format("{} is of {} shards and batch {}, and not of {} and batch {}",
+    return fail(ErrorCode::incompatible, fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
                                                      snapshot.path(), snapshot.header().shard_count,
                                                      snapshot.header().index, genesis_.shards, options_.last_index));
   std::size_t next = 0;
@@ -146,7 +142,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
   for (const auto& executor : executors_) executor->resume(position);
   const Checkpoint restored = end(batch_at(position));
   if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};
-  return fail(ErrorCode::diverged, fmt::format("{}: restored, its state has root {} instead of {}", snapshot.path(),
+  return fail(ErrorCode::diverged, fmt::format("{}: restored state has root {}, expected {}", snapshot.path(),
                                                restored.root.hex(), snapshot.header().root.hex()));
 }
 

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Execution: the executors of a node with all that stands between them and the rest: the batch pool they are fed from,
-/// mail rings among them, rings of queries and replies to each perimeter, and the board their checkpoints meet on. The
-/// same for a live node, for its restart and for a replay on threads; only who fills the pool differs.
+/// Owns a node's executors, batch pool, checkpoint collector and the rings for messages, queries and replies. Live
+/// operation, recovery and multi-threaded replay all use it and differ only in how they fill the pool.
 ///
-/// Built and taken apart by one thread; the agents belong to the threads that run them.
+/// One thread constructs and destroys it. Each agent is used only by the thread that polls it.
 
 #include <cstdint>
 #include <map>
@@ -31,33 +30,32 @@ class Execution {
  public:
   struct Options {
     std::uint32_t executors = 1;
-    std::uint32_t perimeters = 0;  ///< 0: no replies, no queries
-    std::uint32_t slabs = 16;      ///< a power of two
+    std::uint32_t perimeters = 0;  ///< 0 disables replies and queries.
+    std::uint32_t slabs = 16;      ///< A power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
-    std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending (journal/repair/skips.hpp)
-    CrashMarker* crash_markers = nullptr;   ///< one an executor
-    /// How an executor gives snapshots away; without a quota none can be taken.
-    SnapshotCapture::Options sweep{.quota_bytes = 0};
-    std::uint64_t last_index = 0;  ///< the batch whose state restore() will bring; 0: it begins at the first
+    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip (journal/repair/skips.hpp).
+    CrashMarker* crash_markers = nullptr;   ///< One per executor.
+    /// A quota of 0 disables snapshots.
+    SnapshotCapture::Options capture{.quota_bytes = 0};
+    std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
   };
 
-  /// Whether this host has the memory and the address space, found out without keeping any: for want of it the
-  /// constructor ends the process. Errors say how much it would take and what to lower.
+  /// Checks that the host has enough memory and address space, because the constructor aborts otherwise. The error
+  /// states the required amount and the settings to reduce.
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
                                                      const Options& options);
 
-  /// `application` outlives it.
+  /// `application` must outlive this object.
   Execution(const Application& application, const Genesis& genesis, const Options& options);
   Execution(const Execution&) = delete;
   Execution& operator=(const Execution&) = delete;
 
-  /// Of a new Execution, for a snapshot that was verified: all executors go on from its state. After an Error this
-  /// Execution is of no use.
+  /// Loads a verified snapshot into a new Execution. The object is unusable after an error.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
 
-  /// What snapshots are arranged by; null without a quota for them.
+  /// Returns null if snapshots are disabled.
   [[nodiscard]] SnapshotControl* snapshots() { return captures_.empty() ? nullptr : &snapshots_; }
-  [[nodiscard]] ByteRing& swept(std::uint32_t executor) { return captures_[executor]->ring(); }
+  [[nodiscard]] ByteRing& capture_ring(std::uint32_t executor) { return captures_[executor]->ring(); }
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
   [[nodiscard]] CheckpointCollector& collector() { return collector_; }
@@ -71,26 +69,25 @@ class Execution {
   [[nodiscard]] ByteRing& queries(std::uint32_t executor, std::uint32_t perimeter) {
     return *queries_[executor * options_.perimeters + perimeter];
   }
-  /// Which executor owns an actor.
+  /// Returns the executor that owns `actor`.
   [[nodiscard]] std::uint32_t owner(const Address& actor) const {
     return executor_of(home_of(actor, genesis_.shards).shard, options_.executors);
   }
 
-  /// Where Context::log() of an executor's actors goes from here on; null, as at first: nowhere. Only while no executor
-  /// works.
+  /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.
   void log_to(std::uint32_t executor, LogSink* sink) { executors_[executor]->log_to(sink); }
 
-  /// Throws away the replies that wait for `perimeter`: of a history that is run again nobody waits for them.
+  /// Discards the replies queued for `perimeter`. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
 
-  /// The durable sessions there are, each with the stamp of its last record. Only while no executor works.
+  /// Returns the last activity timestamp of each durable session. All executors must be idle.
   [[nodiscard]] std::map<std::uint64_t, std::int64_t> sessions();
 
-  /// State and effects after the last batch, checkpoint or not. Only while no executor works.
+  /// Computes a checkpoint after `last`, regardless of the interval. All executors must be idle.
   [[nodiscard]] Checkpoint end(const BatchHeader& last);
 
  private:
-  /// Memory that a new one takes at once: batches, and the rings of executors with perimeters and with each other.
+  /// Returns the memory that the constructor allocates for batches and rings.
   [[nodiscard]] static std::uint64_t memory_bytes(const Application& application, const Genesis& genesis,
                                                   const Options& options);
   const Application& application_;
@@ -98,7 +95,7 @@ class Execution {
   Options options_;
   BatchPool pool_;
   CheckpointCollector collector_;
-  std::optional<MessageRings> mail_;  // only where executors send to each other
+  std::optional<MessageRings> message_rings_;  // Present only if executors exchange messages.
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;

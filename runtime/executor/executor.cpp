@@ -21,27 +21,27 @@ Executor::Executor(const Options& options)
     : options_(options),
       host_(*options.application, options.genesis, options.index, options.executors),
       session_manager_(host_, options.genesis),
-      meets_(options.executors > 1 && options.application->has_sends()) {
+      synchronizes_rounds_(options.executors > 1 && options.application->has_sends()) {
   const std::size_t longest = effect_bytes(options.genesis.message_bytes);
   for (const ByteRing* ring : options_.replies) {
-    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "a reply ring is too small for the longest message");
+    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "reply ring must fit the largest message");
   }
-  if (!meets_) return;
-  LOCKSTEP_ASSERT(options_.mail != nullptr && options_.mail->executors() == options_.executors,
-                  "several executors that send need mail rings between them");
+  if (!synchronizes_rounds_) return;
+  LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == options_.executors,
+                  "executors that exchange messages require message rings");
   for (std::uint32_t index = 0; index < options_.executors; ++index) {
     if (index == options_.index) continue;
     peers_.push_back({.index = index,
-                      .inbound = &options_.mail->ring(index, options_.index),
-                      .outbound = &options_.mail->ring(options_.index, index)});
+                      .inbound = &options_.message_rings->ring(index, options_.index),
+                      .outbound = &options_.message_rings->ring(options_.index, index)});
     LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest,
-                    "a mail ring is too small for the longest message");
+                    "message ring must fit the largest message");
   }
 }
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
-    if (!flush()) return false;  // the answer to a query
+    if (!flush()) return false;  // A query reply may still be pending.
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
@@ -61,7 +61,7 @@ void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
-  carrying_.assign(deferred_.rbegin(), deferred_.rend());
+  pending_shards_.assign(deferred_.rbegin(), deferred_.rend());
   deferred_.clear();
   due_.clear();
   next_due_ = 0;
@@ -69,7 +69,7 @@ void Executor::begin(const BatchView& batch) {
   phase_ = Phase::deferred;
 }
 
-/// One move of the state machine; false when it has to wait for somebody.
+/// Runs one state machine step. Returns false if blocked.
 bool Executor::advance() {
   switch (phase_) {
     case Phase::idle:
@@ -82,14 +82,14 @@ bool Executor::advance() {
       return true;
     case Phase::records:
       return run_records();
-    case Phase::mail:
+    case Phase::messages:
       return run_messages();
     case Phase::close_round:
       return close_round();
-    case Phase::meet:
-      return meet();
-    case Phase::carry:
-      carry();
+    case Phase::await_peers:
+      return await_peers();
+    case Phase::defer:
+      defer();
       return true;
     case Phase::settle:
       settle();
@@ -106,15 +106,15 @@ void Executor::run_deferred() {
     frames_ = frames_.subspan(frame.size());
     deliver_frame(frame, batch_.first_time_ns);
     if (!frames_.empty()) return;
-    host_.shard(carrying_.back()).drop_deferred();
-    carrying_.pop_back();
+    host_.shard(pending_shards_.back()).drop_deferred();
+    pending_shards_.pop_back();
     return;
   }
-  if (carrying_.empty()) {
+  if (pending_shards_.empty()) {
     phase_ = Phase::timers;
     return;
   }
-  frames_ = host_.shard(carrying_.back()).deferred();
+  frames_ = host_.shard(pending_shards_.back()).deferred();
 }
 
 void Executor::run_timers() {
@@ -137,10 +137,10 @@ bool Executor::run_records() {
         break;
       case RecordKind::session_open:
       case RecordKind::session_close:
-        outbox_ = session_manager_.take_record(*record);
+        outbox_ = session_manager_.apply_record(*record);
         break;
       case RecordKind::skip:
-        LOCKSTEP_ASSERT(is_skipped(record->header->key), "an order to skip was met that nobody had looked ahead for");
+        LOCKSTEP_ASSERT(is_skipped(record->header->key), "a skip record must be registered before execution reaches it");
         break;
       case RecordKind::genesis:
       case RecordKind::barrier:
@@ -159,7 +159,7 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
   if (!host_.owns(home.shard)) return;
   const bool durable = is_durable(header.session);
   if (durable && !session_manager_.admit(header, home.shard)) {
-    outbox_ = session_manager_.told();
+    outbox_ = session_manager_.admission_reply();
     outbox_shard_ = home.shard;
     return;
   }
@@ -175,44 +175,44 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
   if (durable) {
     outbox_ = session_manager_.settle(delivery, outbox_);
   } else if (outbox_.empty()) {
-    report_nothing(header.session, header.request);
+    send_empty_reply(header.session, header.request);
   }
 }
 
 bool Executor::run_messages() {
-  Mailbox& mail = mail_[(round_ - 1) % 2];
-  while (next_message_ < mail.entries().size()) {
-    const EffectHeader& effect = *mail.entries()[next_message_++].effect;
+  Mailbox& messages = mailboxes_[(round_ - 1) % 2];
+  while (next_message_ < messages.entries().size()) {
+    const EffectHeader& effect = *messages.entries()[next_message_++].effect;
     deliver_frame({reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length)}, effect.cause_time_ns);
     if (!flush()) return false;
   }
-  mail.clear();
+  messages.clear();
   phase_ = Phase::close_round;
   return true;
 }
 
 bool Executor::close_round() {
   for (; next_marker_ < peers_.size(); ++next_marker_) {
-    const std::span<std::byte> room = peers_[next_marker_].outbound->claim(sizeof(RoundMarker));
-    if (room.empty()) return false;
+    const std::span<std::byte> buffer = peers_[next_marker_].outbound->claim(sizeof(RoundMarker));
+    if (buffer.empty()) return false;
     const RoundMarker marker{round_, sent_ ? 1U : 0U};
-    std::memcpy(room.data(), &marker, sizeof marker);
+    std::memcpy(buffer.data(), &marker, sizeof marker);
     ++progress_;
   }
   publish();
   next_marker_ = 0;
-  phase_ = Phase::meet;
+  phase_ = Phase::await_peers;
   return true;
 }
 
-bool Executor::meet() {
+bool Executor::await_peers() {
   take_inbound();
   bool any_sent = sent_;
   for (const Peer& peer : peers_) {
     if (peer.rounds_closed <= round_) return false;
     any_sent = any_sent || peer.sent[round_ % 2];
   }
-  Mailbox& mail = mail_[round_ % 2];
+  Mailbox& messages = mailboxes_[round_ % 2];
   ++round_;
   ++batch_round_;
   sent_ = false;
@@ -221,17 +221,17 @@ bool Executor::meet() {
     phase_ = Phase::settle;
     return true;
   }
-  mail.sort();
-  phase_ = batch_round_ < options_.genesis.max_rounds ? Phase::mail : Phase::carry;
+  messages.sort();
+  phase_ = batch_round_ < options_.genesis.max_rounds ? Phase::messages : Phase::defer;
   return true;
 }
 
-/// What is left after the last round becomes part of the shards' state; what a shard may not carry comes to nothing.
-void Executor::carry() {
-  Mailbox& mail = mail_[(round_ - 1) % 2];
-  const std::span<const Mailbox::Entry> entries = mail.entries();
+/// Stores the messages left after the last round in shard state. Messages beyond shard_deferred_bytes become traps.
+void Executor::defer() {
+  Mailbox& messages = mailboxes_[(round_ - 1) % 2];
+  const std::span<const Mailbox::Entry> entries = messages.entries();
   if (next_deferred_ == entries.size()) {
-    mail.clear();
+    messages.clear();
     next_deferred_ = 0;
     phase_ = Phase::checkpoint;
     return;
@@ -246,7 +246,7 @@ void Executor::carry() {
       bytes += frame;
       ++end;
     }
-    host_.shard(number).carry(entries.subspan(next_deferred_, end - next_deferred_));
+    host_.shard(number).defer(entries.subspan(next_deferred_, end - next_deferred_));
     deferred_.push_back(number);
     next_deferred_ = end;
     return;
@@ -255,7 +255,7 @@ void Executor::carry() {
   outbox_shard_ = number;
 }
 
-/// No mail is left anywhere, so what has not been answered never will be.
+/// Completes outstanding requests with an empty reply. No actor messages remain, so no other reply can arrive.
 void Executor::settle() {
   outbox_ = session_manager_.next_outstanding();
   if (outbox_.empty()) {
@@ -273,7 +273,7 @@ bool Executor::checkpoint() {
     if (options_.index == 0) *slot->batch = batch_;
     digest_shards(slot->shards);
     options_.collector->publish(options_.index);
-    if (take_snapshot_ && options_.sweep != nullptr) options_.sweep->begin(batch_.index, host_);
+    if (take_snapshot_ && options_.capture != nullptr) options_.capture->begin(batch_.index, host_);
   }
   finish();
   return true;
@@ -297,9 +297,9 @@ void Executor::resume(const JournalPosition& position) {
 
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
-  // Who waits for an answer that never comes is told so in a batch that carries no mail.
-  const bool at_once = !deferred_.empty() || session_manager_.has_waiting();
-  const std::int64_t due_ns = at_once ? NextDue::messages_deferred : host_.earliest_deadline_ns();
+  // Outstanding requests need another batch, because they are completed only by a batch that defers no messages.
+  const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
+  const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
   // Pairs with the sequencer's acquire load, once it has seen this executor's cursor.
   options_.due->time_ns.store(due_ns, std::memory_order_release);
 }
@@ -322,8 +322,8 @@ int Executor::serve_queries() {
                              .request = query.request},
                             home_of(target, options_.genesis.shards));
       if (outbox_.empty()) {
-        report_nothing(query.route, query.request);
-      } else {  // a query has one answer
+        send_empty_reply(query.route, query.request);
+      } else {  // Only the first reply to a query is sent.
         outbox_ = outbox_.first(effect_bytes(frame_at<EffectHeader>(outbox_).length));
       }
       ring->release();
@@ -345,7 +345,7 @@ void Executor::digest_shards(std::span<ShardDigests> shards) {
 void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns) {
   const auto& effect = frame_at<EffectHeader>(frame);
   if (effect.kind != EffectKind::send) {
-    outbox_ = session_manager_.take_messages(effect);
+    outbox_ = session_manager_.accept_forwarded_reply(effect);
     outbox_shard_ = effect.origin;
     ++progress_;
     return;
@@ -380,10 +380,10 @@ bool Executor::is_skipped(std::uint64_t seq) const {
   return !options_.skips.empty() && std::ranges::binary_search(options_.skips, seq);
 }
 
-/// A client waits for every request, so one that came to nothing says so.
-void Executor::report_nothing(std::uint64_t route, std::uint64_t request) {
-  nothing_ = {.kind = EffectKind::nothing, .session = route, .request = request};
-  outbox_ = object_bytes(nothing_);
+/// Sends an empty reply, because the client expects a reply to every request.
+void Executor::send_empty_reply(std::uint64_t route, std::uint64_t request) {
+  empty_reply_ = {.kind = EffectKind::nothing, .session = route, .request = request};
+  outbox_ = object_bytes(empty_reply_);
 }
 
 }  // namespace lockstep

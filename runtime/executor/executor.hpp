@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Executor: runs committed batches on its share of the shards, in rounds (docs/reference/determinism.md, "Order"),
-/// as a state machine that never blocks: step() does what it can and is called again.
+/// Executes committed batches on a subset of the shards, in rounds (docs/reference/determinism.md, "Order"). It is a
+/// non-blocking state machine driven by step().
 ///
-///     carried mail ─▶ due timers ─▶ records ─▶ close round ─▶ meet ─┬─▶ mail of the next round ─▶ close round …
-///                                     round 0                       └─▶ carry what is left, or else settle what nobody
-///                                                                       answered ─▶ checkpoint ─▶ done
+///     round 0:       deferred messages ─▶ due timers ─▶ records ─▶ close round ─▶ await peers
+///     later rounds:  messages of the previous round ─▶ close round ─▶ await peers
+///     end of batch:  defer remaining messages, or complete outstanding requests ─▶ checkpoint
 ///
-/// To close a round it sends every other executor a marker that says whether it sent anything; to meet is to have all
-/// markers. All draw the same conclusion from the same flags, so none enters the next round, or batch, before the
-/// others have sent all they had for this one. An application that sends nothing never meets.
+/// To close a round, an executor sends each peer a marker that indicates whether it sent any message. It then waits for
+/// all peers' markers, so all executors agree on whether another round follows. Applications that send no actor
+/// messages skip this barrier.
 ///
-/// A handler's effects are delivered before the next handler runs. When a ring is full, the executor takes in what has
-/// come on its inbound rings, so that two that send to each other both get on, and returns.
+/// A handler's effects are delivered before the next handler runs. If a ring is full, the executor drains its inbound
+/// rings before returning, which prevents deadlock.
 ///
-/// The result, state and effects, does not depend on how many executors there are. One thread at a time; its rings'
-/// other ends may be on others.
+/// State and effects are independent of the number of executors. Use from one thread at a time; the other end of each
+/// ring may be on another thread.
 
 #include <cstddef>
 #include <cstdint>
@@ -40,31 +40,31 @@ namespace lockstep {
 
 class Executor {
  public:
-  /// What is not given is not used: a replay has no replies, a test no breadcrumb. All must outlive the executor.
+  /// Pointers other than `application` are optional. Their targets must outlive the executor.
   struct Options {
     const Application* application = nullptr;
     Genesis genesis = {};
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
-    MessageRings* mail = nullptr;         ///< needed if there are several executors and the application sends
-    std::vector<ByteRing*> replies = {};  ///< ReplyFrames, one ring a perimeter
-    std::vector<ByteRing*> queries = {};  ///< QueryFrames, one ring a perimeter
+    MessageRings* message_rings = nullptr;         ///< Required if multiple executors exchange messages.
+    std::vector<ByteRing*> replies = {};  ///< ReplyFrames; one ring per perimeter.
+    std::vector<ByteRing*> queries = {};  ///< QueryFrames; one ring per perimeter.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
-    SnapshotCapture* sweep = nullptr;       ///< gives snapshots away
-    CrashMarker* crash_marker = nullptr;    ///< the seq in execution is left here
-    std::vector<std::uint64_t> skips = {};  ///< seqs to pass over, ascending
+    SnapshotCapture* capture = nullptr;
+    CrashMarker* crash_marker = nullptr;
+    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip.
   };
 
   explicit Executor(const Options& options);
   Executor(const Executor&) = delete;
   Executor& operator=(const Executor&) = delete;
 
-  /// Works on `batch`, the same one until this returns true: the batch is then done. Batches come in order. The batch
-  /// must stay readable until then. `take_snapshot` at a checkpoint only: of the state at its end.
+  /// Executes `batch` as far as possible and returns true when it is complete. Until then, keep the batch readable and
+  /// call again. Batches must be passed in order. `take_snapshot` is valid only if the batch ends at a checkpoint.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
-  /// Of a new executor: takes over what a snapshot holds of shard `number`, then, after all shards, where it was taken.
+  /// Restore a new executor from a snapshot. Restore every shard first, then call resume().
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
                                            std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
     return host_.restore_arena(number, actor_type, key, image_bytes, fill);
@@ -72,17 +72,16 @@ class Executor {
   void restore_effects(std::uint32_t number, const Digest& effects) { host_.shard(number).effects = effects; }
   void resume(const JournalPosition& position);
 
-  /// Where Context::log() goes from the next batch on; null, as at first: nowhere. Between batches.
+  /// Sets the sink for Context::log(). Null (the default) disables logging. Call between batches.
   void log_to(LogSink* sink) { host_.log_to(sink); }
 
-  /// Answers queries that have come, between batches; returns how many. Does nothing while a batch is under way.
+  /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
 
-  /// Gives away some of a snapshot under way, between batches; returns how much. Does nothing while a batch is under
-  /// way.
-  int sweep() { return phase_ == Phase::idle && options_.sweep != nullptr ? options_.sweep->sweep() : 0; }
+  /// Advances the current snapshot capture and returns the amount of work done. Does nothing during a batch.
+  int capture() { return phase_ == Phase::idle && options_.capture != nullptr ? options_.capture->capture() : 0; }
 
-  /// Between batches: writes the digests of this executor's shards into their places among all shards.
+  /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
 
   /// Calls visit(number, last_activity_ns) for each session in each of this executor's shards. Between batches.
@@ -92,8 +91,8 @@ class Executor {
   }
 
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_; }
-  /// Grows whenever step() got on, be it by one effect: a step that returns false and left this as it was waits for
-  /// another executor or for whoever empties a ring.
+  /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
+  /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
   [[nodiscard]] std::uint64_t traps() const { return host_.traps(); }
 
@@ -103,21 +102,21 @@ class Executor {
     deferred,
     timers,
     records,
-    mail,
+    messages,
     close_round,
-    meet,
-    carry,
+    await_peers,
+    defer,
     settle,
     checkpoint
   };
 
-  /// What one peer has sent of its rounds.
+  /// Rings and round progress of another executor.
   struct Peer {
     std::uint32_t index = 0;
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
     std::uint64_t rounds_closed = 0;
-    bool sent[2] = {};  ///< by round mod 2: the flag of its marker
+    bool sent[2] = {};  ///< RoundMarker::sent, indexed by round mod 2.
   };
 
   void begin(const BatchView& batch);
@@ -128,8 +127,8 @@ class Executor {
   void run_request(const RecordHeader& header, std::span<const std::byte> payload);
   [[nodiscard]] bool run_messages();
   [[nodiscard]] bool close_round();
-  [[nodiscard]] bool meet();
-  void carry();
+  [[nodiscard]] bool await_peers();
+  void defer();
   void settle();
   [[nodiscard]] bool checkpoint();
   void finish();
@@ -138,7 +137,7 @@ class Executor {
   void deliver(const Delivery& delivery, const Home& home);
   [[nodiscard]] bool is_skipped(std::uint64_t seq) const;
   void deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns);
-  void report_nothing(std::uint64_t route, std::uint64_t request);
+  void send_empty_reply(std::uint64_t route, std::uint64_t request);
   [[nodiscard]] bool flush();
   [[nodiscard]] bool put(const EffectHeader& effect);
   [[nodiscard]] bool put_session_reply(const EffectHeader& effect);
@@ -150,32 +149,32 @@ class Executor {
   Options options_;
   ActorHost host_;
   SessionManager session_manager_;
-  bool meets_;
+  bool synchronizes_rounds_;
   std::vector<Peer> peers_;
 
-  // The batch under way.
+  // State of the current batch.
   Phase phase_ = Phase::idle;
   BatchHeader batch_;
   bool take_snapshot_ = false;
   RecordCursor records_{{}};
   std::uint32_t batch_round_ = 0;
-  std::vector<std::uint32_t> carrying_;  // shards with carried mail, from the last one on
-  std::span<const std::byte> frames_;    // of the shard whose carried mail is being handled
+  std::vector<std::uint32_t> pending_shards_;  // Shards with deferred messages to deliver, in reverse order.
+  std::span<const std::byte> frames_;    // Remaining deferred messages of the current shard.
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
 
-  // Rounds. Mail sent in round n waits in mail_[n mod 2] and is handled in round n + 1.
+  // Messages sent in round n are buffered in mailbox n mod 2 and delivered in round n + 1.
   std::uint64_t round_ = 0;
-  Mailbox mail_[2] = {Mailbox(options_.genesis), Mailbox(options_.genesis)};
+  Mailbox mailboxes_[2] = {Mailbox(options_.genesis), Mailbox(options_.genesis)};
   std::size_t next_message_ = 0;
   bool sent_ = false;
   std::size_t next_marker_ = 0;
   std::size_t next_deferred_ = 0;
-  std::vector<std::uint32_t> deferred_;  // shards that carry mail into the next batch
+  std::vector<std::uint32_t> deferred_;  // Shards that defer messages to the next batch.
 
-  EffectHeader nothing_;
-  std::span<const std::byte> outbox_;  // effects of the last handler that are not delivered yet
-  std::uint32_t outbox_shard_ = 0;     // where they were made
+  EffectHeader empty_reply_;
+  std::span<const std::byte> outbox_;  // Undelivered effects of the last handler call.
+  std::uint32_t outbox_shard_ = 0;     // Shard that produced outbox_.
   std::uint32_t unpublished_ = 0;
   std::int64_t executed_ns_ = 0;
   std::uint64_t executed_seq_ = 0;

@@ -4,13 +4,13 @@
 namespace lockstep {
 
 int ExecutorAgent::do_work(const Now&) {
-  int done = executor_.serve_queries() + executor_.sweep();
+  int done = executor_.serve_queries() + executor_.capture();
   const std::uint64_t committed = pool_.committed().read();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     const std::uint64_t before = executor_.progress();
     if (!executor_.step(pool_.view(executed_ + 1), pool_.snapshot_wanted(executed_ + 1))) {
-      // It waits for another executor, or for room in a ring. What it got done may be what another one waits for; if it
-      // got nothing done, this thread may sleep: whoever lets it go on has worked then, and wakes it.
+      // Blocked on another executor or a full ring. Report partial progress so that the runner wakes its peers. Without
+      // progress this thread may sleep, because the thread that unblocks it also wakes it.
       return done + (executor_.progress() != before ? 1 : 0);
     }
     pool_.executed(index_).publish(++executed_);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ExecutorAgent: feeds committed batches of the pool to an executor, and lets it answer queries in between. It moves
-/// its `executed` cursor when it needs a batch's slab no more. One thread.
+/// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor to release
+/// each slab. Single-threaded.
 
 #include <cstdint>
 
@@ -21,7 +21,7 @@ class ExecutorAgent final : public Agent {
   int do_work(const Now& now) override;
 
  private:
-  /// Batches of one turn, so that agents that share the thread get their turns.
+  /// Prevents starvation of other agents on the same thread.
   static constexpr int batches_per_poll = 4;
 
   Executor& executor_;

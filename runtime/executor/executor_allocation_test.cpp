@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Counts operator new while an executor runs a million messages: there is none. (The C++ runtime takes an exception's
-// memory from malloc; a trap is no hot path.)
+// Checks that a warmed-up executor never calls operator new. Exceptions use malloc and are not counted; traps are not
+// on the hot path.
 #include <doctest/doctest.h>
 
 #include "journal/testing/heap_count.hpp"
@@ -14,7 +14,7 @@ namespace {
 
 using namespace testing;
 
-/// Replies, sends, sets timers, now and then traps.
+/// An actor that replies, sends, sets timers and occasionally traps.
 struct Busy {
   static constexpr auto name = "busy";
   static constexpr std::uint64_t arena_bytes = 65536;
@@ -76,7 +76,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
     }
     while (collector.poll()) continue;
   };
-  for (std::size_t i = 0; i < history.size(); ++i) run(i);  // takes what it needs for good
+  for (std::size_t i = 0; i < history.size(); ++i) run(i);  // Warm-up.
   while_running = 0;
   const std::uint64_t before = executor.handlers_run();
   while (executor.handlers_run() - before < messages) {
@@ -87,7 +87,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   CHECK(lines.count > messages / 2);
 }
 
-TEST_CASE("an executor allocates nothing while it admits, answers and forgets requests of sessions") {
+TEST_CASE("an executor allocates nothing while it handles durable session requests") {
   constexpr std::uint64_t sessions = 16;
   constexpr std::uint64_t per_batch = 1000;
   constexpr std::uint64_t batches = 60;
@@ -102,7 +102,7 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
   history.seal(0);
   MessageBuilder builder(4096);
   for (std::uint64_t i = 0; i < batches * per_batch; ++i) {
-    const std::uint64_t n = i % 10 == 9 && i >= sessions ? i - sessions : i;  // a copy of the last now and then
+    const std::uint64_t n = i % 10 == 9 && i >= sessions ? i - sessions : i;  // Every tenth is a retry.
     const std::uint64_t request = 1 + n / sessions;
     history.add({.target = ref<Busy>(n % 100).address(),
                  .message_type = message_id<Deposit>,
@@ -123,7 +123,7 @@ TEST_CASE("an executor allocates nothing while it admits, answers and forgets re
     while (!done) {
       const std::uint64_t before = heap_count().allocations;
       done = executor.step(history.batch(i));
-      // The first half takes what it needs for good.
+      // The first half is warm-up.
       if (i > history.size() / 2) while_running += heap_count().allocations - before;
       for (; !replies.peek().empty(); replies.release()) ++responses;
     }

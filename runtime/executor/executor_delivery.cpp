@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// How effects leave an executor: to perimeters, to other executors, to its own mailbox; and what comes in from others.
+// Routes effects to perimeters, other executors and the local mailbox, and receives messages from other executors.
 #include <cstring>
 #include <new>
 
@@ -9,7 +9,7 @@
 namespace lockstep {
 namespace {
 
-/// Effects delivered before the rings' other ends get to see them; all are at the end of a step.
+/// Rings are published after this many effects, and at the end of every step.
 constexpr std::uint32_t publish_interval = 32;
 
 template <class Frame>
@@ -34,14 +34,14 @@ Outcome outcome_of(EffectKind kind) {
   return Outcome::no_reply;
 }
 
-/// What is told of a session that answers a frame of the connection; other events come unasked.
+/// Returns true if the event responds to a client frame. Other events are unsolicited.
 bool replies_to_frame(SessionEvent event) {
   return event != SessionEvent::moved && event != SessionEvent::expired;
 }
 
 }  // namespace
 
-/// Delivers the last handler's effects; false when a ring is full, and then to be called again.
+/// Delivers the last handler's effects. Returns false if a ring is full; the caller must retry.
 bool Executor::flush() {
   while (!outbox_.empty()) {
     const auto& effect = frame_at<EffectHeader>(outbox_);
@@ -56,18 +56,19 @@ bool Executor::flush() {
 bool Executor::put(const EffectHeader& effect) {
   if (effect.kind == EffectKind::send) return put_message(effect);
   if (effect.kind == EffectKind::session) {
-    const bool responses = replies_to_frame(static_cast<SessionEvent>(effect.detail));
-    return put_frame({.route = effect.request, .replies = responses ? 1U : 0U}, effect);
+    const bool is_solicited = replies_to_frame(static_cast<SessionEvent>(effect.detail));
+    return put_frame({.route = effect.request, .replies = is_solicited ? 1U : 0U}, effect);
   }
   if (is_durable(effect.session)) return put_session_reply(effect);
   return put_frame({.route = effect.session, .replies = 1}, effect);
 }
 
-/// Only the shard that a request came to answers its client.
+/// Routes a reply through the shard that received the request. Only that shard replies to the client.
 bool Executor::put_session_reply(const EffectHeader& effect) {
   if (effect.origin != outbox_shard_) {
-    // What was dropped after the last round travels no more; its client is answered when no mail is carried.
-    return phase_ == Phase::carry || put_message(effect);
+    // A trap for a message dropped after the last round cannot be forwarded. The request is completed by the next batch
+    // that defers no messages.
+    return phase_ == Phase::defer || put_message(effect);
   }
   const SessionManager::Recipient* const to = session_manager_.recipient(effect);
   if (to == nullptr) return true;
@@ -79,13 +80,13 @@ bool Executor::put_session_reply(const EffectHeader& effect) {
 bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
   if (to.route == 0 || options_.replies.empty()) return true;
   std::size_t perimeter = perimeter_of(to.route);
-  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // of a node that had more
+  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // Perimeter count differs.
   ByteRing& ring = *options_.replies[perimeter];
-  const std::span<std::byte> room = ring.claim(sizeof(ReplyFrame) + effect.length);
-  if (room.empty()) return false;
+  const std::span<std::byte> buffer = ring.claim(sizeof(ReplyFrame) + effect.length);
+  if (buffer.empty()) return false;
   const bool is_event = effect.kind == EffectKind::session;
-  // Made where it goes: to copy it right after it was written would wait for the writes.
-  ::new (static_cast<void*>(room.data()))
+  // Construct in place: copying a freshly written struct would stall on store forwarding.
+  ::new (static_cast<void*>(buffer.data()))
       ReplyFrame{.route = to.route,
                  .request = is_event ? effect.session : effect.request,
                  .message_type = effect.message_type,
@@ -94,7 +95,7 @@ bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader
                  .replies = static_cast<std::uint16_t>(to.replies),
                  .detail = effect.kind == EffectKind::trap ? static_cast<std::uint32_t>(effect.trap)
                                                            : std::uint32_t{effect.detail}};
-  std::memcpy(room.data() + sizeof(ReplyFrame), &effect + 1, effect.length);
+  std::memcpy(buffer.data() + sizeof(ReplyFrame), &effect + 1, effect.length);
   return true;
 }
 
@@ -104,13 +105,13 @@ bool Executor::put_message(const EffectHeader& effect) {
   const std::uint32_t owner = executor_of(shard, options_.executors);
   sent_ = true;
   if (owner == options_.index) {
-    mail_[round_ % 2].add(shard, frame);
+    mailboxes_[round_ % 2].add(shard, frame);
     return true;
   }
   const Peer& peer = peers_[owner < options_.index ? owner : owner - 1];
-  const std::span<std::byte> room = peer.outbound->claim(frame.size());
-  if (room.empty()) return false;
-  std::memcpy(room.data(), frame.data(), frame.size());
+  const std::span<std::byte> buffer = peer.outbound->claim(frame.size());
+  if (buffer.empty()) return false;
+  std::memcpy(buffer.data(), frame.data(), frame.size());
   return true;
 }
 
@@ -128,7 +129,7 @@ void Executor::take_inbound() {
         ++peer.rounds_closed;
       } else {
         const std::uint32_t shard = receiving_shard(frame_at<EffectHeader>(frame), options_.genesis.shards);
-        mail_[peer.rounds_closed % 2].add(shard, frame);
+        mailboxes_[peer.rounds_closed % 2].add(shard, frame);
       }
       peer.inbound->release();
       ++progress_;

@@ -17,7 +17,7 @@ namespace {
 
 using namespace testing;
 
-constexpr std::size_t tiny_ring_bytes = 1024;  // two of the workload's longest messages
+constexpr std::size_t tiny_ring_bytes = 1024;  // Fits two workload messages of maximum size.
 
 /// A reply as data that can be compared and sorted.
 struct Reply {
@@ -51,7 +51,7 @@ struct Run {
       ring.release();
     }
   }
-  /// Shards do not order their replies among each other, so neither does a comparison.
+  /// Sorts the replies, because their order across shards is unspecified.
   [[nodiscard]] std::vector<Reply> sorted_replies() {
     std::ranges::sort(replies);
     return replies;
@@ -95,14 +95,14 @@ TEST_CASE("state, effects and replies do not depend on how many executors there 
   }
 }
 
-/// One batch with one request, on a fresh worker that has answered once.
-struct Single {
-  explicit Single(const Genesis& genesis = workload_genesis()) : run(1, genesis) {
+/// Sends one request per batch to a worker that has already handled one request.
+struct WorkerFixture {
+  explicit WorkerFixture(const Genesis& genesis = workload_genesis()) : run(1, genesis) {
     run.run(load.history().batch(0));
-    ask(Op::reply);
+    submit(Op::reply);
     before = run.replica.end();
   }
-  void ask(Op op, std::uint64_t a = 0, std::uint64_t b = 0, std::string_view text = "text") {
+  void submit(Op op, std::uint64_t a = 0, std::uint64_t b = 0, std::string_view text = "text") {
     load.add(op, 1, a, b, text);
     run.run(load.seal());
   }
@@ -113,9 +113,9 @@ struct Single {
   Checkpoint before;
 };
 
-TEST_CASE("a handler that throws after changing state and sending leaves nothing but its trap") {
-  Single test;
-  test.ask(Op::fail, 1, 2);
+TEST_CASE("an exception rolls back state changes and sends, leaving only a trap") {
+  WorkerFixture test;
+  test.submit(Op::fail, 1, 2);
   CHECK(test.run.last_trap() == TrapKind::exception);
   CHECK(test.state_is_as_before());
   CHECK(test.run.replica.end().effects != test.before.effects);
@@ -123,47 +123,47 @@ TEST_CASE("a handler that throws after changing state and sending leaves nothing
   CHECK(test.run.replies.size() == 2);
 }
 
-TEST_CASE("a handler that exhausts its arena is undone, and the arena is usable again") {
-  Single test;
-  test.ask(Op::exhaust);
+TEST_CASE("arena exhaustion rolls back the handler and leaves the arena usable") {
+  WorkerFixture test;
+  test.submit(Op::exhaust);
   CHECK(test.run.last_trap() == TrapKind::arena_exhausted);
   CHECK(test.state_is_as_before());
-  test.ask(Op::remember, 0, 0, std::string(2000, 'y'));
+  test.submit(Op::remember, 0, 0, std::string(2000, 'y'));
   CHECK(test.run.last<Done>().a() == 2000);
 }
 
-TEST_CASE("a handler that floods is stopped by its limit and sends nothing") {
-  Single test;
-  test.ask(Op::flood);
+TEST_CASE("a handler that exceeds the effect limit traps and sends nothing") {
+  WorkerFixture test;
+  test.submit(Op::flood);
   CHECK(test.run.last_trap() == TrapKind::too_many_effects);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("a handler that catches its trap and goes on is undone all the same") {
-  Single test;
-  test.ask(Op::swallow);
+TEST_CASE("a handler that catches its trap is still rolled back") {
+  WorkerFixture test;
+  test.submit(Op::swallow);
   CHECK(test.run.last_trap() == TrapKind::too_many_effects);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("a reply longer than a message may be traps") {
-  Single test;
-  test.ask(Op::reply_long, 100);
+TEST_CASE("an oversized reply traps") {
+  WorkerFixture test;
+  test.submit(Op::reply_long, 100);
   CHECK(test.run.last_trap() == TrapKind::none);
   test.before = test.run.replica.end();
-  test.ask(Op::reply_long, 300);
+  test.submit(Op::reply_long, 300);
   CHECK(test.run.last_trap() == TrapKind::effect_bytes);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("a message that the actor type does not declare to send traps") {
-  Single test;
-  test.ask(Op::undeclared);
+TEST_CASE("sending an undeclared message type traps") {
+  WorkerFixture test;
+  test.submit(Op::undeclared);
   CHECK(test.run.last_trap() == TrapKind::undeclared_send);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("an actor whose first handler traps was never created") {
+TEST_CASE("a trap in the first handler call rolls back actor creation") {
   Run run(1);
   Workload load(1);
   run.run(load.history().batch(0));
@@ -174,10 +174,10 @@ TEST_CASE("an actor whose first handler traps was never created") {
   CHECK(run.replica.end().root == empty);
   load.add(Op::reply, 5, 0, 0);
   run.run(load.seal());
-  CHECK(run.last<Done>().a() == 2);  // start() and this
+  CHECK(run.last<Done>().a() == 2);  // start() and this request.
 }
 
-TEST_CASE("a message to an unknown actor type, or one it does not receive, traps") {
+TEST_CASE("a message without a matching handler traps") {
   Run run(1);
   Workload load(1);
   run.run(load.history().batch(0));
@@ -204,31 +204,31 @@ TEST_CASE("a message to an unknown actor type, or one it does not receive, traps
                .request = 3},
               builder.encode<Look>(0U), 2000);
   run.run(history.seal(2000));
-  CHECK(run.last_trap() == TrapKind::no_handler);  // a query is not journaled
+  CHECK(run.last_trap() == TrapKind::no_handler);  // Query handlers cannot run as requests.
   CHECK(run.replica.end().root == empty);
   CHECK(run.replies.size() == 3);
 }
 
-TEST_CASE("a request that comes to nothing says so") {
-  Single test;
-  test.ask(Op::silent);
+TEST_CASE("a handler that does not reply produces no_reply") {
+  WorkerFixture test;
+  test.submit(Op::silent);
   CHECK(test.run.replies.back().outcome == Outcome::no_reply);
   CHECK(test.run.replies.back().request == 2);
 }
 
-TEST_CASE("the shard's budget of a batch stops what single limits do not") {
+TEST_CASE("the shard budget limits the total effects of a batch") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = genesis.handler_effects;
-  Single test(genesis);
+  WorkerFixture test(genesis);
   for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::reply, 1, 0, 0);
   test.run.run(test.load.seal());
   CHECK(test.run.last_trap() == TrapKind::shard_budget);
   CHECK(test.run.replies[test.run.replies.size() - 2].outcome == Outcome::reply);
-  test.ask(Op::reply);
-  CHECK(test.run.replies.back().outcome == Outcome::reply);  // the next batch has its own
+  test.submit(Op::reply);
+  CHECK(test.run.replies.back().outcome == Outcome::reply);  // The budget resets for each batch.
 }
 
-TEST_CASE("messages that go round for ever are carried over, batch after batch, with any number of executors") {
+TEST_CASE("a long message chain is deferred across batches with any number of executors") {
   Workload load(1);
   load.add(Op::pass, 1, 20, 5);
   load.seal();
@@ -253,7 +253,7 @@ TEST_CASE("messages that go round for ever are carried over, batch after batch, 
   }
 }
 
-TEST_CASE("what a shard may not carry comes to nothing, and the client hears of it") {
+TEST_CASE("messages beyond the deferral limit are dropped and reported as traps") {
   Genesis genesis = workload_genesis();
   genesis.shard_deferred_bytes = 4096;
   genesis.max_rounds = 4;
@@ -275,7 +275,7 @@ TEST_CASE("what a shard may not carry comes to nothing, and the client hears of 
   CHECK(two.sorted_replies() == one.sorted_replies());
 }
 
-TEST_CASE("messages in circles over full rings get through") {
+TEST_CASE("executors do not deadlock on full message rings") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = 1U << 16U;
   genesis.shard_effect_bytes = 64U << 20U;
@@ -292,7 +292,7 @@ TEST_CASE("messages in circles over full rings get through") {
   CHECK(four.sorted_replies() == one.sorted_replies());
 }
 
-TEST_CASE("timers fire in the order of deadline, actor and id, once, and not when cancelled") {
+TEST_CASE("timers fire once, in deadline order, unless cancelled") {
   Run run(1);
   Workload load(1);
   run.run(load.history().batch(0));
@@ -316,25 +316,25 @@ TEST_CASE("timers fire in the order of deadline, actor and id, once, and not whe
   load.advance(1000);
   run.run(load.seal());
   CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
-  CHECK(alarms(1) == 4);  // start, the request, the alarm, this
+  CHECK(alarms(1) == 4);  // start(), one request, the timer and this request.
   CHECK(alarms(2) == 4);
-  CHECK(alarms(3) == 4);  // start, two requests, this
+  CHECK(alarms(3) == 4);  // start(), two requests and this request.
 }
 
-TEST_CASE("a timer whose handler traps is gone") {
-  Single test;
-  test.ask(Op::alarm, 10, Worker::failing_alarm);
+TEST_CASE("a timer is removed even if its handler traps") {
+  WorkerFixture test;
+  test.submit(Op::alarm, 10, Worker::failing_alarm);
   const Checkpoint before = test.run.replica.end();
   test.load.advance(10);
   test.run.run(test.load.seal());
   CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
   CHECK(test.run.replica.end().effects != before.effects);
-  CHECK(test.run.replica.end().root != before.root);  // the timer's slot is free again
-  test.ask(Op::reply);
-  CHECK(test.run.last<Done>().a() == 4);  // start and three requests
+  CHECK(test.run.replica.end().root != before.root);  // The timer's slot was freed.
+  test.submit(Op::reply);
+  CHECK(test.run.last<Done>().a() == 4);  // start() and three requests.
 }
 
-TEST_CASE("random numbers of an actor do not depend on what others draw") {
+TEST_CASE("an actor's random numbers are independent of other actors") {
   const auto draw = [](bool others) {
     Run run(1);
     Workload load(1);
@@ -345,19 +345,19 @@ TEST_CASE("random numbers of an actor do not depend on what others draw") {
     return std::tuple{run.last<Done>().a(), run.last<Done>().b()};
   };
   CHECK(draw(false) == draw(true));
-  Single test;
-  test.ask(Op::draw, 1000);
+  WorkerFixture test;
+  test.submit(Op::draw, 1000);
   const std::uint64_t first = test.run.last<Done>().b();
-  test.ask(Op::draw, 1000);
+  test.submit(Op::draw, 1000);
   CHECK(test.run.last<Done>().b() != first);
 }
 
-/// A replica of one executor that can be asked.
-struct Asked {
-  Asked() { replica.run(load.history().batch(0)); }
+/// A single-executor replica that serves queries.
+struct QueryFixture {
+  QueryFixture() { replica.run(load.history().batch(0)); }
 
-  /// The frame is valid until the next question.
-  const ReplyFrame& ask(std::uint64_t key, std::uint32_t message_type, std::span<const std::byte> payload) {
+  /// Runs a query. The returned frame is valid until the next call.
+  const ReplyFrame& submit(std::uint64_t key, std::uint32_t message_type, std::span<const std::byte> payload) {
     while (!replies.peek().empty()) replies.release();
     const QueryFrame query{.route = session_number(0, 0, 5),
                            .request = 9,
@@ -365,9 +365,9 @@ struct Asked {
                            .actor_type = name_id("worker"),
                            .message_type = message_type,
                            .length = static_cast<std::uint32_t>(payload.size())};
-    const auto room = queries.claim(sizeof query + payload.size());
-    std::memcpy(room.data(), &query, sizeof query);
-    std::memcpy(room.data() + sizeof query, payload.data(), payload.size());
+    const auto buffer = queries.claim(sizeof query + payload.size());
+    std::memcpy(buffer.data(), &query, sizeof query);
+    std::memcpy(buffer.data() + sizeof query, payload.data(), payload.size());
     queries.publish();
     CHECK(replica.serve_queries() == 1);
     const auto frame = replies.peek();
@@ -375,7 +375,7 @@ struct Asked {
     return *reinterpret_cast<const ReplyFrame*>(frame.data());
   }
   const Done& look(std::uint64_t key) {
-    const ReplyFrame& reply = ask(key, message_id<Look>, builder.encode<Look>(0U));
+    const ReplyFrame& reply = submit(key, message_id<Look>, builder.encode<Look>(0U));
     REQUIRE(reply.outcome == Outcome::reply);
     return decode<Done>(reinterpret_cast<const std::byte*>(&reply + 1));
   }
@@ -387,28 +387,28 @@ struct Asked {
   MessageBuilder builder{1024};
 };
 
-TEST_CASE("queries are answered between batches, change nothing and create nobody") {
-  Asked test;
+TEST_CASE("queries run between batches and neither modify state nor create actors") {
+  QueryFixture test;
   test.load.add(Op::silent, 1, 0, 0);
   test.replica.run(test.load.seal());
   const Checkpoint before = test.replica.end();
   CHECK(test.look(1).a() == 2);
-  const ReplyFrame* reply = &test.ask(1, message_id<Look>, test.builder.encode<Look>(0U));
+  const ReplyFrame* reply = &test.submit(1, message_id<Look>, test.builder.encode<Look>(0U));
   CHECK(reply->route == session_number(0, 0, 5));
   CHECK(reply->request == 9);
-  reply = &test.ask(77, message_id<Look>, test.builder.encode<Look>(0U));
+  reply = &test.submit(77, message_id<Look>, test.builder.encode<Look>(0U));
   CHECK(reply->outcome == Outcome::trapped);
   CHECK(reply->detail == static_cast<std::uint32_t>(TrapKind::no_actor));
-  reply = &test.ask(1, message_id<Do>, test.builder.encode<Do>(0U, 0U, 0U, ""));
+  reply = &test.submit(1, message_id<Do>, test.builder.encode<Do>(0U, 0U, 0U, ""));
   CHECK(reply->detail == static_cast<std::uint32_t>(TrapKind::no_handler));
   CHECK(test.replica.end() == before);
 }
 
-TEST_CASE("an actor's time never runs back, though a message's cause may be older than its last") {
-  Asked test;
-  test.load.add(Op::pass, 1, 0, 2);  // reaches worker 2 in round 1, with this stamp
+TEST_CASE("an actor's clock is monotonic even if a message has an older timestamp") {
+  QueryFixture test;
+  test.load.add(Op::pass, 1, 0, 2);  // Reaches worker 2 in round 1 with the earlier timestamp.
   test.load.advance(500);
-  test.load.add(Op::silent, 2, 0, 0);  // round 0, later stamp
+  test.load.add(Op::silent, 2, 0, 0);  // Runs in round 0 with a later timestamp.
   test.replica.run(test.load.seal());
   CHECK(test.look(2).a() == 3);
   CHECK(test.look(2).b() == 0);
@@ -423,7 +423,7 @@ TEST_CASE("a checkpoint is taken at the end of the first batch that reaches the 
   CHECK_FALSE(is_checkpoint(17, 15, 16));
 }
 
-TEST_CASE("a poller that is a board behind holds executors up, and nothing is lost") {
+TEST_CASE("a full checkpoint collector blocks executors without losing checkpoints") {
   CheckpointCollector collector(1, 1, {});
   for (std::uint64_t i = 0; i < CheckpointCollector::slot_count; ++i) {
     const auto slot = collector.open(0);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Executors on threads of their own, as a node runs them, against one executor on one thread.
+// Compares multi-threaded execution with a single executor.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -27,20 +27,20 @@ std::size_t drain(ByteRing& ring) {
 
 struct Node {
   Node(std::uint32_t executors, const Genesis& genesis)
-      : mail(executors, 2048), collector(genesis.shards, executors, genesis_digest(genesis)) {
+      : message_rings(executors, 2048), collector(genesis.shards, executors, genesis_digest(genesis)) {
     for (std::uint32_t index = 0; index < executors; ++index) {
       replies.push_back(std::make_unique<ByteRing>(2048));
       hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &workload(),
                                                                    .genesis = genesis,
                                                                    .index = index,
                                                                    .executors = executors,
-                                                                   .mail = &mail,
+                                                                   .message_rings = &message_rings,
                                                                    .replies = {replies.back().get()},
                                                                    .collector = &collector}));
     }
   }
 
-  /// Runs the whole history, each executor at its own pace, while this thread takes replies and checkpoints.
+  /// Replays the journal with one thread per executor, while this thread collects replies and checkpoints.
   void run(const MemoryJournal& history) {
     std::atomic<std::size_t> finished{0};
     std::vector<std::thread> threads;
@@ -50,7 +50,7 @@ struct Node {
         for (std::size_t i = 0; i < history.size(); ++i) {
           while (!executor->step(history.batch(i))) std::this_thread::yield();
         }
-        finished.fetch_add(1, std::memory_order_release);  // pairs with the load below
+        finished.fetch_add(1, std::memory_order_release);  // Pairs with the load below.
       });
     }
     while (finished.load(std::memory_order_acquire) < hosts.size()) {
@@ -65,7 +65,7 @@ struct Node {
     while (const auto checkpoint = collector.poll()) checkpoints.push_back(*checkpoint);
   }
 
-  MessageRings mail;
+  MessageRings message_rings;
   CheckpointCollector collector;
   std::vector<std::unique_ptr<ByteRing>> replies;
   std::vector<std::unique_ptr<Executor>> hosts;
@@ -73,7 +73,7 @@ struct Node {
   std::vector<Checkpoint> checkpoints;
 };
 
-/// The history on one executor on this thread, then on several, each on a thread of its own.
+/// Checks that single-threaded and multi-threaded replay produce the same results.
 void check(const MemoryJournal& history) {
   ByteRing ring(2048);
   std::size_t reply_count = 0;
@@ -96,7 +96,7 @@ void check(const MemoryJournal& history) {
   }
 }
 
-TEST_CASE("executors on threads of their own come to the same as one on one thread") {
+TEST_CASE("multi-threaded execution matches single-threaded execution") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     Workload load(seed);
@@ -105,7 +105,7 @@ TEST_CASE("executors on threads of their own come to the same as one on one thre
   }
 }
 
-TEST_CASE("and so they do with durable sessions") {
+TEST_CASE("multi-threaded execution matches single-threaded execution with durable sessions") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     SessionWorkload load(seed);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What becomes of the lines that handlers log.
+// Tests for Context::log().
 #include <doctest/doctest.h>
 
 #include <stdexcept>
@@ -18,7 +18,7 @@ namespace {
 
 using namespace testing;
 
-/// Deposits are logged; a withdrawal is, and then throws.
+/// Logs every message. The withdrawal handler throws after logging.
 struct Talker {
   static constexpr auto name = "talker";
   using Receives = lockstep::Receives<Deposit, Withdraw, Pass>;
@@ -34,18 +34,18 @@ struct Talker {
   void on(const Withdraw& m, Context& cx) {
     total -= m.amount();
     cx.log("has {}", total);
-    throw std::runtime_error("as asked");
+    throw std::runtime_error("injected failure");
   }
   void on(const Pass& m, Context& cx) { cx.log("heard of {}", m.a()); }
 };
 
-/// What a text does that is long, or hostile.
+/// Logs client-supplied text, or uses an invalid format.
 struct Writer {
   static constexpr auto name = "writer";
   using Receives = lockstep::Receives<Do>;
   void on(const Do& m, Context& cx) {
     if (m.op() == 0) cx.log("{}", m.text()->string_view());
-    if (m.op() == 1) cx.log("{:{}}", 1, -static_cast<int>(m.a()));  // throws when it is formatted
+    if (m.op() == 1) cx.log("{:{}}", 1, -static_cast<int>(m.a()));  // Formatting throws.
     cx.reply<Done>(0U, 0U, 0U);
   }
 };
@@ -55,7 +55,7 @@ struct Lines final : LogSink {
   std::vector<std::string> all;
 };
 
-/// Requests in one batch, from seq 2 on: genesis is the first.
+/// Builds one batch of requests. Sequence numbers start at 2, after genesis.
 class History {
  public:
   explicit History(const Application& application)
@@ -66,7 +66,7 @@ class History {
     history_.add({.target = to.address(), .message_type = message_id<M>, .session = session_number(0, 0, 1)},
                  builder_.encode<M>(fields...), 0);
   }
-  /// Runs it, and gives what it comes to.
+  /// Replays the journal and returns the final checkpoint.
   Checkpoint run(LogSink* sink) {
     if (!sealed_) history_.seal(0);
     sealed_ = true;
@@ -84,7 +84,7 @@ class History {
 
 }  // namespace
 
-TEST_CASE("a line has the seq of its cause and its actor in front, in every round of the batch") {
+TEST_CASE("log lines start with the causing sequence number and the actor in every round") {
   History history(application<Talker>());
   history.add<Deposit>(ref<Talker>(3), 3U, 5);
   history.add<Deposit>(ref<Talker>(4), 4U, 7);
@@ -94,7 +94,7 @@ TEST_CASE("a line has the seq of its cause and its actor in front, in every roun
   CHECK(lines.all == expected);
 }
 
-TEST_CASE("the lines of a handler that traps stay, and one more says that it was undone") {
+TEST_CASE("a trapping handler's log lines are kept and followed by a rollback line") {
   History history(application<Talker>());
   history.add<Deposit>(ref<Talker>(3), 3U, 5);
   history.add<Withdraw>(ref<Talker>(3), 3U, 2);
@@ -102,21 +102,21 @@ TEST_CASE("the lines of a handler that traps stay, and one more says that it was
   Lines lines;
   history.run(&lines);
   const std::vector<std::string> expected{"2 talker/3 has 5\n", "3 talker/3 has 3\n",
-                                          "3 talker/3 -- undone: it threw an exception\n", "4 talker/3 has 6\n"};
+                                          "3 talker/3 -- undone: uncaught exception\n", "4 talker/3 has 6\n"};
   CHECK(lines.all == expected);
 }
 
-TEST_CASE("state and effects are the same whether lines are kept or not, a text that cannot be formatted included") {
+TEST_CASE("logging does not affect state or effects, even if formatting fails") {
   History history(application<Writer>());
   history.add<Do>(ref<Writer>(1), 0U, 0U, 0U, "text");
   history.add<Do>(ref<Writer>(1), 1U, 5U, 0U, "");
   Lines lines;
   CHECK(history.run(&lines) == history.run(nullptr));
-  const std::vector<std::string> expected{"2 writer/1 text\n", "3 writer/1 (a text that cannot be formatted)\n"};
+  const std::vector<std::string> expected{"2 writer/1 text\n", "3 writer/1 (formatting failed)\n"};
   CHECK(lines.all == expected);
 }
 
-TEST_CASE("a long text is cut at the bound, and no text begins a line of its own") {
+TEST_CASE("long log lines are truncated and control characters are replaced") {
   History history(application<Writer>());
   history.add<Do>(ref<Writer>(1), 0U, 0U, 0U, "one\n2 writer/1 two\t\x1b[31mred");
   history.add<Do>(ref<Writer>(1), 0U, 0U, 0U, std::string(max_log_line_bytes, 'x'));

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the host lacks (address space, memory) is no part of history: never a trap, but the end of the process, with a
-/// line that says what was asked for. Any thread.
+/// Running out of host memory or address space is not deterministic, so it aborts the process instead of trapping.
 
 #include <cstdlib>
 #include <utility>
@@ -12,9 +11,9 @@
 
 namespace lockstep {
 
-/// The value, or the end of the process.
+/// Returns the value, or logs the error and aborts. Thread-safe.
 template <class T>
-[[nodiscard]] T or_stop(Result<T> result) {
+[[nodiscard]] T or_abort(Result<T> result) {
   if (!result) {
     log(LogLevel::error, "executor", "{}", result.error().message);
     std::abort();

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PageQuota: copies of pages as they were, by the page's address, in a fixed amount of memory. What it holds when full
-/// stays; there is only no room for more. Nothing is allocated after construction, and of the memory only what was ever
-/// used is taken. A hash table of open addressing, at most half full, whose removals close the gap (Knuth 6.4 R).
-///
-/// One thread.
+/// Fixed-capacity store of copy-on-write pages, keyed by page address. It never evicts and never allocates after
+/// construction. Only used slots consume physical memory. The index uses open addressing, a load factor of at most 1/2
+/// and backward-shift deletion (Knuth 6.4 R). Single-threaded.
 
 #include <cstddef>
 #include <cstdint>
@@ -17,16 +15,15 @@ namespace lockstep {
 
 class PageQuota {
  public:
-  /// Room for `bytes` / 4096 pages, at least one. A host without the address space ends the process with a line.
+  /// Reserves `bytes` / 4096 pages, at least one. Aborts if address space is exhausted.
   explicit PageQuota(std::uint64_t bytes);
 
-  /// Copies a page that is not held yet; false when there is no room.
+  /// Copies a page that is not stored yet. Returns false if the store is full.
   [[nodiscard]] bool keep(const std::byte* page);
-  /// The copy of a page; null when it is not held.
+  /// Returns the copy of `page`, or null.
   [[nodiscard]] const std::byte* find(const std::byte* page) const;
-  /// Forgets a page; nothing when it is not held.
+  /// Frees the copy of `page`, if any.
   void release(const std::byte* page);
-  /// Forgets all.
   void clear();
 
   [[nodiscard]] std::size_t held() const { return held_; }
@@ -34,17 +31,17 @@ class PageQuota {
 
  private:
   struct Entry {
-    const std::byte* page = nullptr;  ///< null: free
+    const std::byte* page = nullptr;  ///< Null marks a free slot.
     std::uint32_t copy = 0;
   };
 
   [[nodiscard]] std::size_t home_of(const std::byte* page) const;
-  [[nodiscard]] std::size_t place_of(const std::byte* page) const;
+  [[nodiscard]] std::size_t slot_of(const std::byte* page) const;
   [[nodiscard]] std::byte* copy_at(std::uint32_t copy) const;
 
   std::size_t capacity_;
   Region memory_;
-  std::vector<Entry> entries_;  // a power of two
+  std::vector<Entry> entries_;  // The size is a power of two.
   std::vector<std::uint32_t> free_;
   std::size_t held_ = 0;
 };

@@ -29,7 +29,7 @@ wire::WireError rejection_of(Verdict verdict) {
   }
 }
 
-/// Whether one of a handler's effects ends its request.
+/// Returns true if any of the effects completes the request.
 bool has_reply(std::span<const std::byte> effects) {
   while (!effects.empty()) {
     const auto& effect = *reinterpret_cast<const EffectHeader*>(effects.data());
@@ -45,7 +45,7 @@ std::uint32_t SessionManager::home_of(std::uint64_t session) const {
   return shard_of(xxh3_64(object_bytes(session)), genesis_.shards);
 }
 
-std::span<const std::byte> SessionManager::take_record(const RecordView& record) {
+std::span<const std::byte> SessionManager::apply_record(const RecordView& record) {
   return record.header->kind == RecordKind::session_open ? open(record) : close(record);
 }
 
@@ -66,8 +66,8 @@ std::span<const std::byte> SessionManager::open(const RecordView& record) {
       if (done && *before != route) moved_from = *before;
     }
   }
-  if (is_new) return tell(session, route, done ? SessionEvent::opened : SessionEvent::rejected);
-  return tell(session, route, done ? SessionEvent::resumed : SessionEvent::unknown, moved_from);
+  if (is_new) return emit(session, route, done ? SessionEvent::opened : SessionEvent::rejected);
+  return emit(session, route, done ? SessionEvent::resumed : SessionEvent::unknown, moved_from);
 }
 
 std::span<const std::byte> SessionManager::close(const RecordView& record) {
@@ -75,16 +75,16 @@ std::span<const std::byte> SessionManager::close(const RecordView& record) {
   const auto reason = decode<control::SessionClose>(record.payload.data()).reason();
   std::optional<std::uint64_t> route;
   for (const std::uint32_t shard : host_.owned()) {
-    // A goodbye over a connection that the session has left is none.
+    // Ignore a goodbye from a connection that no longer owns the session.
     if (reason == control::CloseReason::goodbye && table(shard).route_of(header.session) != header.request) continue;
     route = table(shard).close(header.session);
   }
   if (!route) return {};
-  return tell(header.session, *route,
+  return emit(header.session, *route,
               reason == control::CloseReason::goodbye ? SessionEvent::closed : SessionEvent::expired);
 }
 
-std::span<const std::byte> SessionManager::tell(std::uint64_t session, std::uint64_t route, SessionEvent event,
+std::span<const std::byte> SessionManager::emit(std::uint64_t session, std::uint64_t route, SessionEvent event,
                                                 std::uint64_t moved_from) {
   const std::uint32_t home = home_of(session);
   if (!host_.owns(home)) return {};
@@ -108,12 +108,12 @@ bool SessionManager::admit(const RecordHeader& record, std::uint32_t shard) {
   const SessionTable::Admission admission =
       table(shard).admit(record.session, record.request, record.ack_distance, record.timestamp_ns);
   if (admission.verdict == Verdict::fresh) return true;
-  told_ = {};
-  if (admission.verdict != Verdict::attached) tell(record, shard, admission);
+  admission_reply_ = {};
+  if (admission.verdict != Verdict::attached) emit(record, shard, admission);
   return false;
 }
 
-void SessionManager::tell(const RecordHeader& record, std::uint32_t shard, const SessionTable::Admission& admission) {
+void SessionManager::emit(const RecordHeader& record, std::uint32_t shard, const SessionTable::Admission& admission) {
   EffectHeader effect;
   effect.kind = EffectKind::rejection;
   effect.origin = shard;
@@ -129,7 +129,7 @@ void SessionManager::tell(const RecordHeader& record, std::uint32_t shard, const
     effect.detail = static_cast<std::uint8_t>(rejection_of(admission.verdict));
   }
   host_.begin_own_effects().add_bytes(effect, admission.reply.payload);
-  told_ = host_.end_own_effects(shard);
+  admission_reply_ = host_.end_own_effects(shard);
   recipient_ = Recipient{admission.route, 1};
 }
 
@@ -151,7 +151,7 @@ std::span<const std::byte> SessionManager::settle(const Delivery& delivery, std:
   return host_.end_own_effects(delivery.origin);
 }
 
-std::span<const std::byte> SessionManager::take_messages(const EffectHeader& effect) {
+std::span<const std::byte> SessionManager::accept_forwarded_reply(const EffectHeader& effect) {
   recipient_ = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
   if (!recipient_) return {};
   host_.begin_own_effects().add_bytes(effect, effect_payload(effect));

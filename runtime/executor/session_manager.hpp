@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SessionManager: what an executor does for durable sessions: it takes their records, decides which requests run, and
-/// who hears which answer. The tables are the shards'; this is the one place that reads and writes them.
+/// Implements durable sessions for one executor: applies session records, deduplicates requests and routes replies. It
+/// is the only writer of the shards' session tables. A request's origin shard is the shard that first received it.
 ///
-///     record ──▶ admit ─┬─ run ──▶ handler ──▶ settle ──▶ effects ──▶ recipient
-///                       └─ told(): a kept answer, or a refusal
-///     a reply in another shard ──▶ mail ──▶ take_messages (in the origin shard) ──▶ effect ──▶ recipient
-///     end of a batch that carries no mail ──▶ next_outstanding ──▶ effect ──▶ recipient
+///     record ──▶ admit ─┬─ handler ──▶ settle ──▶ effects ──▶ recipient
+///                       └─ admission_reply(): a cached reply or a rejection
+///     reply from another shard ──▶ accept_forwarded_reply (in the origin shard) ──▶ effect ──▶ recipient
+///     end of a batch that defers no messages ──▶ next_outstanding ──▶ effect ──▶ recipient
 ///
-/// What it returns are effects like a handler's, hashed, from its host's stage: valid until the host's next. One
-/// executor, one thread.
+/// Returned effects are already hashed and remain valid until the next ActorHost call. Executor thread only.
 
 #include <cstdint>
 #include <optional>
@@ -29,35 +28,34 @@ class SessionManager {
 
   SessionManager(ActorHost& host, const Genesis& genesis) : host_(host), genesis_(genesis) {}
 
-  /// The shard that speaks for a session about its beginning and end.
+  /// Returns the shard that emits the session's open and close events.
   [[nodiscard]] std::uint32_t home_of(std::uint64_t session) const;
 
-  /// A record of kind session_open or session_close, in all shards of this executor. What the session's connections are
-  /// told, if its home is here.
-  [[nodiscard]] std::span<const std::byte> take_record(const RecordView& record);
+  /// Applies a session_open or session_close record to all owned shards. Returns the session events if this executor
+  /// owns home_of(session).
+  [[nodiscard]] std::span<const std::byte> apply_record(const RecordView& record);
 
-  /// Whether a durable request is to run in `shard`; else told() is what its client hears.
+  /// Returns true if the request should run. Otherwise admission_reply() holds the response, if any.
   [[nodiscard]] bool admit(const RecordHeader& record, std::uint32_t shard);
-  [[nodiscard]] std::span<const std::byte> told() const { return told_; }
+  [[nodiscard]] std::span<const std::byte> admission_reply() const { return admission_reply_; }
 
-  /// The effects of the handler of a request that was admitted; or in their place, when they are none, that it has no
-  /// answer.
+  /// Returns the effects of an admitted request's handler, or an empty reply if there were none.
   [[nodiscard]] std::span<const std::byte> settle(const Delivery& delivery, std::span<const std::byte> effects);
 
-  /// A reply or trap that reached its origin shard by mail: the effect that answers the client; nothing when it has
-  /// been answered.
-  [[nodiscard]] std::span<const std::byte> take_messages(const EffectHeader& effect);
+  /// Accepts a reply or trap forwarded to the origin shard. Returns the effect for the client, or an empty span if the
+  /// request is already complete.
+  [[nodiscard]] std::span<const std::byte> accept_forwarded_reply(const EffectHeader& effect);
 
-  /// At the end of a batch that carries no mail: the next request that nobody is going to answer any more, as the
-  /// effect that says so. Nothing when there is none left.
+  /// Returns an empty reply for the next outstanding request, or an empty span if none remains. Call at the end of a
+  /// batch that defers no messages.
   [[nodiscard]] std::span<const std::byte> next_outstanding();
-  /// The tables were restored.
+  /// Rebuilds derived state after a snapshot restore.
   void resume();
-  /// Whether a request may be waiting for mail that was carried.
+  /// Returns true if a request may be waiting for a deferred message.
   [[nodiscard]] bool has_waiting() const { return has_waiting_; }
 
-  /// Who hears this answer, in its origin shard; the first time it is asked, the answer is kept. Null when nobody does.
-  /// The same until delivered().
+  /// Returns the recipient of a reply in its origin shard, or null. The first call caches the reply; further calls
+  /// return the same recipient until delivered().
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
   void delivered() { recipient_.reset(); }
 
@@ -65,14 +63,14 @@ class SessionManager {
   [[nodiscard]] SessionTable& table(std::uint32_t shard) { return host_.shard(shard).sessions(); }
   [[nodiscard]] std::span<const std::byte> open(const RecordView& record);
   [[nodiscard]] std::span<const std::byte> close(const RecordView& record);
-  [[nodiscard]] std::span<const std::byte> tell(std::uint64_t session, std::uint64_t route, SessionEvent event,
+  [[nodiscard]] std::span<const std::byte> emit(std::uint64_t session, std::uint64_t route, SessionEvent event,
                                                 std::uint64_t moved_from = 0);
-  void tell(const RecordHeader& record, std::uint32_t shard, const SessionTable::Admission& admission);
+  void emit(const RecordHeader& record, std::uint32_t shard, const SessionTable::Admission& admission);
 
   ActorHost& host_;
   Genesis genesis_;
-  std::span<const std::byte> told_;
-  std::optional<Recipient> recipient_;  ///< of the answer that is being delivered
+  std::span<const std::byte> admission_reply_;
+  std::optional<Recipient> recipient_;  ///< Recipient of the reply being delivered.
   bool has_waiting_ = false;
 };
 

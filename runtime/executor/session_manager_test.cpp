@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Durable sessions on the production executors: what runs, what is answered, and that both do not depend on how many
-// executors there are.
+// Tests durable sessions on the production executor.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -23,12 +22,12 @@ constexpr std::uint64_t route_a = session_number(1, 0, 1);
 constexpr std::uint64_t route_b = session_number(1, 0, 2);
 constexpr std::uint64_t secret = 77;
 
-struct Told {
+struct Response {
   std::uint64_t route = 0;
   std::uint64_t request = 0;
   Outcome outcome = Outcome::reply;
   std::uint32_t detail = 0;
-  std::uint32_t responses = 0;
+  std::uint32_t replies = 0;
   std::uint32_t message_type = 0;
   std::string payload;
 
@@ -38,7 +37,7 @@ struct Told {
   [[nodiscard]] bool is(WireError error) const {
     return outcome == Outcome::rejected && detail == static_cast<std::uint32_t>(error);
   }
-  friend auto operator<=>(const Told&, const Told&) = default;
+  friend auto operator<=>(const Response&, const Response&) = default;
 };
 
 struct Run {
@@ -56,7 +55,7 @@ struct Run {
   void drain() {
     for (auto bytes = ring.peek(); !bytes.empty(); bytes = ring.peek()) {
       const auto& frame = *reinterpret_cast<const ReplyFrame*>(bytes.data());
-      told.push_back({frame.route, frame.request, frame.outcome, frame.detail, frame.replies, frame.message_type,
+      received.push_back({frame.route, frame.request, frame.outcome, frame.detail, frame.replies, frame.message_type,
                       std::string(reinterpret_cast<const char*>(&frame + 1), frame.length)});
       ring.release();
     }
@@ -64,39 +63,39 @@ struct Run {
 
   ByteRing ring{1024};
   InlineReplayer replica;
-  std::vector<Told> told;
+  std::vector<Response> received;
 };
 
 /// One client, one replica.
-struct One {
-  explicit One(const Genesis& genesis = workload_genesis()) : run(2, genesis) {
+struct Fixture {
+  explicit Fixture(const Genesis& genesis = workload_genesis()) : run(2, genesis) {
     run.run(load.history().batch(0));
     session = load.open_session(secret, route_a);
     seal();
   }
   void seal() {
-    run.told.clear();
+    run.received.clear();
     run.run(load.seal());
   }
   void add(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,
            std::uint32_t ack_distance = 0) {
     load.add_request(session, request, ack_distance, op, worker, a, b);
   }
-  /// A batch of its own with this request; the one thing told.
-  Told ask(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,
+  /// Runs the request in its own batch and returns the single response.
+  Response submit(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,
            std::uint32_t ack_distance = 0) {
     add(request, op, worker, a, b, ack_distance);
     seal();
-    REQUIRE(run.told.size() == 1);
-    return run.told[0];
+    REQUIRE(run.received.size() == 1);
+    return run.received[0];
   }
-  /// How many handlers a worker has run, by an ephemeral client.
+  /// Returns a worker's handler call count, read through an ephemeral session.
   std::uint64_t handled(std::uint64_t worker) {
     load.add(Op::reply, worker, 0, 0);
     seal();
-    REQUIRE(run.told.size() == 1);
+    REQUIRE(run.received.size() == 1);
     alignas(16) std::byte aligned[256];
-    std::memcpy(aligned, run.told[0].payload.data(), run.told[0].payload.size());
+    std::memcpy(aligned, run.received[0].payload.data(), run.received[0].payload.size());
     return decode<Done>(aligned).a();
   }
 
@@ -105,199 +104,199 @@ struct One {
   std::uint64_t session = 0;
 };
 
-TEST_CASE("a session opens with the number of its record, and its connection hears of it") {
-  One one;
-  REQUIRE(one.run.told.size() == 1);
-  CHECK(one.run.told[0].is(SessionEvent::opened));
-  CHECK(one.run.told[0].route == route_a);
-  CHECK(one.run.told[0].request == one.session);
-  CHECK(one.session == 2);  // behind genesis
+TEST_CASE("opening a session reports the record's sequence number as the session id") {
+  Fixture one;
+  REQUIRE(one.run.received.size() == 1);
+  CHECK(one.run.received[0].is(SessionEvent::opened));
+  CHECK(one.run.received[0].route == route_a);
+  CHECK(one.run.received[0].request == one.session);
+  CHECK(one.session == 2);  // Genesis is record 1.
 }
 
-TEST_CASE("a request that is sent again gets the first answer, and nothing runs") {
-  One one;
-  const Told first = one.ask(1, Op::reply);
+TEST_CASE("a retry gets the cached reply without running the handler") {
+  Fixture one;
+  const Response first = one.submit(1, Op::reply);
   CHECK(first.outcome == Outcome::reply);
   CHECK(first.route == route_a);
-  CHECK(one.ask(1, Op::reply) == first);
-  CHECK(one.ask(1, Op::fail) == first);  // whatever the copy says
-  CHECK(one.handled(1) == 3);            // start, the request, this question
+  CHECK(one.submit(1, Op::reply) == first);
+  CHECK(one.submit(1, Op::fail) == first);  // The retry's payload is ignored.
+  CHECK(one.handled(1) == 3);            // start(), the request and this call.
 }
 
-TEST_CASE("a trap is an answer like another") {
-  One one;
-  const Told first = one.ask(1, Op::fail);
+TEST_CASE("a trap is cached like a reply") {
+  Fixture one;
+  const Response first = one.submit(1, Op::fail);
   CHECK(first.outcome == Outcome::trapped);
-  CHECK(one.ask(1, Op::fail) == first);
+  CHECK(one.submit(1, Op::fail) == first);
 }
 
-TEST_CASE("a request that comes to nothing says so, again and again") {
-  One one;
-  const Told first = one.ask(1, Op::silent);
+TEST_CASE("an empty reply is cached for retries") {
+  Fixture one;
+  const Response first = one.submit(1, Op::silent);
   CHECK(first.outcome == Outcome::no_reply);
-  CHECK(one.ask(1, Op::silent) == first);
+  CHECK(one.submit(1, Op::silent) == first);
 }
 
-TEST_CASE("an answer from another shard goes through the shard that the request came to, and is kept there") {
-  One one;
+TEST_CASE("a reply from another shard is cached by the shard that received the request") {
+  Fixture one;
   for (std::uint64_t request = 1; request <= 20; ++request) {
     CAPTURE(request);
-    const Told first = one.ask(request, Op::pass, 1, 3, request, 0);
+    const Response first = one.submit(request, Op::pass, 1, 3, request, 0);
     CHECK(first.outcome == Outcome::reply);
     CHECK(first.replies == 1);
-    CHECK(one.ask(request, Op::pass, 1, 3, request, 0) == first);
+    CHECK(one.submit(request, Op::pass, 1, 3, request, 0) == first);
   }
 }
 
-TEST_CASE("of many replies the first is the answer") {
-  One one;
-  const Told first = one.ask(1, Op::spread, 1, 4, 7);
+TEST_CASE("only the first of multiple replies reaches the client") {
+  Fixture one;
+  const Response first = one.submit(1, Op::spread, 1, 4, 7);
   CHECK(first.outcome == Outcome::reply);
-  CHECK(one.ask(1, Op::spread, 1, 4, 7) == first);
+  CHECK(one.submit(1, Op::spread, 1, 4, 7) == first);
 }
 
-TEST_CASE("a trap in another shard is the request's answer") {
-  One one;
+TEST_CASE("a trap in another shard completes the request") {
+  Fixture one;
   for (std::uint64_t worker = 2; worker < 12; ++worker) {
-    const Told first = one.ask(worker, Op::fail_far, 1, 0, worker);
+    const Response first = one.submit(worker, Op::fail_far, 1, 0, worker);
     CHECK(first.outcome == Outcome::trapped);
     CHECK(first.detail == static_cast<std::uint32_t>(TrapKind::exception));
-    CHECK(one.ask(worker, Op::fail_far, 1, 0, worker) == first);
+    CHECK(one.submit(worker, Op::fail_far, 1, 0, worker) == first);
   }
 }
 
-TEST_CASE("a request whose messages come to nothing anywhere is told so at the batch's end") {
-  One one;
-  const Told first = one.ask(1, Op::whisper, 1, 2);
+TEST_CASE("a request that no actor replies to gets no_reply at the end of the batch") {
+  Fixture one;
+  const Response first = one.submit(1, Op::whisper, 1, 2);
   CHECK(first.outcome == Outcome::no_reply);
   CHECK(first.replies == 1);
-  CHECK(one.ask(1, Op::whisper, 1, 2) == first);
+  CHECK(one.submit(1, Op::whisper, 1, 2) == first);
 }
 
-TEST_CASE("copies of a request that is under way wait with it, over batches, and are answered at once") {
-  One one;
-  one.add(1, Op::pass, 1, 14, 5);  // more hops than two batches have rounds
+TEST_CASE("retries of a running request wait across batches and share one reply") {
+  Fixture one;
+  one.add(1, Op::pass, 1, 14, 5);  // The hops exceed the rounds of two batches.
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
   CHECK(one.run.replica.next_due_ns() == NextDue::messages_deferred);
   one.add(1, Op::pass, 1, 14, 5);
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
   one.seal();
-  REQUIRE(one.run.told.size() == 1);
-  CHECK(one.run.told[0].outcome == Outcome::reply);
-  CHECK(one.run.told[0].replies == 2);
+  REQUIRE(one.run.received.size() == 1);
+  CHECK(one.run.received[0].outcome == Outcome::reply);
+  CHECK(one.run.received[0].replies == 2);
 }
 
-TEST_CASE("while mail is carried nobody is told that nothing comes") {
-  One one;
+TEST_CASE("no_reply is delayed while messages are deferred") {
+  Fixture one;
   one.add(1, Op::pass, 1, 14, 5);
   one.add(2, Op::whisper, 1, 0, 0, 1);
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
   one.seal();
-  CHECK(one.run.told.size() == 2);
+  CHECK(one.run.received.size() == 2);
   CHECK(one.run.replica.next_due_ns() == NextDue::nothing_due);
 }
 
-TEST_CASE("what was acknowledged never runs again") {
-  One one;
-  one.ask(1, Op::reply);
-  one.ask(2, Op::reply);  // acknowledges 1
-  CHECK(one.ask(1, Op::reply, 1, 0, 0, 0).is(WireError::stale));
+TEST_CASE("an acknowledged request never runs again") {
+  Fixture one;
+  one.submit(1, Op::reply);
+  one.submit(2, Op::reply);  // Acknowledges request 1.
+  CHECK(one.submit(1, Op::reply, 1, 0, 0, 0).is(WireError::stale));
   CHECK(one.handled(1) == 4);
 }
 
 TEST_CASE("an unknown session's request does not run") {
-  One one;
+  Fixture one;
   one.session = 999;
   one.add(1, Op::reply);
   one.seal();
-  CHECK(one.run.told.empty());  // no one knows where to
+  CHECK(one.run.received.empty());  // There is no connection to reply to.
   CHECK(one.handled(1) == 2);
 }
 
-TEST_CASE("a resumed session is answered over its new connection, and the old one hears that it moved") {
-  One one;
-  const Told first = one.ask(1, Op::reply);
+TEST_CASE("resuming a session redirects replies and notifies the old connection") {
+  Fixture one;
+  const Response first = one.submit(1, Op::reply);
   CHECK(one.load.open_session(secret, route_b, one.session) == one.session);
   one.seal();
-  REQUIRE(one.run.told.size() == 2);
-  std::ranges::sort(one.run.told);
-  CHECK(one.run.told[0].is(SessionEvent::moved));
-  CHECK(one.run.told[0].route == route_a);
-  CHECK(one.run.told[0].replies == 0);
-  CHECK(one.run.told[1].is(SessionEvent::resumed));
-  CHECK(one.run.told[1].route == route_b);
-  CHECK(one.run.told[1].request == one.session);
-  Told again = one.ask(1, Op::reply);
+  REQUIRE(one.run.received.size() == 2);
+  std::ranges::sort(one.run.received);
+  CHECK(one.run.received[0].is(SessionEvent::moved));
+  CHECK(one.run.received[0].route == route_a);
+  CHECK(one.run.received[0].replies == 0);
+  CHECK(one.run.received[1].is(SessionEvent::resumed));
+  CHECK(one.run.received[1].route == route_b);
+  CHECK(one.run.received[1].request == one.session);
+  Response again = one.submit(1, Op::reply);
   CHECK(again.route == route_b);
   again.route = route_a;
   CHECK(again == first);
 }
 
-TEST_CASE("a session cannot be resumed with another secret, nor one that is not there") {
-  One one;
+TEST_CASE("resume fails for a wrong secret or an unknown session") {
+  Fixture one;
   one.load.open_session(secret + 1, route_b, one.session);
   one.seal();
-  CHECK(one.run.told.at(0).is(SessionEvent::unknown));
-  CHECK(one.run.told.at(0).route == route_b);
+  CHECK(one.run.received.at(0).is(SessionEvent::unknown));
+  CHECK(one.run.received.at(0).route == route_b);
   one.load.open_session(secret, route_b, 12345);
   one.seal();
-  CHECK(one.run.told.at(0).is(SessionEvent::unknown));
-  CHECK(one.ask(1, Op::reply).route == route_a);
+  CHECK(one.run.received.at(0).is(SessionEvent::unknown));
+  CHECK(one.submit(1, Op::reply).route == route_a);
 }
 
 TEST_CASE("a session ends by goodbye over its own connection, or by expiry") {
-  One one;
+  Fixture one;
   one.load.close_session(one.session, route_b);
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
   one.load.close_session(one.session, route_a);
   one.seal();
-  CHECK(one.run.told.at(0).is(SessionEvent::closed));
+  CHECK(one.run.received.at(0).is(SessionEvent::closed));
   one.session = one.load.open_session(secret, route_a);
   one.seal();
   one.load.close_session(one.session, 0);
   one.seal();
-  CHECK(one.run.told.at(0).is(SessionEvent::expired));
-  CHECK(one.run.told.at(0).replies == 0);
+  CHECK(one.run.received.at(0).is(SessionEvent::expired));
+  CHECK(one.run.received.at(0).replies == 0);
   one.add(1, Op::reply);
   one.seal();
-  CHECK(one.run.told.empty());
+  CHECK(one.run.received.empty());
 }
 
-TEST_CASE("there are only as many sessions as genesis has memory for") {
+TEST_CASE("shard_session_bytes limits the number of sessions") {
   Genesis genesis = workload_genesis();
   genesis.shard_session_bytes = 64U << 10U;
-  One one(genesis);
+  Fixture one(genesis);
   for (int i = 1; i < 64; ++i) one.load.open_session(secret, route_a);
   one.seal();
-  CHECK(std::ranges::all_of(one.run.told, [](const Told& told) { return told.is(SessionEvent::opened); }));
+  CHECK(std::ranges::all_of(one.run.received, [](const Response& received) { return received.is(SessionEvent::opened); }));
   one.load.open_session(secret, route_a);
   one.seal();
-  CHECK(one.run.told.at(0).is(SessionEvent::rejected));
+  CHECK(one.run.received.at(0).is(SessionEvent::rejected));
 }
 
-TEST_CASE("an answer beyond what may be kept is given once, and its request never runs again") {
+TEST_CASE("a reply that does not fit the cache is sent once and its request never runs again") {
   Genesis genesis = workload_genesis();
   genesis.shard_session_bytes = 64U << 10U;
-  One one(genesis);
+  Fixture one(genesis);
   std::uint64_t request = 0;
-  Told again;
+  Response again;
   while (!again.is(WireError::reply_lost)) {
     const auto distance = static_cast<std::uint32_t>(request++);
-    const Told first = one.ask(request, Op::reply_long, 1, 150, 0, distance);
+    const Response first = one.submit(request, Op::reply_long, 1, 150, 0, distance);
     REQUIRE(first.outcome == Outcome::reply);
-    again = one.ask(request, Op::reply_long, 1, 150, 0, distance);
+    again = one.submit(request, Op::reply_long, 1, 150, 0, distance);
     REQUIRE(request < 1000);
   }
   CHECK(one.handled(1) == request + 2);
 }
 
-TEST_CASE("sessions' state, effects and answers do not depend on how many executors there are") {
+TEST_CASE("session state, effects and replies are independent of the executor count") {
   for (std::uint64_t seed = 1; seed <= 12; ++seed) {
     CAPTURE(seed);
     SessionWorkload load(seed);
@@ -306,20 +305,20 @@ TEST_CASE("sessions' state, effects and answers do not depend on how many execut
     for (int i = 0; i < 120; ++i) one.run(load.random_batch());
     while (one.replica.next_due_ns() == NextDue::messages_deferred) one.run(load.tick());
     REQUIRE(one.replica.checkpoints().size() > 10);
-    std::ranges::sort(one.told);
+    std::ranges::sort(one.received);
     for (const std::uint32_t executors : {2U, 3U, 4U, 8U}) {
       CAPTURE(executors);
       Run several(executors);
       several.run(load.history());
-      std::ranges::sort(several.told);
+      std::ranges::sort(several.received);
       CHECK(several.replica.end() == one.replica.end());
       CHECK(several.replica.checkpoints() == one.replica.checkpoints());
-      CHECK(several.told == one.told);
+      CHECK(several.received == one.received);
     }
   }
 }
 
-TEST_CASE("every request has one answer, however often, late, or from where it is sent") {
+TEST_CASE("all retries of a request get the same reply on any connection") {
   for (std::uint64_t seed = 1; seed <= 40; ++seed) {
     CAPTURE(seed);
     SessionWorkload load(seed);
@@ -327,24 +326,24 @@ TEST_CASE("every request has one answer, however often, late, or from where it i
     run.run(load.history().batch(0));
     for (int i = 0; i < 60; ++i) run.run(load.random_batch());
     while (run.replica.next_due_ns() == NextDue::messages_deferred) run.run(load.tick());
-    std::map<std::uint64_t, std::uint64_t> session_of;  // by route
-    for (const Told& told : run.told) {
-      if (told.is(SessionEvent::opened) || told.is(SessionEvent::resumed)) session_of[told.route] = told.request;
+    std::map<std::uint64_t, std::uint64_t> session_of;  // Keyed by route.
+    for (const Response& received : run.received) {
+      if (received.is(SessionEvent::opened) || received.is(SessionEvent::resumed)) session_of[received.route] = received.request;
     }
-    std::map<std::pair<std::uint64_t, std::uint64_t>, Told> responses;
-    for (Told told : run.told) {
-      if (told.outcome == Outcome::session || told.outcome == Outcome::rejected) continue;
-      REQUIRE(session_of.contains(told.route));
-      const std::pair key{session_of[told.route], told.request};
-      told.route = 0;
-      told.replies = 0;
-      const auto [first, is_new] = responses.try_emplace(key, told);
-      CHECK(first->second == told);
+    std::map<std::pair<std::uint64_t, std::uint64_t>, Response> responses;
+    for (Response received : run.received) {
+      if (received.outcome == Outcome::session || received.outcome == Outcome::rejected) continue;
+      REQUIRE(session_of.contains(received.route));
+      const std::pair key{session_of[received.route], received.request};
+      received.route = 0;
+      received.replies = 0;
+      const auto [first, is_new] = responses.try_emplace(key, received);
+      CHECK(first->second == received);
     }
     for (const SessionWorkload::Client& client : load.clients()) {
       if (!client.open) continue;
       for (const auto& [number, request] : client.requests) {
-        // Unless it was acknowledged before it was first sent, it has been answered by now.
+        // Every unacknowledged request must have a reply by now.
         if (number >= client.ack_below) CHECK(responses.contains({client.session, number}));
       }
     }

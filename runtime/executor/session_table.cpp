@@ -10,14 +10,14 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t first_places = 64;
+constexpr std::size_t initial_slots = 64;
 constexpr std::size_t first_waiting = 1024;
 
 /// Index of the first request that is not below `request`.
 std::uint32_t lower_bound(const Ring<SessionRequest>& requests, std::uint64_t request) {
   auto end = static_cast<std::uint32_t>(requests.size());
   if (end == 0) return 0;
-  // Most are newer than all before, or the newest.
+  // Fast path: most lookups are for the newest request or a later one.
   const std::uint64_t newest = requests.peek(end - 1).request;
   if (newest <= request) return newest < request ? end : end - 1;
   std::uint32_t begin = 0;
@@ -38,12 +38,12 @@ bool holds(const Ring<SessionRequest>& requests, std::uint32_t index, std::uint6
 
 }  // namespace
 
-SessionTable::SessionTable(Arena& arena) : arena_(arena), places_(first_places) {
+SessionTable::SessionTable(Arena& arena) : arena_(arena), slots_(initial_slots) {
   waiting_.reserve(first_waiting);
   const FinalStep step(arena_);
   if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions)));
   sessions().for_each([this](Handle<Session> handle, const Session& session) {
-    add_place({session.number, handle, const_cast<Session*>(&session)});
+    add_slot({session.number, handle, const_cast<Session*>(&session)});
     for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
       const SessionRequest& entry = session.requests.peek(i);
       if (entry.state == SessionRequest::State::running) waiting_.push_back({session.number, entry.request});
@@ -71,7 +71,7 @@ bool SessionTable::open(std::uint64_t number, std::uint64_t secret, std::uint64_
   session.route = route;
   session.last_activity_ns = stamp_ns;
   const Handle<Session> handle = all.insert(std::move(session));
-  add_place({number, handle, const_cast<Session*>(std::as_const(all).peek(handle))});
+  add_slot({number, handle, const_cast<Session*>(std::as_const(all).peek(handle))});
   return true;
 }
 
@@ -94,15 +94,15 @@ std::optional<std::uint64_t> SessionTable::route_of(std::uint64_t number) {
 }
 
 std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
-  Place* const place = find(number);
-  if (place == nullptr) return std::nullopt;
+  Slot* const slot = find(number);
+  if (slot == nullptr) return std::nullopt;
   const FinalStep step(arena_);
-  Session& session = *place->session;
+  Session& session = *slot->session;
   const std::uint64_t route = session.route;
   arena_.before_write(&session, sizeof session);
   while (!session.requests.empty()) drop_oldest(session);
-  static_cast<void>(writable_sessions().erase(place->handle));
-  remove_place(place);
+  static_cast<void>(writable_sessions().erase(slot->handle));
+  remove_slot(slot);
   return route;
 }
 
@@ -148,7 +148,7 @@ SessionTable::Admission SessionTable::admit_known(Session& session, std::uint32_
   return {Verdict::attached, session.route};
 }
 
-/// Records a request that is about to run; false when there is no room.
+/// Records a request that is about to run. Returns false if the table is full.
 bool SessionTable::insert(Session& session, std::uint64_t request) {
   Ring<SessionRequest>& requests = session.requests;
   if (requests.size() == requests.capacity()) {
@@ -168,7 +168,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
   return true;
 }
 
-/// The session was announced.
+/// The caller must have called before_write() on `session`.
 void SessionTable::drop_oldest(Session& session) {
   const SessionRequest& oldest = session.requests.peek(0);
   arena_.free(oldest.payload, oldest.length);
@@ -203,7 +203,7 @@ bool SessionTable::keep(SessionRequest& entry, const Reply& reply) {
   return true;
 }
 
-/// Whether a block can be had without the image growing beyond `limit_bytes`.
+/// Returns true if a block can be allocated without growing the arena beyond `limit_bytes`.
 bool SessionTable::has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const {
   const std::uint32_t list = size_class(static_cast<std::uint32_t>(bytes));
   const ArenaHeader& header = std::as_const(arena_).header();
@@ -238,51 +238,51 @@ bool SessionTable::is_running(const Waiting& waiting) {
 }
 
 std::size_t SessionTable::home_of(std::uint64_t number) const {
-  return detail::fold_multiply(number, 0x9E3779B97F4A7C15ULL) & (places_.size() - 1);
+  return detail::fold_multiply(number, 0x9E3779B97F4A7C15ULL) & (slots_.size() - 1);
 }
 
-SessionTable::Place* SessionTable::find(std::uint64_t number) {
-  for (std::size_t at = home_of(number); places_[at].number != 0; at = (at + 1) & (places_.size() - 1)) {
-    if (places_[at].number == number) return &places_[at];
+SessionTable::Slot* SessionTable::find(std::uint64_t number) {
+  for (std::size_t at = home_of(number); slots_[at].number != 0; at = (at + 1) & (slots_.size() - 1)) {
+    if (slots_[at].number == number) return &slots_[at];
   }
   return nullptr;
 }
 
 Session* SessionTable::session_of(std::uint64_t number) {
   if (number == last_.number) return last_.session;
-  const Place* const place = find(number);
-  if (place == nullptr) return nullptr;
-  last_ = *place;
-  return place->session;
+  const Slot* const slot = find(number);
+  if (slot == nullptr) return nullptr;
+  last_ = *slot;
+  return slot->session;
 }
 
-void SessionTable::add_place(const Place& place) {
-  if (2 * (size() + 1) > places_.size()) grow_places();
-  std::size_t at = home_of(place.number);
-  while (places_[at].number != 0) at = (at + 1) & (places_.size() - 1);
-  places_[at] = place;
+void SessionTable::add_slot(const Slot& slot) {
+  if (2 * (size() + 1) > slots_.size()) grow_slots();
+  std::size_t at = home_of(slot.number);
+  while (slots_[at].number != 0) at = (at + 1) & (slots_.size() - 1);
+  slots_[at] = slot;
 }
 
-/// Closes the gap: moves back each place that the gap parts from its home.
-void SessionTable::remove_place(Place* place) {
-  const std::size_t mask = places_.size() - 1;
-  auto gap = static_cast<std::size_t>(place - places_.data());
-  places_[gap] = last_ = {};
-  for (std::size_t at = (gap + 1) & mask; places_[at].number != 0; at = (at + 1) & mask) {
-    if (((at - home_of(places_[at].number)) & mask) < ((at - gap) & mask)) continue;
-    places_[gap] = std::exchange(places_[at], Place{});
+/// Uses backward-shift deletion to keep probe sequences intact.
+void SessionTable::remove_slot(Slot* slot) {
+  const std::size_t mask = slots_.size() - 1;
+  auto gap = static_cast<std::size_t>(slot - slots_.data());
+  slots_[gap] = last_ = {};
+  for (std::size_t at = (gap + 1) & mask; slots_[at].number != 0; at = (at + 1) & mask) {
+    if (((at - home_of(slots_[at].number)) & mask) < ((at - gap) & mask)) continue;
+    slots_[gap] = std::exchange(slots_[at], Slot{});
     gap = at;
   }
 }
 
-void SessionTable::grow_places() {
-  std::vector<Place> old(2 * places_.size());
-  old.swap(places_);
-  for (const Place& place : old) {
-    if (place.number == 0) continue;
-    std::size_t at = home_of(place.number);
-    while (places_[at].number != 0) at = (at + 1) & (places_.size() - 1);
-    places_[at] = place;
+void SessionTable::grow_slots() {
+  std::vector<Slot> old(2 * slots_.size());
+  old.swap(slots_);
+  for (const Slot& slot : old) {
+    if (slot.number == 0) continue;
+    std::size_t at = home_of(slot.number);
+    while (slots_[at].number != 0) at = (at + 1) & (slots_.size() - 1);
+    slots_[at] = slot;
   }
 }
 

@@ -1,24 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SessionTable: one shard's part of every durable session: who a session's answers go to, how far back its client may
-/// still ask, and the answers of the requests that came to this shard. By it a request runs once, however often it is
-/// sent, and each retry gets the first answer.
+/// One shard's view of every durable session: its connection, its acknowledgement watermark and the cached replies to
+/// requests that this shard received. The table ensures that a request runs only once and that retries get the first
+/// reply.
 ///
-///     open ──▶ admit ─┬─ fresh ──▶ the handler runs ──▶ answer (kept)           close, resume
-///                     ├─ answered: what was kept, again       acknowledged answers are dropped by the next admit
-///                     ├─ attached: it runs already, its answer will come
-///                     └─ refused: below what was acknowledged, unknown session, no room, answer not kept
+/// admit() records a request before it runs and drops acknowledged replies. The table never expires sessions itself.
+/// Journal records open and close them identically in every shard.
 ///
-/// A request is recorded at its first sight, before it runs; the first answer is the one that counts. The table never
-/// expires anything by itself: sessions are opened and closed by records, in every shard alike.
+/// The table is stored in a shard arena, so it is hashed, snapshotted and identical on all replicas. Changes are never
+/// rolled back. Cached replies may grow the arena to half of shard_session_bytes, and request entries to three
+/// quarters. The remainder is enough for max_sessions(). A reply that does not fit is marked as lost. The session index
+/// and the list of waiting requests are derived from the arena.
 ///
-/// All of it lies in an arena of the shard's own, by the SDK's containers, so it is hashed, snapshotted and the same on
-/// every replica; each call is a step of its own, never undone. The arena's capacity (genesis, shard_session_bytes)
-/// bounds it: answers may fill its first half, records of requests three quarters, and what is left suffices for
-/// max_sessions. An answer without room is remembered as given and not kept. Beside the arena there are only two
-/// indexes that can be made from it: sessions by number, and requests that wait. Called by the executor that owns the
-/// shard, between handlers.
+/// The owning executor calls the table between handlers.
 
 #include <cstddef>
 #include <cstdint>
@@ -34,19 +29,19 @@
 
 namespace lockstep {
 
-/// A request of a session in this shard.
+/// Deduplication entry for one request.
 struct SessionRequest {
   enum class State : std::uint8_t {
-    running,  ///< accepted; no answer yet
-    replied,  ///< its answer is kept
-    lost,     ///< answered, but there was no room to keep it
+    running,  ///< Admitted; no reply yet.
+    replied,  ///< The reply is cached.
+    lost,     ///< The reply was sent but did not fit the cache.
   };
   std::uint64_t request = 0;
-  Link payload = {};  ///< of a kept answer; null when it has none
+  Link payload = {};  ///< Cached reply payload, or null.
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t epoch = 0;    ///< of the session, when `waiters` was last counted
-  std::uint16_t waiters = 0;  ///< stamped copies of the request that the connection awaits an answer for
+  std::uint32_t epoch = 0;    ///< Session epoch to which `waiters` applies.
+  std::uint16_t waiters = 0;  ///< Copies of the request that await a reply on the connection.
   TrapKind trap = TrapKind::none;
   EffectKind kind = EffectKind::nothing;
   State state = State::running;
@@ -57,52 +52,51 @@ static_assert(sizeof(SessionRequest) == 32);
 struct Session {
   std::uint64_t number = 0;
   std::uint64_t secret = 0;
-  std::uint64_t route = 0;            ///< the connection that gets its answers, as frames.hpp numbers them
-  std::int64_t last_activity_ns = 0;  ///< stamp of the last record of it that this shard saw
-  std::uint64_t ack_below = 0;        ///< the client wants no answer to lower numbers any more
-  std::uint32_t epoch = 0;            ///< how often it was resumed
+  std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
+  std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record in this shard.
+  std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
+  std::uint32_t epoch = 0;            ///< Incremented on every resume.
   std::uint32_t zero = 0;
-  Ring<SessionRequest> requests;  ///< ascending; none below ack_below
+  Ring<SessionRequest> requests;  ///< Sorted; none below ack_below.
 };
 static_assert(sizeof(Session) == 64);
 
-/// What becomes of a request.
+/// Result of admit(). Only fresh requests are executed.
 enum class Verdict : std::uint8_t {
-  fresh,        ///< seen for the first time and recorded: it is to run, once
-  replied,      ///< it ran before; here is its answer
-  attached,     ///< it was accepted before and is not answered yet
-  lost,         ///< it ran before, its answer could not be kept
-  stale,        ///< the client has said that it wants no answer to it any more; it does not run
-  no_session,   ///< it does not run
-  no_capacity,  ///< there is no memory to remember it by; it does not run
+  fresh,        ///< New request, now recorded.
+  replied,      ///< Duplicate with a cached reply.
+  attached,     ///< Duplicate of a request that is still running.
+  lost,         ///< Duplicate whose reply was not cached.
+  stale,        ///< Already acknowledged by the client.
+  no_session,   ///< Unknown session.
+  no_capacity,  ///< No memory to record the request.
 };
 
 class SessionTable {
  public:
-  /// Memory that one session may take of the arena, beside its requests.
+  /// Arena bytes budgeted per session, excluding its requests.
   static constexpr std::uint64_t bytes_per_session = 1024;
 
-  /// `arena` is empty, or holds a table's image: then it goes on from that.
+  /// `arena` must be empty or contain a restored table.
   explicit SessionTable(Arena& arena);
   SessionTable(const SessionTable&) = delete;
   SessionTable& operator=(const SessionTable&) = delete;
 
-  /// How many sessions there may be at a time.
   [[nodiscard]] std::uint64_t max_sessions() const { return arena_.capacity_bytes() / bytes_per_session; }
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
 
-  /// False when there are max_sessions() already.
+  /// Returns false if max_sessions() are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
-  /// Sends the session's answers to `route` from here on; the route before, or nothing when there is no such session or
-  /// its secret is another.
+  /// Redirects the session's replies to `route`. Returns the previous route, or nullopt if the session is unknown or
+  /// the secret is wrong.
   std::optional<std::uint64_t> resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
                                       std::int64_t stamp_ns);
-  /// Where its answers go; nothing when there is no such session.
+  /// Returns the session's connection, or nullopt if the session is unknown.
   [[nodiscard]] std::optional<std::uint64_t> route_of(std::uint64_t number);
-  /// Forgets it with all its answers; its route, or nothing when there is no such session.
+  /// Removes the session and its cached replies. Returns its route, or nullopt if the session is unknown.
   std::optional<std::uint64_t> close(std::uint64_t number);
 
-  /// What an answer is made of; `payload` is valid until the table is next changed.
+  /// `payload` is valid until the table is next modified.
   struct Reply {
     EffectKind kind = EffectKind::nothing;
     TrapKind trap = TrapKind::none;
@@ -111,32 +105,31 @@ class SessionTable {
   };
   struct Admission {
     Verdict verdict = Verdict::fresh;
-    std::uint64_t route = 0;  ///< who is told; 0 when there is no session
-    Reply reply = {};         ///< if answered
+    std::uint64_t route = 0;  ///< Connection to reply to; 0 if the session is unknown.
+    Reply reply = {};         ///< Set for Verdict::replied.
   };
-  /// A request on its way to one of this shard's actors; `ack_distance` as in its record.
+  /// Deduplicates a request and applies its acknowledgement (RecordHeader::ack_distance).
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
 
-  /// Who is to hear an answer, and how many stamped copies of the request it answers (0: the client has not sent it on
-  /// that connection).
+  /// Destination of a reply. `replies` counts the copies of the request sent on that connection and may be 0.
   struct Recipient {
     std::uint64_t route = 0;
     std::uint32_t replies = 0;
   };
-  /// Keeps the answer of a request that runs; nothing when it has one already, or nobody wants it any more.
+  /// Caches the reply to a running request. Returns nullopt if the request is already complete or no longer tracked.
   [[nodiscard]] std::optional<Recipient> reply(std::uint64_t session, std::uint64_t request, const Reply& reply);
 
-  /// A fresh request whose handler gave no answer, so that it may come from elsewhere.
+  /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Whether requests wait: some of them may have been answered since.
+  /// Returns true if the waiting list is not empty. The list may include completed requests.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   struct Waiting {
     std::uint64_t session = 0;
     std::uint64_t request = 0;
     friend auto operator<=>(const Waiting&, const Waiting&) = default;
   };
-  /// The least that still waits; it is no longer listed. To be called until there is none.
+  /// Removes and returns the lowest waiting request. Call until it returns nullopt.
   [[nodiscard]] std::optional<Waiting> take_waiting();
 
   /// Calls visit(number, last_activity_ns) for each session.
@@ -149,15 +142,15 @@ class SessionTable {
 
  private:
   using Sessions = Pool<Session>;
-  struct Place {
-    std::uint64_t number = 0;  ///< 0: free
+  struct Slot {
+    std::uint64_t number = 0;  ///< 0 marks a free slot.
     Handle<Session> handle;
     Session* session = nullptr;
   };
 
   [[nodiscard]] const Sessions& sessions() const;
   [[nodiscard]] Sessions& writable_sessions();
-  [[nodiscard]] Place* find(std::uint64_t number);
+  [[nodiscard]] Slot* find(std::uint64_t number);
   [[nodiscard]] Session* session_of(std::uint64_t number);
   [[nodiscard]] bool is_running(const Waiting& waiting);
   [[nodiscard]] Admission admit_known(Session& session, std::uint32_t index);
@@ -165,14 +158,14 @@ class SessionTable {
   void drop_oldest(Session& session);
   [[nodiscard]] bool keep(SessionRequest& entry, const Reply& reply);
   [[nodiscard]] bool has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const;
-  void add_place(const Place& place);
-  void remove_place(Place* place);
-  void grow_places();
+  void add_slot(const Slot& slot);
+  void remove_slot(Slot* slot);
+  void grow_slots();
   [[nodiscard]] std::size_t home_of(std::uint64_t number) const;
 
   Arena& arena_;
-  std::vector<Place> places_;  // open addressing, a power of two
-  Place last_;                 // whom was asked for last: a request is admitted, then answered
+  std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
+  Slot last_;                 // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;
   bool sorted_ = false;
 };

@@ -28,147 +28,147 @@ std::string text_of(const SessionTable::Reply& response) {
 }
 
 /// A table with one session, number 5.
-struct One {
-  explicit One(std::uint64_t capacity_bytes = 1U << 20U) : arena(capacity_bytes), table(arena.arena()) {
+struct Fixture {
+  explicit Fixture(std::uint64_t capacity_bytes = 1U << 20U) : arena(capacity_bytes), table(arena.arena()) {
     CHECK(table.open(5, 99, route_a, 10));
   }
-  Verdict ask(std::uint64_t request, std::uint32_t ack_distance = 100) {
+  Verdict submit(std::uint64_t request, std::uint32_t ack_distance = 100) {
     return table.admit(5, request, ack_distance, 20).verdict;
   }
   StandaloneArena arena;
   SessionTable table;
 };
 
-TEST_CASE("a request runs once, and its retry gets the answer it got") {
-  One one;
-  CHECK(one.ask(1) == Verdict::fresh);
-  const auto recipient = one.table.reply(5, 1, reply("first"));
+TEST_CASE("a request is admitted once and a retry gets the cached reply") {
+  Fixture fixture;
+  CHECK(fixture.submit(1) == Verdict::fresh);
+  const auto recipient = fixture.table.reply(5, 1, reply("first"));
   REQUIRE(recipient);
   CHECK(recipient->route == route_a);
   CHECK(recipient->replies == 1);
-  const SessionTable::Admission again = one.table.admit(5, 1, 0, 30);
+  const SessionTable::Admission again = fixture.table.admit(5, 1, 0, 30);
   CHECK(again.verdict == Verdict::replied);
   CHECK(text_of(again.reply) == "first");
   CHECK(again.reply.message_type == 7);
 }
 
-TEST_CASE("only the first answer counts") {
-  One one;
-  CHECK(one.ask(1) == Verdict::fresh);
-  CHECK(one.table.reply(5, 1, reply("first")));
-  CHECK_FALSE(one.table.reply(5, 1, reply("second")));
-  CHECK(text_of(one.table.admit(5, 1, 0, 30).reply) == "first");
+TEST_CASE("only the first reply is cached") {
+  Fixture fixture;
+  CHECK(fixture.submit(1) == Verdict::fresh);
+  CHECK(fixture.table.reply(5, 1, reply("first")));
+  CHECK_FALSE(fixture.table.reply(5, 1, reply("second")));
+  CHECK(text_of(fixture.table.admit(5, 1, 0, 30).reply) == "first");
 }
 
-TEST_CASE("a retry of what still runs waits for its answer with the others") {
-  One one;
-  CHECK(one.ask(1) == Verdict::fresh);
-  CHECK(one.ask(1) == Verdict::attached);
-  CHECK(one.ask(1) == Verdict::attached);
-  CHECK(one.table.reply(5, 1, reply("x"))->replies == 3);
+TEST_CASE("retries of a running request share its reply") {
+  Fixture fixture;
+  CHECK(fixture.submit(1) == Verdict::fresh);
+  CHECK(fixture.submit(1) == Verdict::attached);
+  CHECK(fixture.submit(1) == Verdict::attached);
+  CHECK(fixture.table.reply(5, 1, reply("x"))->replies == 3);
 }
 
-TEST_CASE("what was acknowledged is forgotten and never runs again") {
-  One one;
+TEST_CASE("acknowledged requests are evicted and never run again") {
+  Fixture fixture;
   for (std::uint64_t request = 1; request <= 3; ++request) {
-    CHECK(one.ask(request) == Verdict::fresh);
-    CHECK(one.table.reply(5, request, reply("x")));
+    CHECK(fixture.submit(request) == Verdict::fresh);
+    CHECK(fixture.table.reply(5, request, reply("x")));
   }
-  CHECK(one.ask(4, 1) == Verdict::fresh);  // 1 and 2 are done with
-  CHECK(one.ask(2) == Verdict::stale);
-  CHECK(one.ask(3) == Verdict::replied);
-  CHECK_FALSE(one.table.reply(5, 2, reply("late")));
+  CHECK(fixture.submit(4, 1) == Verdict::fresh);  // Acknowledges requests 1 and 2.
+  CHECK(fixture.submit(2) == Verdict::stale);
+  CHECK(fixture.submit(3) == Verdict::replied);
+  CHECK_FALSE(fixture.table.reply(5, 2, reply("late")));
 }
 
-TEST_CASE("a request that comes late, below those that ran, is fresh all the same") {
-  One one;
-  CHECK(one.ask(10) == Verdict::fresh);
-  CHECK(one.ask(30) == Verdict::fresh);
-  CHECK(one.ask(20) == Verdict::fresh);
-  CHECK(one.ask(20) == Verdict::attached);
-  CHECK(one.ask(10) == Verdict::attached);
-  CHECK(one.ask(30) == Verdict::attached);
+TEST_CASE("an out-of-order request is admitted") {
+  Fixture fixture;
+  CHECK(fixture.submit(10) == Verdict::fresh);
+  CHECK(fixture.submit(30) == Verdict::fresh);
+  CHECK(fixture.submit(20) == Verdict::fresh);
+  CHECK(fixture.submit(20) == Verdict::attached);
+  CHECK(fixture.submit(10) == Verdict::attached);
+  CHECK(fixture.submit(30) == Verdict::attached);
 }
 
-TEST_CASE("a resumed session is answered where it resumed, for what was sent there") {
-  One one;
-  CHECK(one.ask(1) == Verdict::fresh);
-  CHECK(one.ask(2) == Verdict::fresh);
-  CHECK_FALSE(one.table.resume(5, 98, route_b, 40));  // not its secret
-  CHECK_FALSE(one.table.resume(6, 99, route_b, 40));
-  CHECK(one.table.resume(5, 99, route_b, 40) == route_a);
-  CHECK(one.ask(2) == Verdict::attached);
-  CHECK(one.table.reply(5, 1, reply("x"))->route == route_b);
-  const auto second = one.table.reply(5, 2, reply("x"));
+TEST_CASE("after a resume, replies go to the new connection and count only its requests") {
+  Fixture fixture;
+  CHECK(fixture.submit(1) == Verdict::fresh);
+  CHECK(fixture.submit(2) == Verdict::fresh);
+  CHECK_FALSE(fixture.table.resume(5, 98, route_b, 40));  // Wrong secret.
+  CHECK_FALSE(fixture.table.resume(6, 99, route_b, 40));
+  CHECK(fixture.table.resume(5, 99, route_b, 40) == route_a);
+  CHECK(fixture.submit(2) == Verdict::attached);
+  CHECK(fixture.table.reply(5, 1, reply("x"))->route == route_b);
+  const auto second = fixture.table.reply(5, 2, reply("x"));
   CHECK(second->route == route_b);
-  CHECK(second->replies == 1);  // not the copy that the lost connection sent
+  CHECK(second->replies == 1);  // Excludes the copy sent on the old connection.
 }
 
-TEST_CASE("a closed session is unknown and leaves no memory behind") {
-  One one;
-  CHECK(one.table.close(5) == route_a);
-  CHECK(one.table.open(6, 1, route_a, 10));
-  CHECK(one.table.close(6));
-  const std::uint64_t before = one.arena.arena().header().allocated_bytes;
-  CHECK(one.table.open(7, 1, route_a, 10));
+TEST_CASE("closing a session frees all its memory") {
+  Fixture fixture;
+  CHECK(fixture.table.close(5) == route_a);
+  CHECK(fixture.table.open(6, 1, route_a, 10));
+  CHECK(fixture.table.close(6));
+  const std::uint64_t before = fixture.arena.arena().header().allocated_bytes;
+  CHECK(fixture.table.open(7, 1, route_a, 10));
   for (std::uint64_t request = 1; request <= 40; ++request) {
-    CHECK(one.table.admit(7, request == 40 ? UINT64_MAX : request, 100, 20).verdict == Verdict::fresh);
-    CHECK(one.table.reply(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
+    CHECK(fixture.table.admit(7, request == 40 ? UINT64_MAX : request, 100, 20).verdict == Verdict::fresh);
+    CHECK(fixture.table.reply(7, request == 40 ? UINT64_MAX : request, reply(std::string(5000, 'x'))));
   }
-  CHECK(one.table.close(7));
-  CHECK_FALSE(one.table.close(7));
-  CHECK(one.table.admit(7, 1, 0, 20).verdict == Verdict::no_session);
-  CHECK(one.table.size() == 0);
-  CHECK(one.arena.arena().header().allocated_bytes == before);
+  CHECK(fixture.table.close(7));
+  CHECK_FALSE(fixture.table.close(7));
+  CHECK(fixture.table.admit(7, 1, 0, 20).verdict == Verdict::no_session);
+  CHECK(fixture.table.size() == 0);
+  CHECK(fixture.arena.arena().header().allocated_bytes == before);
 }
 
-TEST_CASE("answers that find no room are given, remembered as given, and not kept") {
-  One one;
+TEST_CASE("a reply that does not fit the cache is delivered and marked as lost") {
+  Fixture fixture;
   std::uint64_t request = 0;
   Verdict seen = Verdict::replied;
   while (seen == Verdict::replied) {
-    REQUIRE(one.ask(++request, 1000) == Verdict::fresh);
-    CHECK(one.table.reply(5, request, reply(std::string(60'000, 'x'))));
-    seen = one.ask(request, 1000);
+    REQUIRE(fixture.submit(++request, 1000) == Verdict::fresh);
+    CHECK(fixture.table.reply(5, request, reply(std::string(60'000, 'x'))));
+    seen = fixture.submit(request, 1000);
   }
   CHECK(seen == Verdict::lost);
   CHECK(request > 5);
-  CHECK(one.arena.arena().header().high_water_bytes <= one.arena.arena().capacity_bytes() / 2);
-  CHECK(one.ask(request + 1, 1) == Verdict::fresh);  // acknowledged: there is room again
-  CHECK(one.table.reply(5, request + 1, reply(std::string(60'000, 'y'))));
-  CHECK(one.ask(request + 1, 1) == Verdict::replied);
+  CHECK(fixture.arena.arena().header().high_water_bytes <= fixture.arena.arena().capacity_bytes() / 2);
+  CHECK(fixture.submit(request + 1, 1) == Verdict::fresh);  // The acknowledgement frees space.
+  CHECK(fixture.table.reply(5, request + 1, reply(std::string(60'000, 'y'))));
+  CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
 }
 
-TEST_CASE("a request that could not be remembered does not run, and sessions still open") {
-  One one(64U << 10U);
+TEST_CASE("a full table rejects requests but still opens sessions") {
+  Fixture fixture(64U << 10U);
   std::uint64_t request = 0;
-  while (one.ask(++request, UINT16_MAX) == Verdict::fresh) REQUIRE(request < 10'000);
-  CHECK(one.ask(request, UINT16_MAX) == Verdict::no_capacity);
-  CHECK(one.ask(request - 1, UINT16_MAX) == Verdict::attached);
+  while (fixture.submit(++request, UINT16_MAX) == Verdict::fresh) REQUIRE(request < 10'000);
+  CHECK(fixture.submit(request, UINT16_MAX) == Verdict::no_capacity);
+  CHECK(fixture.submit(request - 1, UINT16_MAX) == Verdict::attached);
   std::uint64_t number = 100;
-  while (one.table.open(number, 1, route_a, 10)) ++number;
-  CHECK(one.table.size() == one.table.max_sessions());
-  CHECK(one.table.size() == 64);
-  CHECK(one.ask(request, 1) == Verdict::fresh);
+  while (fixture.table.open(number, 1, route_a, 10)) ++number;
+  CHECK(fixture.table.size() == fixture.table.max_sessions());
+  CHECK(fixture.table.size() == 64);
+  CHECK(fixture.submit(request, 1) == Verdict::fresh);
 }
 
-TEST_CASE("requests that wait are named in the order of session and number, however they came") {
-  One one;
-  CHECK(one.table.open(4, 1, route_a, 10));
+TEST_CASE("waiting requests are returned in session and request order") {
+  Fixture fixture;
+  CHECK(fixture.table.open(4, 1, route_a, 10));
   for (const std::uint64_t request : {3U, 1U, 2U}) {
-    CHECK(one.ask(request) == Verdict::fresh);
-    one.table.wait(5, request);
+    CHECK(fixture.submit(request) == Verdict::fresh);
+    fixture.table.wait(5, request);
   }
-  CHECK(one.table.admit(4, 9, 0, 10).verdict == Verdict::fresh);
-  one.table.wait(4, 9);
-  CHECK(one.table.reply(5, 2, reply("x")));
+  CHECK(fixture.table.admit(4, 9, 0, 10).verdict == Verdict::fresh);
+  fixture.table.wait(4, 9);
+  CHECK(fixture.table.reply(5, 2, reply("x")));
   std::vector<SessionTable::Waiting> named;
-  while (const auto waiting = one.table.take_waiting()) named.push_back(*waiting);
+  while (const auto waiting = fixture.table.take_waiting()) named.push_back(*waiting);
   CHECK(named == std::vector<SessionTable::Waiting>{{4, 9}, {5, 1}, {5, 3}});
-  CHECK_FALSE(one.table.has_waiting());
+  CHECK_FALSE(fixture.table.has_waiting());
 }
 
-// The model: what a table promises, in plain containers.
+// Reference model of SessionTable.
 struct Model {
   struct Known {
     bool replied = false;
@@ -201,14 +201,14 @@ struct Model {
   }
 };
 
-TEST_CASE("whatever is asked in whatever order, a table answers as its model, at any address and after any restart") {
+TEST_CASE("the table matches the model under random operations and restores") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
     const auto below = [&](std::uint64_t bound) { return random() % bound; };
     constexpr std::uint64_t capacity_bytes = 4U << 20U;
     Model model;
-    // Two tables go the same way; the second is made anew from its image now and then.
+    // Both tables get the same operations. The second is occasionally rebuilt from its arena image.
     StandaloneArena first(capacity_bytes);
     SessionTable table(first.arena());
     auto second = std::make_unique<StandaloneArena>(capacity_bytes);

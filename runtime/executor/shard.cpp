@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::size_t first_directory_slots = 64;
 
-/// Powers of two, so that blocks of all sizes that were ever needed fit beside each other in twice the largest.
+/// Rounds up to a power of two, so that one block of every size fits in twice the largest size.
 std::uint32_t message_block_bytes(std::uint64_t actor_message_bytes) {
   return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(actor_message_bytes, page_bytes)));
 }
@@ -21,7 +21,7 @@ std::uint64_t message_arena_bytes(const Genesis& genesis) {
   return 2 * std::uint64_t{message_block_bytes(genesis.shard_deferred_bytes)} + page_bytes;
 }
 
-/// Of the shard's own arenas.
+/// Returns the total capacity of the shard's internal arenas.
 std::uint64_t own_bytes(const Genesis& genesis) {
   return message_arena_bytes(genesis) + genesis.shard_session_bytes;
 }
@@ -32,12 +32,12 @@ Shard::Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier
     : number_(number),
       genesis_(genesis),
       barrier_(barrier),
-      memory_(or_stop(ShardMemory::make(own_bytes(genesis) + genesis.shard_memory_bytes, barrier, number))),
+      memory_(or_abort(ShardMemory::make(own_bytes(genesis) + genesis.shard_memory_bytes, barrier, number))),
       directory_(first_directory_slots) {
-  static_cast<void>(or_stop(memory_->create_arena(message_arena_bytes(genesis))));
+  static_cast<void>(or_abort(memory_->create_arena(message_arena_bytes(genesis))));
   static_cast<void>(own_arena().allocate(sizeof(ActorMessageHeader)));
   barrier_.commit();
-  static_cast<void>(or_stop(memory_->create_arena(genesis.shard_session_bytes)));
+  static_cast<void>(or_abort(memory_->create_arena(genesis.shard_session_bytes)));
   sessions_.emplace(memory_->arena(session_arena));
 }
 
@@ -48,7 +48,7 @@ std::uint64_t Shard::reserved_bytes(const Genesis& genesis) {
 Actor* Shard::create(const Address& address, std::uint64_t hash, const ActorType& type) {
   const std::uint64_t actors_bytes = memory_->declared_bytes() - own_bytes(genesis_);
   if (type.arena_bytes > genesis_.shard_memory_bytes - actors_bytes) return nullptr;
-  Arena& arena = memory_->arena(or_stop(memory_->create_arena(type.arena_bytes)));
+  Arena& arena = memory_->arena(or_abort(memory_->create_arena(type.arena_bytes)));
   if (2 * (actors_.size() + 1) > directory_.size()) grow();
   Actor& actor = actors_.emplace_back(Actor{address, &type, &arena, nullptr, nullptr});
   insert({hash, &actor});
@@ -68,7 +68,7 @@ Result<Actor*> Shard::restore_actor(const Address& address, const ActorType& typ
   auto* const header = reinterpret_cast<ActorHeader*>(arena.at(Arena::first_block));
   if (image_bytes < sizeof(ArenaHeader) + sizeof(ActorHeader) + type.root_bytes || header->self != address ||
       find(address, address_hash(address)) != nullptr)
-    return fail(ErrorCode::corrupt, "an image of a snapshot is not that of its actor");
+    return fail(ErrorCode::corrupt, "snapshot arena image does not match its actor");
   if (2 * (actors_.size() + 1) > directory_.size()) grow();
   Actor& actor = actors_.emplace_back(Actor{address, &type, &arena, header, reinterpret_cast<std::byte*>(header + 1)});
   insert({address_hash(address), &actor});
@@ -84,11 +84,11 @@ void Shard::undo_create(std::uint64_t hash) {
   memory_->undo_create();
 }
 
-Shard::ActorMessageHeader& Shard::mail() const {
+Shard::ActorMessageHeader& Shard::deferred_messages() const {
   return *reinterpret_cast<ActorMessageHeader*>(own_arena().at(Arena::first_block));
 }
 
-void Shard::carry(std::span<const Mailbox::Entry> entries) {
+void Shard::defer(std::span<const Mailbox::Entry> entries) {
   std::uint64_t bytes = 0;
   for (const Mailbox::Entry& entry : entries) bytes += effect_bytes(entry.effect->length);
   if (bytes == 0) return;
@@ -100,21 +100,21 @@ void Shard::carry(std::span<const Mailbox::Entry> entries) {
     std::memcpy(to, entry.effect, effect_bytes(entry.effect->length));
     to += effect_bytes(entry.effect->length);
   }
-  arena.before_write(&mail(), sizeof(ActorMessageHeader));
-  mail() = {frames, 0, bytes};
+  arena.before_write(&deferred_messages(), sizeof(ActorMessageHeader));
+  deferred_messages() = {frames, 0, bytes};
   barrier_.commit();
 }
 
 std::span<const std::byte> Shard::deferred() const {
-  if (mail().bytes == 0) return {};
-  return {own_arena().at(mail().frames), mail().bytes};
+  if (deferred_messages().bytes == 0) return {};
+  return {own_arena().at(deferred_messages().frames), deferred_messages().bytes};
 }
 
 void Shard::drop_deferred() {
   Arena& arena = own_arena();
-  arena.free(mail().frames, message_block_bytes(mail().bytes));
-  arena.before_write(&mail(), sizeof(ActorMessageHeader));
-  mail() = {};
+  arena.free(deferred_messages().frames, message_block_bytes(deferred_messages().bytes));
+  arena.before_write(&deferred_messages(), sizeof(ActorMessageHeader));
+  deferred_messages() = {};
   barrier_.commit();
 }
 

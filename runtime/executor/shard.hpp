@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Shard: a set of actors whose order of messages is one (docs/reference/determinism.md, "Order"), with what is kept
-/// once a shard: the directory of its actors, the effects hash, the budget of the batch, its part of the sessions, and
-/// the mail it carries into the next batch. Mail and sessions lie in arenas of the shard's own, hashed like an actor's.
+/// A set of actors whose messages are totally ordered (docs/reference/determinism.md, "Order"). A shard also holds an
+/// actor directory, an effects hash, a per-batch budget, a session table and deferred messages. The last two are stored
+/// in internal arenas and hashed like actor state.
 ///
-/// Belongs to one executor; one thread. A shortage of the host (address space, memory) ends the process with a line
-/// that says so: it is never a trap.
+/// Executor thread only. Running out of host memory or address space aborts the process instead of trapping.
 
 #include <cstddef>
 #include <cstdint>
@@ -28,7 +27,7 @@
 
 namespace lockstep {
 
-/// An actor as its executor sees it: where its image and the parts of it lie in this process. Stays where it is.
+/// Pointers to an actor's state in this process. The object has a stable address.
 struct Actor {
   Address address;
   const ActorType* type = nullptr;
@@ -39,9 +38,9 @@ struct Actor {
 
 class Shard {
  public:
-  /// `barrier` is the executor's.
+  /// `barrier` is shared by all shards of the executor.
   Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier);
-  /// Address space that each takes.
+  /// Returns the address space reserved per shard.
   [[nodiscard]] static std::uint64_t reserved_bytes(const Genesis& genesis);
   Shard(const Shard&) = delete;
   Shard& operator=(const Shard&) = delete;
@@ -56,12 +55,12 @@ class Shard {
     }
     return nullptr;
   }
-  /// A new actor with an empty arena; null when the shard's memory, as genesis counts it, does not suffice.
+  /// Creates an actor with an empty arena. Returns null if that would exceed shard_memory_bytes.
   [[nodiscard]] Actor* create(const Address& address, std::uint64_t hash, const ActorType& type);
-  /// Takes back the last create().
+  /// Reverts the last create().
   void undo_create(std::uint64_t hash);
 
-  /// What is left of the shard's budget in batch `batch`.
+  /// Returns the shard's remaining effect budget for `batch`.
   [[nodiscard]] EffectBudget& budget(std::uint64_t batch) {
     if (budget_batch_ != batch) {
       budget_batch_ = batch;
@@ -73,29 +72,28 @@ class Shard {
   /// Running hash over the shard's effects.
   Digest effects;
 
-  /// Keeps `mail` (entries of this shard, in order) for the next batch. It must fit shard_deferred_bytes.
-  void carry(std::span<const Mailbox::Entry> mail);
-  /// The frames of the carried mail, one behind the other.
+  /// Stores this shard's sorted messages for the next batch. They must fit shard_deferred_bytes.
+  void defer(std::span<const Mailbox::Entry> entries);
+  /// Returns the deferred messages as consecutive frames.
   [[nodiscard]] std::span<const std::byte> deferred() const;
   void drop_deferred();
 
   [[nodiscard]] SessionTable& sessions() { return *sessions_; }
 
-  /// How many of its arenas, the first ones, are the shard's own; the others are those of its actors, in the order in
-  /// which they were created.
+  /// Number of internal arenas. Actor arenas follow them in creation order.
   static constexpr std::uint32_t own_arenas = 2;
   [[nodiscard]] ShardMemory& memory() { return *memory_; }
-  /// Of a new shard: own arena `index` goes on from an image. After an Error the shard is of no use, here and below.
+  /// Restores internal arena `index` of a new shard. The shard is unusable after an error.
   [[nodiscard]] Result<void> restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill);
-  /// An actor that goes on from an image, created behind those there are.
+  /// Appends an actor restored from a snapshot image. The shard is unusable after an error.
   [[nodiscard]] Result<Actor*> restore_actor(const Address& address, const ActorType& type, std::uint64_t image_bytes,
                                              const ShardMemory::Fill& fill);
 
-  /// Digest of all that the shard holds. Between steps only.
+  /// Returns the digest of the shard's state. Call only between handlers.
   [[nodiscard]] Digest state_digest() { return memory_->digest(); }
 
  private:
-  struct ActorMessageHeader {  // root of the shard's own arena
+  struct ActorMessageHeader {  // Root object of the deferred message arena.
     Link frames;
     std::uint32_t zero = 0;
     std::uint64_t bytes = 0;
@@ -105,12 +103,12 @@ class Shard {
     Actor* actor = nullptr;
   };
 
-  /// The shard's own arenas come before those of actors_[0], actors_[1], ...
+  /// Indexes of the internal arenas.
   static constexpr std::uint32_t message_arena = 0;
   static constexpr std::uint32_t session_arena = 1;
 
   [[nodiscard]] Arena& own_arena() const { return memory_->arena(message_arena); }
-  [[nodiscard]] ActorMessageHeader& mail() const;
+  [[nodiscard]] ActorMessageHeader& deferred_messages() const;
   void insert(const Slot& slot);
   void grow();
 
@@ -123,7 +121,7 @@ class Shard {
   std::unique_ptr<ShardMemory> memory_;
   std::optional<SessionTable> sessions_;
   std::deque<Actor> actors_;
-  std::vector<Slot> directory_;  // open addressing, a power of two
+  std::vector<Slot> directory_;  // Open addressing; the size is a power of two.
 };
 
 }  // namespace lockstep

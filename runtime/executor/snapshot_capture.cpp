@@ -23,11 +23,11 @@ SnapshotCapture::SnapshotCapture(SnapshotControl& control, const Options& option
       quota_(options.quota_bytes),
       ring_(options.ring_bytes) {
   LOCKSTEP_ASSERT(ring_.max_frame_bytes() >= 2 * (sizeof(CaptureFrame) + pages_per_frame * page_bytes),
-                  "a ring too small for a snapshot's pages");
+                  "snapshot ring is too small for page frames");
 }
 
 void SnapshotCapture::begin(std::uint64_t batch, ActorHost& host) {
-  LOCKSTEP_ASSERT(!active(), "a snapshot was begun before the one before it had ended");
+  LOCKSTEP_ASSERT(!active(), "previous snapshot must end before the next begins");
   host_ = &host;
   batch_ = batch;
   parts_.clear();
@@ -48,43 +48,43 @@ void SnapshotCapture::begin(std::uint64_t batch, ActorHost& host) {
 }
 
 const SnapshotCapture::Part* SnapshotCapture::part_of(const std::byte* page) const {
-  const auto behind = std::ranges::upper_bound(parts_by_address_, page, {}, &Part::begin);
-  if (behind == parts_by_address_.begin()) return nullptr;
-  const Part* const part = *(behind - 1);
+  const auto next = std::ranges::upper_bound(parts_by_address_, page, {}, &Part::begin);
+  if (next == parts_by_address_.begin()) return nullptr;
+  const Part* const part = *(next - 1);
   return page < part->end ? part : nullptr;
 }
 
-const std::byte* SnapshotCapture::as_it_was(const std::byte* page) const {
+const std::byte* SnapshotCapture::page_at_checkpoint(const std::byte* page) const {
   const std::byte* const copy = quota_.find(page);
   return copy != nullptr ? copy : page;
 }
 
-/// Of an arena that there was; the mark below which its image lay.
-std::uint64_t SnapshotCapture::image_bytes_then(const std::byte* image) const {
-  // The first page of the arena being swept may have been given away already.
+/// Returns the size that an arena image had at the checkpoint.
+std::uint64_t SnapshotCapture::image_bytes_at_checkpoint(const std::byte* image) const {
+  // The copy of the current arena's header page may already have been released.
   if (image == image_) return image_bytes_;
-  return reinterpret_cast<const ArenaHeader*>(as_it_was(image))->high_water_bytes;
+  return reinterpret_cast<const ArenaHeader*>(page_at_checkpoint(image))->high_water_bytes;
 }
 
 void SnapshotCapture::before_change(const std::byte* image, const std::byte* page) {
   const Part* const part = part_of(page);
-  if (part == nullptr || page < part->swept) return;
-  if (static_cast<std::uint64_t>(page - image) >= image_bytes_then(image)) return;
+  if (part == nullptr || page < part->captured_end) return;
+  if (static_cast<std::uint64_t>(page - image) >= image_bytes_at_checkpoint(image)) return;
   if (quota_.find(page) != nullptr) return;
   if (quota_.keep(page)) return;
   control_.abandoned.store(true, std::memory_order_relaxed);
-  let_go();
+  stop_capture();
 }
 
-void SnapshotCapture::let_go() {
+void SnapshotCapture::stop_capture() {
   host_->observe(nullptr);
   if (quota_.held() > 0) quota_.clear();
   step_ = Step::end;
 }
 
-int SnapshotCapture::sweep() {
+int SnapshotCapture::capture() {
   if (!active()) return 0;
-  if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) let_go();
+  if (step_ != Step::end && control_.abandoned.load(std::memory_order_relaxed)) stop_capture();
   std::size_t pages = 0;
   std::size_t steps = 0;
   while (active() && pages < pages_per_poll_ && steps < pages_per_poll_ && advance(pages)) ++steps;
@@ -92,7 +92,7 @@ int SnapshotCapture::sweep() {
   return static_cast<int>(std::max(pages, std::min<std::size_t>(steps, 1)));
 }
 
-/// One frame; false when the ring is full.
+/// Emits one frame. Returns false if the ring is full.
 bool SnapshotCapture::advance(std::size_t& pages) {
   switch (step_) {
     case Step::begin:
@@ -101,7 +101,7 @@ bool SnapshotCapture::advance(std::size_t& pages) {
       return true;
     case Step::shard: {
       if (part_ == parts_.size()) {
-        let_go();
+        stop_capture();
         return true;
       }
       const Part& part = parts_[part_];
@@ -123,22 +123,22 @@ bool SnapshotCapture::advance(std::size_t& pages) {
 }
 
 bool SnapshotCapture::put(const CaptureFrame& frame) {
-  const std::span<std::byte> room = ring_.claim(sizeof frame);
-  if (room.empty()) return false;
-  std::memcpy(room.data(), &frame, sizeof frame);
+  const std::span<std::byte> buffer = ring_.claim(sizeof frame);
+  if (buffer.empty()) return false;
+  std::memcpy(buffer.data(), &frame, sizeof frame);
   return true;
 }
 
 bool SnapshotCapture::begin_arena() {
   Part& part = parts_[part_];
   if (arena_ == part.arenas) {
-    part.swept = part.end;
+    part.captured_end = part.end;
     ++part_;
     step_ = Step::shard;
     return true;
   }
   const std::byte* const image = part.shard->memory().arena(arena_).at(Link{});
-  const std::byte* const first = as_it_was(image);
+  const std::byte* const first = page_at_checkpoint(image);
   CaptureFrame frame{.kind = CaptureFrame::Kind::arena, .key = arena_, .effects = {}};
   frame.image_bytes = reinterpret_cast<const ArenaHeader*>(first)->high_water_bytes;
   if (arena_ >= Shard::own_arenas) {
@@ -149,27 +149,27 @@ bool SnapshotCapture::begin_arena() {
   if (!put(frame)) return false;
   image_ = image;
   image_bytes_ = frame.image_bytes;
-  part.swept = image;
+  part.captured_end = image;
   step_ = Step::pages;
   return true;
 }
 
 bool SnapshotCapture::put_pages(std::size_t& pages) {
   Part& part = parts_[part_];
-  const std::uint64_t done = static_cast<std::uint64_t>(part.swept - image_) / page_bytes;
+  const std::uint64_t done = static_cast<std::uint64_t>(part.captured_end - image_) / page_bytes;
   const std::uint64_t count = std::min<std::uint64_t>(pages_of(image_bytes_) - done, pages_per_frame);
-  const std::span<std::byte> room = ring_.claim(sizeof(CaptureFrame) + count * page_bytes);
-  if (room.empty()) return false;
+  const std::span<std::byte> buffer = ring_.claim(sizeof(CaptureFrame) + count * page_bytes);
+  if (buffer.empty()) return false;
   const CaptureFrame frame{.kind = CaptureFrame::Kind::pages, .effects = {}};
-  std::memcpy(room.data(), &frame, sizeof frame);
-  std::byte* to = room.data() + sizeof frame;
-  for (std::uint64_t i = 0; i < count; ++i, to += page_bytes, part.swept += page_bytes) {
-    std::memcpy(to, as_it_was(part.swept), page_bytes);
-    quota_.release(part.swept);
+  std::memcpy(buffer.data(), &frame, sizeof frame);
+  std::byte* to = buffer.data() + sizeof frame;
+  for (std::uint64_t i = 0; i < count; ++i, to += page_bytes, part.captured_end += page_bytes) {
+    std::memcpy(to, page_at_checkpoint(part.captured_end), page_bytes);
+    quota_.release(part.captured_end);
   }
   pages += count;
   if (done + count < pages_of(image_bytes_)) return true;
-  part.swept = image_ + part.shard->memory().arena(arena_).capacity_bytes();
+  part.captured_end = image_ + part.shard->memory().arena(arena_).capacity_bytes();
   image_ = nullptr;
   ++arena_;
   step_ = Step::arena;

@@ -1,21 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotCapture: how an executor gives away its shards' state as it was at a checkpoint, while it goes on. From
-/// begin() on it observes the write barrier: a page that is about to change for the first time, and has not been given
-/// away, is copied into a fixed quota. Between batches sweep() walks the shards' arenas in order, a few pages a call,
-/// and puts each page as it was, from the quota or from where it lies, into a ring to the SnapshotAgent.
+/// Captures an executor's state at a checkpoint using copy-on-write, while execution continues. After begin(), a page
+/// that has not been captured yet is copied into a PageQuota before its first modification. Between batches, capture()
+/// walks the arenas in order and sends a few pages to the SnapshotAgent over a ring, using the copy where one exists.
 ///
-///     shard:   | swept | sweeping here, page by page | not swept: pages change behind a copy | younger than the
-///                                                                                             checkpoint: not ours
+/// Handlers never wait: if the quota runs out, the snapshot is abandoned. An arena's size and owner are read from its
+/// first page as of the checkpoint, so unmodified arenas need no bookkeeping.
 ///
-/// A handler never waits: when the quota is used up, the snapshot is abandoned. What an arena's image was, and whose,
-/// is read from its first page as that was, so nothing is recorded for arenas that nobody touches.
+/// The frame order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
+/// sends `end` early.
 ///
-/// Frames of the ring, in order: begin; for each owned shard, ascending: shard, and for each of its arenas: arena, then
-/// its pages; end. After an abandonment the end comes early.
-///
-/// The executor's thread, but for ring(), whose consumer is the agent's, and the counters.
+/// Executor thread only, except that the SnapshotAgent consumes ring().
 
 #include <cstdint>
 #include <span>
@@ -36,12 +32,12 @@ class Shard;
 struct CaptureFrame {
   enum class Kind : std::uint32_t { begin, shard, arena, pages, end };
   Kind kind = Kind::end;
-  std::uint32_t actor_type = 0;   ///< arena: 0 for one of the shard's own, which key then numbers
-  std::uint64_t key = 0;          ///< begin: the batch; shard: its number; arena: the actor's key
-  std::uint64_t image_bytes = 0;  ///< arena
+  std::uint32_t actor_type = 0;   ///< Kind::arena only. If 0, `key` is the index of an internal arena.
+  std::uint64_t key = 0;          ///< Batch index (begin), shard number (shard) or actor key (arena).
+  std::uint64_t image_bytes = 0;  ///< Kind::arena only.
   std::uint64_t zero = 0;
-  Digest effects;  ///< shard
-  // pages: whole pages follow, to the frame's end
+  Digest effects;  ///< Kind::shard only.
+  // For Kind::pages, whole pages fill the rest of the frame.
 };
 static_assert(sizeof(CaptureFrame) == 48);
 
@@ -51,18 +47,19 @@ class SnapshotCapture final : public PageObserver {
 
   struct Options {
     std::uint64_t quota_bytes = 64U << 20U;
-    std::size_t ring_bytes = 4U << 20U;  ///< at least four frames
-    std::size_t pages_per_poll = 64;     ///< that one call of sweep() gives away, rounded up to a frame
+    std::size_t ring_bytes = 4U << 20U;  ///< Must fit at least four frames.
+    std::size_t pages_per_poll = 64;     ///< Pages per capture() call, rounded up to a whole frame.
   };
 
   SnapshotCapture(SnapshotControl& control, const Options& options);
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// At the checkpoint at the end of `batch`, when all page marks are clear. Outlived by `host`.
+  /// Starts a capture at the checkpoint after `batch`. All dirty page marks must be clear. `host` must outlive the
+  /// capture.
   void begin(std::uint64_t batch, ActorHost& host);
-  /// Between batches: goes on; returns how many pages it gave away, at least 1 if it got on at all.
-  int sweep();
+  /// Sends more pages; call between batches. Returns the page count, or at least 1 after any progress.
+  int capture();
   [[nodiscard]] bool active() const { return host_ != nullptr; }
 
   [[nodiscard]] ByteRing& ring() { return ring_; }
@@ -73,35 +70,35 @@ class SnapshotCapture final : public PageObserver {
   enum class Step : std::uint8_t { begin, shard, arena, pages, end };
   struct Part {
     Shard* shard = nullptr;
-    std::uint32_t arenas = 0;  ///< that there were
+    std::uint32_t arenas = 0;  ///< Arena count at the checkpoint.
     Digest effects;
-    const std::byte* begin = nullptr;  ///< of its arenas in memory
-    const std::byte* end = nullptr;    ///< of those there were
-    const std::byte* swept = nullptr;  ///< what lies below has been given away
+    const std::byte* begin = nullptr;  ///< Start of the shard's arenas.
+    const std::byte* end = nullptr;    ///< End of the shard's arenas at the checkpoint.
+    const std::byte* captured_end = nullptr;  ///< Pages below this address have been sent.
   };
 
   [[nodiscard]] bool advance(std::size_t& pages);
   [[nodiscard]] bool put(const CaptureFrame& frame);
   [[nodiscard]] bool begin_arena();
   [[nodiscard]] bool put_pages(std::size_t& pages);
-  [[nodiscard]] const std::byte* as_it_was(const std::byte* page) const;
-  [[nodiscard]] std::uint64_t image_bytes_then(const std::byte* image) const;
+  [[nodiscard]] const std::byte* page_at_checkpoint(const std::byte* page) const;
+  [[nodiscard]] std::uint64_t image_bytes_at_checkpoint(const std::byte* image) const;
   [[nodiscard]] const Part* part_of(const std::byte* page) const;
-  void let_go();
+  void stop_capture();
 
   SnapshotControl& control_;
   std::size_t pages_per_poll_;
   PageQuota quota_;
   ByteRing ring_;
 
-  ActorHost* host_ = nullptr;  // null: nothing under way
+  ActorHost* host_ = nullptr;  // Null if no capture is active.
   std::uint64_t batch_ = 0;
-  std::vector<Part> parts_;  // in the order of shards
+  std::vector<Part> parts_;  // In shard order.
   std::vector<const Part*> parts_by_address_;
   Step step_ = Step::end;
   std::size_t part_ = 0;
   std::uint32_t arena_ = 0;
-  const std::byte* image_ = nullptr;  // of the arena being swept
+  const std::byte* image_ = nullptr;  // Arena being captured.
   std::uint64_t image_bytes_ = 0;
 };
 

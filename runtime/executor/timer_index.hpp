@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TimerIndex: an executor's timers by (deadline, actor, id), the order in which they are due. It is derived from what
-/// the actors' images hold, never hashed and never undone: an entry whose timer was cancelled or undone stays until it
-/// comes up, and finds no timer then. One thread.
+/// Min-heap of an executor's timers, ordered by (deadline, actor, id). It is derived from actor state and is never
+/// hashed or rolled back. Entries for cancelled timers are removed lazily. Single-threaded.
 
 #include <algorithm>
 #include <compare>
@@ -41,21 +40,21 @@ class TimerIndex {
     return entry;
   }
 
-  /// Drops the entries for which alive(entry) is false, once there are twice as many as when it last looked; so memory
-  /// follows the timers there are, not those there were.
+  /// Removes dead entries once the heap has doubled since the last cleanup. This keeps memory proportional to the
+  /// number of live timers.
   template <class Alive>
-  void sweep(Alive&& alive) {
-    if (heap_.size() < next_capture_) return;
+  void remove_dead(Alive&& alive) {
+    if (heap_.size() < next_cleanup_size_) return;
     std::erase_if(heap_, [&](const Entry& entry) { return !alive(entry); });
     std::ranges::make_heap(heap_, std::greater{});
-    next_capture_ = std::max(first_capacity, 2 * heap_.size());
+    next_cleanup_size_ = std::max(first_capacity, 2 * heap_.size());
   }
 
  private:
   static constexpr std::size_t first_capacity = 1024;
 
   std::vector<Entry> heap_;
-  std::size_t next_capture_ = first_capacity;
+  std::size_t next_cleanup_size_ = first_capacity;
 };
 
 }  // namespace lockstep

@@ -12,14 +12,14 @@
 namespace lockstep {
 namespace {
 
-/// What an executor was at when last looked at, and for how many looks in a row.
+/// An executor's last observed position, and the number of consecutive checks without progress.
 struct Seen {
   std::uint64_t seq = 0;
   std::uint64_t handlers = 0;
-  std::uint32_t looks = 0;
+  std::uint32_t stalled_checks = 0;
 };
 
-constexpr std::uint32_t looks_per_timeout = 4;
+constexpr std::uint32_t checks_per_timeout = 4;
 
 }  // namespace
 
@@ -38,20 +38,19 @@ Watchdog::~Watchdog() {
 void Watchdog::watch() {
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
-  const auto pause = std::chrono::milliseconds(timeout_ms_) / looks_per_timeout;
+  const auto pause = std::chrono::milliseconds(timeout_ms_) / checks_per_timeout;
   std::unique_lock guard(mutex_);
   while (!ended_.wait_for(guard, pause, [this] { return end_; })) {
     for (std::size_t i = 0; i < seen.size(); ++i) {
       const Seen now{executors_[i].seq.load(std::memory_order_relaxed),
                      executors_[i].handlers.load(std::memory_order_relaxed), 0};
       const bool same = now.seq != 0 && now.seq == seen[i].seq && now.handlers == seen[i].handlers;
-      const std::uint32_t looks = same ? seen[i].looks + 1 : 0;
+      const std::uint32_t stalled_checks = same ? seen[i].stalled_checks + 1 : 0;
       seen[i] = now;
-      seen[i].looks = looks;
-      if (looks < looks_per_timeout) continue;
+      seen[i].stalled_checks = stalled_checks;
+      if (stalled_checks < checks_per_timeout) continue;
       log(LogLevel::error, "watchdog",
-          "executor {} has been in one handler for {} ms, of seq {}; the process ends itself. A handler that needs "
-          "longer wants a higher handler_timeout_ms in [threads]",
+          "executor {} has been in one handler for {} ms at seq {}; aborting; raise handler_timeout_ms in [threads] if the handler needs more time",
           i, timeout_ms_, now.seq);
       std::abort();
     }

@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Watchdog: ends the process when a handler does not. A handler that never returns would stop the node for good and
-/// nobody would know why; an abort() leaves a core file and a breadcrumb, and so goes the way of every crash: restart,
-/// and after the second one the node halts before that message.
+/// Aborts the process if a handler exceeds its timeout. The abort leaves a core file and a crash marker, so a hang is
+/// treated like any crash: after the second one, the node halts before that message.
 ///
-/// A thread of its own, asleep but for a few looks at the breadcrumbs a minute. It looks from construction to
-/// destruction; the breadcrumbs outlive it.
+/// A dedicated thread samples the crash markers, which must outlive the watchdog.
 
 #include <condition_variable>
 #include <cstdint>
@@ -20,7 +18,7 @@ namespace lockstep {
 
 class Watchdog {
  public:
-  /// `timeout_ms` is how long one handler may take; it is noticed within a quarter more.
+  /// A hung handler is detected within 1.25 times `timeout_ms`.
   Watchdog(std::span<const CrashMarker> executors, std::uint32_t timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;

@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ConnectionTable: the connections of one Network, by slot. A ConnectionId is slot and generation; a slot's generation
-/// grows when it is released, so an id that outlives its connection finds nothing, and a slot whose generations are
-/// used up is retired. Slots are added when accepting needs one, up to the limit; addresses of connections change only
-/// then. One thread.
+/// Slot table for the connections of one Network. A ConnectionId combines slot and generation. Releasing a slot
+/// increments its generation, which invalidates old ids. A slot is retired when its generations run out. Only add()
+/// invalidates pointers to connections. Not thread-safe.
 ///
-/// `Connection` derives from ConnectionBase and adds what its backend needs.
+/// `Connection` is the backend's subclass of ConnectionBase.
 
 #include <cstddef>
 #include <cstdint>
@@ -19,12 +18,12 @@
 namespace lockstep::io {
 
 struct ConnectionBase {
-  int fd = -1;  ///< -1: the slot is free
+  int fd = -1;  ///< -1 if the slot is free.
   std::uint32_t generation = 1;
   bool paused = false;
-  bool sending = false;             ///< a send was asked for and its `sent` event is not gathered yet
-  std::span<const std::byte> rest;  ///< what of that send is still to go
-  HeldBuffers held;                 ///< received while paused, delivered at resume()
+  bool sending = false;             ///< A send is in flight.
+  std::span<const std::byte> rest;  ///< Unsent bytes of the current send.
+  HeldBuffers held;                 ///< Data received while paused, delivered on resume().
 };
 
 template <class Connection>
@@ -37,7 +36,7 @@ class ConnectionTable {
   [[nodiscard]] std::uint32_t slots() const { return static_cast<std::uint32_t>(slots_.size()); }
   [[nodiscard]] Connection& at(std::uint32_t slot) { return slots_[slot]; }
 
-  /// The slot of a live connection, or null when the id is dead or never was.
+  /// Returns the connection, or null if the id is stale or invalid.
   [[nodiscard]] Connection* find(ConnectionId id) {
     const std::uint32_t slot = slot_of(id);
     if (slot >= slots_.size()) return nullptr;
@@ -51,7 +50,7 @@ class ConnectionTable {
     return ConnectionId{std::uint64_t{slots_[slot].generation} << 32 | slot};
   }
 
-  /// Takes a slot for an accepted socket; not when full().
+  /// Allocates a slot for a socket. Requires !full().
   [[nodiscard]] std::uint32_t add(int fd) {
     ++live_;
     if (free_.empty()) {

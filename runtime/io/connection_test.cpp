@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The life of connections and listeners: limits, ends and races between ends. The streams in between: network_test.cpp.
+// Lifecycle tests for connections and listeners. See network_test.cpp for data transfer.
 #include <sys/socket.h>
 
 #include <atomic>
@@ -15,7 +15,7 @@ using namespace lockstep;
 using namespace lockstep::io;
 using namespace lockstep::io::test;
 
-TEST_CASE("a peer that goes away while a send is in flight ends the connection once, and reports no `sent`") {
+TEST_CASE("a peer reset during a send reports one `closed` and no `sent`") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     Descriptor socket = connect_to(server.port());
@@ -31,7 +31,7 @@ TEST_CASE("a peer that goes away while a send is in flight ends the connection o
   });
 }
 
-TEST_CASE("close() while a send is in flight and the peer writes: `closed` and nothing else follows") {
+TEST_CASE("close() during two-way traffic reports only `closed`") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const std::size_t descriptors = open_descriptors();
@@ -47,7 +47,7 @@ TEST_CASE("close() while a send is in flight and the peer writes: `closed` and n
       server.until([&] { return received_bytes(server) > 10'000; });
       const auto bytes = pattern(8 << 20, 9);
       server.send(id, bytes);
-      server.reactor().turn();
+      server.reactor().run_once();
       const std::size_t before = received_bytes(server);
       server.network().close(id);
       server.network().close(id);
@@ -63,7 +63,7 @@ TEST_CASE("close() while a send is in flight and the peer writes: `closed` and n
   });
 }
 
-TEST_CASE("an id is never used again, and calls with a dead one do nothing") {
+TEST_CASE("connection ids are never reused and stale ids are ignored") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     std::set<ConnectionId> ids;
@@ -74,7 +74,7 @@ TEST_CASE("an id is never used again, and calls with a dead one do nothing") {
       const ConnectionId id = server.accept();
       ids.insert(id);
       slots.insert(static_cast<std::uint32_t>(id));
-      // Both sides close at once, every other time.
+      // On even iterations, both sides close simultaneously.
       if (i % 2 == 0) server.network().close(id);
       socket.reset();
       server.until([&] { return server.closes == i + 1; });
@@ -93,7 +93,7 @@ TEST_CASE("an id is never used again, and calls with a dead one do nothing") {
   });
 }
 
-TEST_CASE("a connection beyond the limit is closed at once, and a freed place is given again") {
+TEST_CASE("connections over the limit are closed until a slot is free") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.max_connections = 2});
     Descriptor first = connect_to(server.port());
@@ -111,20 +111,21 @@ TEST_CASE("a connection beyond the limit is closed at once, and a freed place is
   });
 }
 
-TEST_CASE("without a free descriptor the listener rests instead of spinning, and then goes on") {
+TEST_CASE("a listener backs off while file descriptors are exhausted") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const Descriptor socket(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     connect_socket(socket.get(), server.port());
-    // UBSan checks a type at its first use, by opening a pipe: have that behind us.
+    // UBSan opens a pipe when it first checks a type. Trigger that before lowering the limit.
     Server(backend).step();
     [[maybe_unused]] const std::int64_t now_ns = SystemClock().steady_ns();
-    // No number below this one is free. io_uring takes the limit at the time the accept is submitted, so before a turn.
+    // Set the limit to the lowest free descriptor. Do so before polling, because io_uring reads the limit when the
+    // accept is submitted.
     LowerLimit limit(RLIMIT_NOFILE, static_cast<rlim_t>(Descriptor(::dup(socket.get())).get()));
     server.until([&] { return server.reactor().counters().accept_pauses == 1; });
     const auto since = std::chrono::steady_clock::now();
     for (int i = 0; i < 20; ++i) server.step();
-    // However long these steps took: a rest of 100 ms lies between two attempts.
+    // Accept attempts must be at least 100 ms apart.
     const auto rests = (std::chrono::steady_clock::now() - since) / std::chrono::milliseconds(100);
     CHECK(server.reactor().counters().accept_pauses <= 2 + static_cast<std::uint64_t>(rests));
     CHECK(server.reactor().counters().completions == server.reactor().counters().accept_pauses);
@@ -134,7 +135,7 @@ TEST_CASE("without a free descriptor the listener rests instead of spinning, and
   });
 }
 
-TEST_CASE("stop_listening() turns new peers away and leaves the others alone") {
+TEST_CASE("stop_listening() rejects new connections and keeps existing ones") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const std::size_t descriptors = open_descriptors();
@@ -143,7 +144,7 @@ TEST_CASE("stop_listening() turns new peers away and leaves the others alone") {
     server.network().stop_listening();
     server.network().stop_listening();
     server.settle(5);
-    CHECK(open_descriptors() == descriptors + 1);  // two for the connection, one less for the listener
+    CHECK(open_descriptors() == descriptors + 1);  // Both connection ends, minus the listener.
     const Descriptor late(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     CHECK(!try_connect(late.get(), server.port()));
     send_all(socket.get(), pattern(10, 11));
@@ -152,7 +153,7 @@ TEST_CASE("stop_listening() turns new peers away and leaves the others alone") {
   });
 }
 
-TEST_CASE("an event says through which listener a connection came") {
+TEST_CASE("an `accepted` event identifies its listener") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const auto second = server.network().listen({});
@@ -167,7 +168,7 @@ TEST_CASE("an event says through which listener a connection came") {
   });
 }
 
-TEST_CASE("an idle server sleeps through its waits, even with a connection that is paused and was reset") {
+TEST_CASE("a reset on a paused connection does not cause busy polling") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const Descriptor idle = connect_to(server.port());
@@ -181,7 +182,7 @@ TEST_CASE("an idle server sleeps through its waits, even with a connection that 
     const ReactorCounters before = server.reactor().counters();
     for (int i = 0; i < 3; ++i) {
       server.reactor().wait(5'000'000);
-      CHECK(server.reactor().turn() == 0);
+      CHECK(server.reactor().run_once() == 0);
     }
     const ReactorCounters after = server.reactor().counters();
     CHECK(after.sleeps - before.sleeps == 3);
@@ -192,7 +193,7 @@ TEST_CASE("an idle server sleeps through its waits, even with a connection that 
   });
 }
 
-TEST_CASE("a reactor that is destroyed in the midst of its work leaves no descriptor behind") {
+TEST_CASE("destroying a busy reactor leaks no descriptors") {
   on_each_backend([](Backend backend) {
     const std::size_t descriptors = open_descriptors();
     const auto bytes = pattern(8 << 20, 12);
@@ -205,22 +206,22 @@ TEST_CASE("a reactor that is destroyed in the midst of its work leaves no descri
       }
       server.settle(2);
     }
-    // The kernel ends a closed ring's requests behind the scenes; their sockets are no descriptors any more.
+    // The kernel cancels a closed ring's requests asynchronously, but the descriptors are already closed.
     CHECK(open_descriptors() == descriptors);
   });
 }
 
-TEST_CASE("listening where one cannot names the address and the remedy") {
+TEST_CASE("a listen error names the address and the cause") {
   const auto reactor = reactor_of(Backend::epoll);
   Network& network = reactor->network();
   const auto elsewhere = network.listen({"203.0.113.7", 0});
   REQUIRE(!elsewhere);
   CHECK(elsewhere.error().code == ErrorCode::usage);
   CHECK(elsewhere.error().message.find("203.0.113.7:0: EADDRNOTAVAIL") != std::string::npos);
-  // Longer than a name may be, so that no resolver is asked.
+  // The host name is too long, so it fails without a DNS query.
   CHECK(!network.listen({std::string(300, 'x'), 1}));
   const auto six = network.listen({"::1", 0});
-  CHECK((six.has_value() || six.error().message.find("::1") != std::string::npos));  // some containers have no IPv6
+  CHECK((six.has_value() || six.error().message.find("::1") != std::string::npos));  // IPv6 may be unavailable.
 
   const auto first = network.listen({});
   REQUIRE(first);

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DiskOperations: the submitted operations of one Disk that have not completed, by slot. It also closes files: a file
-/// with operations under way is closed when the last of them is done, since until then its number must not go to
-/// another file. One thread.
+/// Slot table for the in-flight operations of one Disk. Closing a file is deferred until its operations complete, so
+/// that its descriptor is not reused too early. Not thread-safe.
 
 #include <unistd.h>
 
@@ -19,7 +18,7 @@ namespace lockstep::io {
 class DiskOperations {
  public:
   DiskOperations() = default;
-  /// Operations still counted have been dropped without being begun.
+  /// Closes files whose remaining operations were dropped before they started.
   ~DiskOperations() {
     for (const FileId file : closing_) ::close(static_cast<int>(file));
   }
@@ -28,7 +27,7 @@ class DiskOperations {
 
   [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
 
-  /// Takes a slot. The pieces are copied: the kernel or a helper thread reads the list after the caller has returned.
+  /// Allocates a slot. Copies the iovec list, which the kernel or a worker thread reads later.
   [[nodiscard]] std::uint32_t begin(FileId file, std::span<const iovec> pieces, std::uint64_t token) {
     if (free_.empty()) {
       free_.push_back(static_cast<std::uint32_t>(operations_.size()));
@@ -41,18 +40,18 @@ class DiskOperations {
     operation.pieces.assign(pieces.begin(), pieces.end());
     operation.file = file;
     operation.token = token;
-    operation.under_way = true;
+    operation.active = true;
     ++in_flight_;
     return slot;
   }
 
-  /// The pieces of an operation under way; they keep their address until it ends.
+  /// Returns an operation's iovec list, valid until end().
   [[nodiscard]] std::span<const iovec> pieces(std::uint32_t slot) const { return operations_[slot].pieces; }
   [[nodiscard]] std::uint32_t generation(std::uint32_t slot) const { return operations_[slot].generation; }
 
   [[nodiscard]] DiskCompletion end(std::uint32_t slot, std::int64_t result) {
     Operation& operation = operations_[slot];
-    operation.under_way = false;
+    operation.active = false;
     ++operation.generation;
     free_.push_back(slot);
     --in_flight_;
@@ -74,12 +73,12 @@ class DiskOperations {
     std::uint64_t token = 0;
     FileId file = FileId::none;
     std::uint32_t generation = 0;
-    bool under_way = false;
+    bool active = false;
     std::vector<iovec> pieces;
   };
 
   [[nodiscard]] bool is_busy(FileId file) const {
-    return std::ranges::any_of(operations_, [&](const Operation& o) { return o.under_way && o.file == file; });
+    return std::ranges::any_of(operations_, [&](const Operation& o) { return o.active && o.file == file; });
   }
 
   std::vector<Operation> operations_;

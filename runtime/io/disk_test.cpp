@@ -16,7 +16,7 @@ using namespace lockstep::io::test;
 
 namespace {
 
-/// A directory of its own under the working directory (the build tree, a real file system), removed at the end.
+/// Temporary directory in the build tree, which is on a real file system.
 struct Directory {
   Directory() {
     std::string name = "disk_test.XXXXXX";
@@ -27,11 +27,11 @@ struct Directory {
   std::string path;
 };
 
-/// Turns the reactor until `count` operations have completed; their results by token.
+/// Polls until `count` operations complete. Returns their results by token.
 std::map<std::uint64_t, std::int64_t> results_of(Reactor& reactor, std::size_t count) {
   std::map<std::uint64_t, std::int64_t> results;
   for (int i = 0; i < 1000 && results.size() < count; ++i) {
-    reactor.turn();
+    reactor.run_once();
     for (const DiskCompletion& completion : reactor.disk().poll()) {
       CHECK(!results.contains(completion.token));
       results[completion.token] = completion.result;
@@ -63,7 +63,7 @@ std::vector<std::byte> content_of(Disk& disk, const std::string& path) {
 
 }  // namespace
 
-TEST_CASE("pieces written past the page cache and synced read back") {
+TEST_CASE("a synced direct vectored write can be read back") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const auto reactor = reactor_of(backend);
@@ -78,7 +78,7 @@ TEST_CASE("pieces written past the page cache and synced read back") {
     const auto bytes = pattern(3 * sizeof(Page), 7);
     std::memcpy(pages.get(), bytes.data(), bytes.size());
     {
-      // The list of pieces, unlike the bytes, need not outlive the call.
+      // Only the data must outlive the call, not the iovec list.
       const iovec pieces[] = {{&pages[0], sizeof(Page)}, {&pages[1], 2 * sizeof(Page)}};
       disk.submit_write(*file, 8192, pieces, 1);
     }
@@ -95,7 +95,7 @@ TEST_CASE("pieces written past the page cache and synced read back") {
   });
 }
 
-TEST_CASE("many writes in flight all complete, each once, with its own token") {
+TEST_CASE("concurrent writes each complete once with their own token") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     // Fewer submission entries than writes.
@@ -118,7 +118,7 @@ TEST_CASE("many writes in flight all complete, each once, with its own token") {
   });
 }
 
-TEST_CASE("a write that the file size limit cuts is reported short, and one beyond it as EFBIG") {
+TEST_CASE("a write across the file size limit is short and a write past it fails with EFBIG") {
   std::signal(SIGXFSZ, SIG_IGN);
   on_each_backend([](Backend backend) {
     const Directory directory;
@@ -145,7 +145,7 @@ TEST_CASE("a write that the file size limit cuts is reported short, and one beyo
   std::signal(SIGXFSZ, SIG_DFL);
 }
 
-TEST_CASE("a file closed with a write under way is closed after it, and its number is not given to another meanwhile") {
+TEST_CASE("close() is deferred until the file's operations complete") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const std::size_t descriptors = open_descriptors();
@@ -188,7 +188,7 @@ TEST_CASE("an operation on a file that is not open completes with EBADF") {
   });
 }
 
-TEST_CASE("background work runs on another thread, and its completion ends the owner's sleep") {
+TEST_CASE("background work runs on another thread and wakes the reactor") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const auto reactor = reactor_of(backend);
@@ -205,7 +205,7 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
     reactor->disk().submit_background(preallocate_segment, 7);
     std::int64_t result = -1;
     for (bool done = false; !done;) {
-      reactor->turn();
+      reactor->run_once();
       for (const DiskCompletion& completion : reactor->disk().poll()) {
         CHECK(completion.token == 7);
         result = completion.result;
@@ -217,7 +217,7 @@ TEST_CASE("background work runs on another thread, and its completion ends the o
     CHECK(worker != owner);
     CHECK(std::filesystem::file_size(path) == 64 << 10);
 
-    // The file is there already.
+    // The second attempt fails because the file exists.
     reactor->disk().submit_background(preallocate_segment, 8);
     CHECK(result_of(*reactor, 8) == -EIO);
   });
@@ -234,7 +234,7 @@ TEST_CASE("a reactor destroyed with writes in flight waits for them") {
     std::memset(pages.get(), 0x5A, 256 * sizeof(Page));
     const iovec piece{pages.get(), 256 * sizeof(Page)};
     reactor->disk().submit_write(*file, 0, {&piece, 1}, 1);
-    reactor->turn();
+    reactor->run_once();
     reactor.reset();
     pages.reset();
     ::close(static_cast<int>(*file));
@@ -242,7 +242,7 @@ TEST_CASE("a reactor destroyed with writes in flight waits for them") {
   });
 }
 
-TEST_CASE("the blocking calls do what they say and name the file when they fail") {
+TEST_CASE("blocking file operations work and their errors name the file") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const auto reactor = reactor_of(backend);
@@ -260,7 +260,7 @@ TEST_CASE("the blocking calls do what they say and name the file when they fail"
       auto file = disk.open(folder + name, OpenMode::append);
       REQUIRE(file);
       const auto half = pattern(100, 1);
-      // An append goes to the end, whatever the offset says.
+      // Append mode ignores the offset.
       REQUIRE(disk.write(*file, 0, half));
       REQUIRE(disk.write(*file, 0, half));
       REQUIRE(disk.sync(*file));
@@ -280,7 +280,7 @@ TEST_CASE("the blocking calls do what they say and name the file when they fail"
   });
 }
 
-TEST_CASE("a directory that somebody holds locked is busy") {
+TEST_CASE("locking a locked directory fails with ErrorCode::busy") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const auto reactor = reactor_of(backend);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Addresses as people write them. Pure functions; any thread.
+/// Network address parsing. Thread-safe.
 
 #include <string>
 
@@ -10,10 +10,10 @@
 
 namespace lockstep {
 
-/// "HOST:PORT" or ":PORT" (127.0.0.1); errors say what an address looks like.
+/// Parses "HOST:PORT" or ":PORT". The host defaults to 127.0.0.1.
 [[nodiscard]] Result<io::Endpoint> parse_endpoint(const std::string& text);
 
-/// Whether only this host reaches it: 127.0.0.0/8, ::1 or localhost.
+/// Returns true for 127.0.0.0/8, ::1 and localhost.
 [[nodiscard]] bool is_loopback(const io::Endpoint& at);
 
 }  // namespace lockstep

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EventQueue: network events between the turn that gathers them and the poll() that hands them out. Two arrays swap
-/// places, so that a batch handed out stays whole while the next is gathered. One thread.
+/// Double-buffered queue of network events. The batch returned by take() stays valid while new events are pushed. Not
+/// thread-safe.
 
 #include <algorithm>
 #include <span>
@@ -15,32 +15,32 @@ namespace lockstep::io {
 class EventQueue {
  public:
   [[nodiscard]] bool empty() const { return gathered_.empty(); }
-  /// A batch handed out may still hold buffers.
-  [[nodiscard]] bool has_handed_out() const { return !handed_out_.empty(); }
+  /// Returns true if the last delivered batch is non-empty and so may hold receive buffers.
+  [[nodiscard]] bool has_delivered() const { return !delivered_.empty(); }
 
   void push(const NetworkEvent& event) { gathered_.push_back(event); }
 
-  /// Ends the batch handed out before: `release(data)` for the bytes of each `received` in it. Then hands out the next.
+  /// Calls `release(data)` for each `received` event of the previous batch, then returns the next batch.
   template <class Release>
   [[nodiscard]] std::span<const NetworkEvent> take(Release&& release) {
-    for (const NetworkEvent& event : handed_out_) {
+    for (const NetworkEvent& event : delivered_) {
       if (event.kind == NetworkEventKind::received) release(event.data);
     }
-    handed_out_.clear();
-    std::swap(handed_out_, gathered_);
-    return handed_out_;
+    delivered_.clear();
+    std::swap(delivered_, gathered_);
+    return delivered_;
   }
 
-  /// Takes back a connection's events that nobody has been handed yet, where `take_back(event)` agrees.
-  template <class Truncation>
-  void withdraw(ConnectionId connection, Truncation&& take_back) {
+  /// Removes the connection's undelivered events that satisfy the predicate.
+  template <class Predicate>
+  void withdraw(ConnectionId connection, Predicate&& should_remove) {
     std::erase_if(gathered_,
-                  [&](const NetworkEvent& event) { return event.connection == connection && take_back(event); });
+                  [&](const NetworkEvent& event) { return event.connection == connection && should_remove(event); });
   }
 
  private:
   std::vector<NetworkEvent> gathered_;
-  std::vector<NetworkEvent> handed_out_;
+  std::vector<NetworkEvent> delivered_;
 };
 
 }  // namespace lockstep::io

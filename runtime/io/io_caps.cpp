@@ -20,7 +20,7 @@
 namespace lockstep::io {
 namespace {
 
-RingSurroundings look_around() {
+RingEnvironment read_environment() {
   utsname name{};
   ::uname(&name);
   return {name.release, static_cast<int>(number_in("/proc/sys/kernel/io_uring_disabled").value_or(-1)),
@@ -32,18 +32,18 @@ struct Cause {
   std::string remedy;
 };
 
-Cause cause_of(int error, const RingSurroundings& around) {
-  if (error == EPERM && around.io_uring_disabled > 0)
-    return {"switched off by the sysctl kernel.io_uring_disabled", "set kernel.io_uring_disabled=0"};
-  if ((error == EPERM || error == ENOSYS) && around.seccomp == 2)
+Cause cause_of(int error, const RingEnvironment& environment) {
+  if (error == EPERM && environment.io_uring_disabled > 0)
+    return {"disabled by the sysctl kernel.io_uring_disabled", "set kernel.io_uring_disabled=0"};
+  if ((error == EPERM || error == ENOSYS) && environment.seccomp == 2)
     return {"blocked by a seccomp profile (the default of Docker and Kubernetes)",
             "allow io_uring_setup, io_uring_enter and io_uring_register (--security-opt seccomp=...)"};
-  if (error == EPERM) return {"forbidden by a security module or a sandbox", "permit io_uring to this process"};
-  if (error == ENOSYS) return {"this kernel was built without it, or is older than 5.1", "use Linux 6.1 or newer"};
-  return {"this kernel is too old for the way lockstep uses it", "use Linux 6.1 or newer"};
+  if (error == EPERM) return {"forbidden by a security module or a sandbox", "allow this process to use io_uring"};
+  if (error == ENOSYS) return {"the kernel was built without io_uring or is older than 5.1", "use Linux 6.1 or newer"};
+  return {"the kernel lacks required io_uring features", "use Linux 6.1 or newer"};
 }
 
-/// One ring with two buffers and a socket pair, for trying out.
+/// Probes multishot receive with a ring, two buffers and a socket pair.
 class Trial {
  public:
   Result<void> open() {
@@ -54,15 +54,15 @@ class Trial {
       return system_failure("enable", "an io_uring", -result);
     int pair[2];
     if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) != 0)
-      return system_failure("socketpair", "for a trial", errno);
+      return system_failure("socketpair", "for an io_uring probe", errno);
     near_.reset(pair[0]);
     far_.reset(pair[1]);
     return {};
   }
   ~Trial() { ring_.close(); }
 
-  /// Sends a byte from the far end; true when the armed receive brings it and stays armed.
-  bool receives_and_goes_on() {
+  /// Sends one byte. Returns true if the multishot receive delivers it and stays armed.
+  bool receives_and_stays_armed() {
     if (::send(far_.get(), "x", 1, MSG_NOSIGNAL) != 1) return false;
     ring_.submit_and_sleep(1'000'000'000);
     bool good = false;
@@ -101,9 +101,9 @@ void add_setup(std::vector<Capability>& rows, const IoUring& ring) {
   const unsigned flags = ring.setup_flags();
   rows.push_back({"io_uring", true, setup_flags_text(flags), "", ""});
   rows.push_back(present("deferred completions (DEFER_TASKRUN)", (flags & IORING_SETUP_DEFER_TASKRUN) != 0,
-                         (flags & IORING_SETUP_COOP_TASKRUN) != 0 ? "COOP_TASKRUN" : "interrupts to the owner",
+                         (flags & IORING_SETUP_COOP_TASKRUN) != 0 ? "COOP_TASKRUN" : "interrupt-driven completions",
                          newer_kernel));
-  rows.push_back(present("ring made in one thread, used in another (R_DISABLED)",
+  rows.push_back(present("ring setup on another thread (R_DISABLED)",
                          (flags & IORING_SETUP_R_DISABLED) != 0, "shared ring checks", newer_kernel));
   rows.push_back(present("completions kept when the queue is full (NODROP)",
                          (ring.features() & IORING_FEAT_NODROP) != 0, "a larger queue", newer_kernel));
@@ -117,7 +117,7 @@ void add_opcodes(std::vector<Capability>& rows, IoUring& ring) {
   constexpr Use uses[] = {{IORING_OP_ACCEPT, "accept"},       {IORING_OP_RECV, "receive"},
                           {IORING_OP_SEND, "send"},           {IORING_OP_ASYNC_CANCEL, "cancel"},
                           {IORING_OP_WRITEV, "vector write"}, {IORING_OP_FSYNC, "fdatasync"},
-                          {IORING_OP_READ, "read (wakes)"}};
+                          {IORING_OP_READ, "read (wakeups)"}};
   const std::unique_ptr<io_uring_probe, decltype(&io_uring_free_probe)> probe(io_uring_get_probe_ring(ring.native()),
                                                                               &io_uring_free_probe);
   for (const Use& use : uses) {
@@ -126,7 +126,7 @@ void add_opcodes(std::vector<Capability>& rows, IoUring& ring) {
   }
 }
 
-/// Registered buffers are charged to the user's locked memory; lockstep does without.
+/// Probes registered buffers, which count against RLIMIT_MEMLOCK. lockstep does not use them.
 void add_locked_memory(std::vector<Capability>& rows, IoUring& ring) {
   constexpr std::size_t trial_bytes = std::size_t{16} << 20;
   const auto memory = std::make_unique<std::byte[]>(trial_bytes);
@@ -134,36 +134,36 @@ void add_locked_memory(std::vector<Capability>& rows, IoUring& ring) {
   const int result = io_uring_register_buffers(ring.native(), &buffer, 1);
   if (result == 0) io_uring_unregister_buffers(ring.native());
   Capability row{"16 MiB of registered buffers", true, result == 0 ? "yes" : errno_text(-result), "", ""};
-  if (result != 0) row.instead = "plain buffers, which lockstep uses anyway";
+  if (result != 0) row.instead = "unregistered buffers (the default)";
   rows.push_back(std::move(row));
 }
 
 }  // namespace
 
-Error ring_unavailable(int error, const RingSurroundings& around) {
+Error ring_unavailable(int error, const RingEnvironment& environment) {
   const bool forbidden = error == EPERM || error == ENOSYS || error == EINVAL;
   if (!forbidden) return system_error("io_uring_setup", "for a reactor", error);
-  const Cause cause = cause_of(error, around);
-  const std::string sysctl = around.io_uring_disabled < 0 ? "absent" : std::to_string(around.io_uring_disabled);
+  const Cause cause = cause_of(error, environment);
+  const std::string sysctl = environment.io_uring_disabled < 0 ? "absent" : std::to_string(environment.io_uring_disabled);
   return {ErrorCode::unsupported,
           fmt::format("io_uring unavailable: io_uring_setup: {} [kernel {}, kernel.io_uring_disabled={}, Seccomp: {}] "
                       "-> {}. Fix: {}, or run with --io=epoll.",
-                      errno_text(error), around.kernel, sysctl, around.seccomp, cause.what, cause.remedy)};
+                      errno_text(error), environment.kernel, sysctl, environment.seccomp, cause.what, cause.remedy)};
 }
 
 Error ring_unavailable(int error) {
-  return ring_unavailable(error, look_around());
+  return ring_unavailable(error, read_environment());
 }
 
 Result<void> try_multishot_receive() {
   Trial trial;
   LOCKSTEP_TRY(trial.open());
   trial.arm_receive();
-  if (trial.receives_and_goes_on() && trial.receives_and_goes_on()) return {};
+  if (trial.receives_and_stays_armed() && trial.receives_and_stays_armed()) return {};
   return fail(ErrorCode::unsupported,
               fmt::format("io_uring unavailable: multishot receive into a buffer ring does not work on kernel {}. "
                           "Fix: {}, or run with --io=epoll.",
-                          look_around().kernel, newer_kernel));
+                          read_environment().kernel, newer_kernel));
 }
 
 std::vector<Capability> probe_io_uring() {
@@ -181,8 +181,8 @@ std::vector<Capability> probe_io_uring() {
   rows.push_back(present("multishot receive, buffer ring", receive.has_value(), "--io=epoll", newer_kernel));
   add_opcodes(rows, ring);
   add_locked_memory(rows, ring);
-  rows.push_back(judge_zero_copy_send(try_zero_copy_send()));
-  rows.push_back(judge_zero_copy_receive(try_zero_copy_receive()));
+  rows.push_back(describe_zero_copy_send(try_zero_copy_send()));
+  rows.push_back(describe_zero_copy_receive(try_zero_copy_receive()));
   return rows;
 }
 

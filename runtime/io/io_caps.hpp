@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What of io_uring this host gives, found by trying it: a kernel version says little (vendors backport, sandboxes
-/// forbid). Cold path: at start and for `lockstep doctor`. Any thread.
+/// Probes io_uring features at startup and for `lockstep doctor`. The kernel version is not enough, because vendors
+/// backport features and sandboxes block them. Thread-safe.
 
 #include <string>
 #include <vector>
@@ -14,30 +14,29 @@ namespace lockstep::io {
 /// One line of `lockstep doctor`.
 struct Capability {
   std::string feature;
-  bool good = false;    ///< as lockstep would have it
-  std::string here;     ///< "yes", a value, or the errno
-  std::string instead;  ///< what lockstep uses instead; empty when good
-  std::string remedy;   ///< what to change; empty when there is nothing to
+  bool good = false;    ///< The host meets the recommendation.
+  std::string here;     ///< Observed result: "yes", a value or an errno.
+  std::string instead;  ///< Fallback in use, if any.
+  std::string remedy;   ///< Suggested fix, if any.
 };
 
-/// Why io_uring_setup gave `error`, and what to do: ErrorCode::unsupported where the host forbids or lacks it (EPERM,
-/// ENOSYS, EINVAL on every step of the ladder), so that another backend may stand in; any other code is a shortage
-/// that would hit another backend too.
+/// Explains an io_uring_setup errno. EPERM, ENOSYS and EINVAL map to ErrorCode::unsupported, which allows a fallback to
+/// epoll. Other errors indicate resource exhaustion, which would affect epoll too.
 [[nodiscard]] Error ring_unavailable(int error);
 
-/// The same text from given facts, for tests: `io_uring_disabled` < 0 when there is no such sysctl, `seccomp` the mode
-/// of /proc/self/status.
-struct RingSurroundings {
+/// Host settings used in the diagnosis. `io_uring_disabled` is negative if the sysctl does not exist. `seccomp` is the
+/// mode from /proc/self/status.
+struct RingEnvironment {
   std::string kernel;
   int io_uring_disabled = -1;
   int seccomp = 0;
 };
-[[nodiscard]] Error ring_unavailable(int error, const RingSurroundings& around);
+[[nodiscard]] Error ring_unavailable(int error, const RingEnvironment& environment);
 
-/// Tries what the network path needs on a socket pair: a multishot receive that picks from a buffer ring twice.
+/// Checks that a multishot receive with a buffer ring completes twice on a socket pair.
 [[nodiscard]] Result<void> try_multishot_receive();
 
-/// One line per feature of io_uring that lockstep uses.
+/// Returns one row per io_uring feature.
 [[nodiscard]] std::vector<Capability> probe_io_uring();
 
 }  // namespace lockstep::io

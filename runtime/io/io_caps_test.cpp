@@ -23,7 +23,7 @@ using namespace lockstep::io::test;
 
 namespace {
 
-/// Runs `body` in a child process, which a filter or a lost capability may spoil; its return value, below 128.
+/// Runs `body` in a child process to isolate seccomp and capability changes. Returns its exit code, or 128 + signal.
 int in_child(const std::function<int()>& body) {
   const pid_t child = ::fork();
   REQUIRE(child >= 0);
@@ -33,7 +33,7 @@ int in_child(const std::function<int()>& body) {
   return WIFEXITED(status) ? WEXITSTATUS(status) : 128 + WTERMSIG(status);
 }
 
-/// Makes io_uring_setup fail with `error` for this process, as the profiles of container engines do.
+/// Makes io_uring_setup fail with `error`, as container seccomp profiles do.
 bool forbid_io_uring(int error) {
   const auto reply = SECCOMP_RET_ERRNO | (static_cast<std::uint32_t>(error) & SECCOMP_RET_DATA);
   sock_filter program[] = {
@@ -50,7 +50,7 @@ bool contains(const std::string& text, const char* part) {
   return text.find(part) != std::string::npos;
 }
 
-/// One byte there and back through a reactor, without doctest: for children.
+/// Echoes one byte through the reactor. Avoids doctest macros because it runs in a child process.
 bool echoes(Reactor& reactor) {
   const auto bound = reactor.network().listen({});
   if (!bound) return false;
@@ -58,7 +58,7 @@ bool echoes(Reactor& reactor) {
   if (!try_connect(socket.get(), bound->port) || ::send(socket.get(), "x", 1, 0) != 1) return false;
   std::byte byte{};
   for (int i = 0; i < 1000; ++i) {
-    reactor.turn();
+    reactor.run_once();
     for (const NetworkEvent& event : reactor.network().poll()) {
       if (event.kind == NetworkEventKind::sent) return ::recv(socket.get(), &byte, 1, 0) == 1 && byte == std::byte{'x'};
       if (event.kind != NetworkEventKind::received) continue;
@@ -81,7 +81,7 @@ bool drop_lock_capability() {
 
 }  // namespace
 
-TEST_CASE("the diagnosis names the cause that the surroundings show, and the remedy") {
+TEST_CASE("an io_uring setup error names the cause and the fix") {
   const Error seccomp = ring_unavailable(EPERM, {"6.18.44", 0, 2});
   CHECK(seccomp.code == ErrorCode::unsupported);
   CHECK(seccomp.message ==
@@ -91,7 +91,7 @@ TEST_CASE("the diagnosis names the cause that the surroundings show, and the rem
         "run with --io=epoll.");
   const Error sysctl = ring_unavailable(EPERM, {"6.6.0", 2, 0});
   CHECK(contains(sysctl.message, "Fix: set kernel.io_uring_disabled=0"));
-  // The sysctl stops it whatever the filter would say.
+  // The sysctl takes precedence over seccomp.
   CHECK(contains(ring_unavailable(EPERM, {"6.6.0", 1, 2}).message, "sysctl"));
   CHECK(contains(ring_unavailable(ENOSYS, {"5.0", -1, 0}).message, "absent"));
   CHECK(contains(ring_unavailable(ENOSYS, {"6.1.0", -1, 2}).message, "seccomp"));
@@ -99,12 +99,12 @@ TEST_CASE("the diagnosis names the cause that the surroundings show, and the rem
   CHECK(contains(ring_unavailable(EPERM, {"6.6.0", 0, 0}).message, "security module"));
 }
 
-TEST_CASE("a shortage is no reason to fall back") {
+TEST_CASE("resource exhaustion does not trigger the epoll fallback") {
   CHECK(ring_unavailable(ENOMEM, {"6.18.44", 0, 0}).code == ErrorCode::full);
   CHECK(ring_unavailable(EMFILE, {"6.18.44", 0, 0}).code == ErrorCode::full);
 }
 
-TEST_CASE("where a seccomp filter forbids io_uring, automatic runs on epoll and uring fails with the cause") {
+TEST_CASE("when seccomp blocks io_uring, Backend::automatic uses epoll and Backend::uring fails") {
   for (const int error : {EPERM, ENOSYS}) {
     CAPTURE(error);
     const int result = in_child([error] {
@@ -123,7 +123,7 @@ TEST_CASE("where a seccomp filter forbids io_uring, automatic runs on epoll and 
   }
 }
 
-TEST_CASE("without CAP_IPC_LOCK and with little lockable memory io_uring still serves") {
+TEST_CASE("io_uring works without CAP_IPC_LOCK and with a low RLIMIT_MEMLOCK") {
   if (!make_reactor(Backend::uring)) return;
   const int result = in_child([] {
     if (!drop_lock_capability()) return 1;
@@ -138,7 +138,7 @@ TEST_CASE("without CAP_IPC_LOCK and with little lockable memory io_uring still s
   CHECK(result == 0);
 }
 
-TEST_CASE("each row of the report that is not good says what is used instead or what to change") {
+TEST_CASE("every missing capability lists a fallback or a fix") {
   for (const Capability& row : probe_io_uring()) {
     CAPTURE(row.feature);
     CHECK(!row.here.empty());

@@ -13,29 +13,29 @@ Result<Endpoint> NetworkSplit::Side::listen(const Endpoint& at) {
 
 Result<ConnectionId> NetworkSplit::Side::connect(const Endpoint& to) {
   auto connection = split_.network_.connect(to);
-  if (connection && index_ == 1) split_.seconds_.insert(*connection);
+  if (connection && index_ == 1) split_.second_connections_.insert(*connection);
   return connection;
 }
 
 std::span<const NetworkEvent> NetworkSplit::Side::poll() {
   if (index_ == 0) split_.gather();
-  given_.clear();
-  std::swap(given_, events_);
-  return given_;
+  delivered_.clear();
+  std::swap(delivered_, events_);
+  return delivered_;
 }
 
 void NetworkSplit::gather() {
   for (const NetworkEvent& event : network_.poll()) {
     if (event.kind == NetworkEventKind::accepted) {
       const Listener& listener = listeners_[event.listener];
-      if (listener.side == 1) seconds_.insert(event.connection);
+      if (listener.side == 1) second_connections_.insert(event.connection);
       side(listener.side).events_.push_back(event);
       side(listener.side).events_.back().listener = listener.index;
       continue;
     }
-    const bool second = !seconds_.empty() && seconds_.contains(event.connection);
+    const bool second = !second_connections_.empty() && second_connections_.contains(event.connection);
     side(second ? 1 : 0).events_.push_back(event);
-    if (second && event.kind == NetworkEventKind::closed) seconds_.erase(event.connection);
+    if (second && event.kind == NetworkEventKind::closed) second_connections_.erase(event.connection);
   }
 }
 

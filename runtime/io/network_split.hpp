@@ -1,12 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// NetworkSplit: one Network for two owners on its thread, who know nothing of each other: a perimeter, and the
-/// connections between nodes. Each sees only what came through its own listen() and connect(). The first side's poll()
-/// asks the network, the second's hands out what that set aside; so the first is to be polled before the second in each
-/// turn, and what either was given is good until the first is polled again.
-///
-/// One thread.
+/// Shares one Network between the perimeter and the peer connections on the same thread. Each side sees only its own
+/// connections. Only first().poll() polls the underlying network, so call it before second().poll() in each iteration.
+/// The events of both sides are valid until the next first().poll(). Not thread-safe.
 
 #include <unordered_set>
 #include <vector>
@@ -31,7 +28,7 @@ class NetworkSplit {
 
     Result<Endpoint> listen(const Endpoint& at) override;
     Result<ConnectionId> connect(const Endpoint& to) override;
-    /// Ends the listening of both sides: they stop together.
+    /// Closes the listeners of both sides.
     void stop_listening() override { split_.network_.stop_listening(); }
     std::span<const NetworkEvent> poll() override;
     void send(ConnectionId id, std::span<const std::byte> bytes) override { split_.network_.send(id, bytes); }
@@ -45,10 +42,10 @@ class NetworkSplit {
     std::size_t index_;
     std::uint32_t listeners_ = 0;
     std::vector<NetworkEvent> events_;
-    std::vector<NetworkEvent> given_;
+    std::vector<NetworkEvent> delivered_;
   };
 
-  /// A listener of the network: whose it is, and which of theirs.
+  /// Maps an underlying listener to its side and its index on that side.
   struct Listener {
     std::size_t side = 0;
     std::uint32_t index = 0;
@@ -61,7 +58,7 @@ class NetworkSplit {
   Side first_;
   Side second_;
   std::vector<Listener> listeners_;
-  std::unordered_set<ConnectionId> seconds_;  ///< connections of the second side, which has few
+  std::unordered_set<ConnectionId> second_connections_;  ///< Connections of the second side.
 };
 
 }  // namespace lockstep::io

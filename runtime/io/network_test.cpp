@@ -17,7 +17,7 @@ using namespace lockstep::io::test;
 
 namespace {
 
-/// Sends back what comes, one send at a time per connection, in the order it came.
+/// Echo server with one send in flight per connection.
 struct Echo {
   explicit Echo(Server& s) : server(s) {
     server.on_event = [this](const NetworkEvent& event) {
@@ -43,8 +43,7 @@ struct Echo {
   std::map<ConnectionId, Stream> streams;
 };
 
-/// Clients in threads of their own, each sending `bytes` in random pieces and reading them back. Returns how many got
-/// back what they sent.
+/// Runs client threads that each send `bytes` bytes in random chunks. Returns how many received a correct echo.
 int echo_clients(Server& server, int clients, std::size_t bytes, std::size_t largest_piece) {
   Echo echo(server);
   std::atomic<int> right{0};
@@ -73,7 +72,7 @@ int echo_clients(Server& server, int clients, std::size_t bytes, std::size_t lar
 
 }  // namespace
 
-TEST_CASE("chunks of random sizes over several connections come back whole and in order") {
+TEST_CASE("random chunks on several connections are echoed intact and in order") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     CHECK(echo_clients(server, 5, 200'000, 50'000) == 5);
@@ -82,23 +81,23 @@ TEST_CASE("chunks of random sizes over several connections come back whole and i
   });
 }
 
-TEST_CASE("four small buffers serve many eager connections") {
+TEST_CASE("four small buffers are enough for several busy connections") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.receive_buffers = 4, .receive_buffer_bytes = 256});
     CHECK(echo_clients(server, 4, 15'000, 4'000) == 4);
   });
 }
 
-TEST_CASE("a consumer that turns more often than it polls runs short of buffers and loses nothing") {
+TEST_CASE("running out of receive buffers loses no data") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.receive_buffers = 4, .receive_buffer_bytes = 256});
     const Descriptor socket = connect_to(server.port());
     const ConnectionId id = server.accept();
     const auto bytes = pattern(40'000, 1);
     std::thread writer([&] { send_all(socket.get(), bytes); });
-    while (server.reactor().counters().buffer_shortages == 0) server.reactor().turn();
+    while (server.reactor().counters().buffer_shortages == 0) server.reactor().run_once();
     server.until([&] {
-      for (int i = 0; i < 5; ++i) server.reactor().turn();
+      for (int i = 0; i < 5; ++i) server.reactor().run_once();
       return server.received[id].size() == bytes.size();
     });
     writer.join();
@@ -106,8 +105,8 @@ TEST_CASE("a consumer that turns more often than it polls runs short of buffers 
   });
 }
 
-TEST_CASE("a completion queue much too small still loses no byte of any connection") {
-  // It overflows, and the kernel ends multishot receives in completions that carry data and no MORE.
+TEST_CASE("completion queue overflow loses no data") {
+  // On overflow, the kernel ends a multishot receive with a completion that has data but no IORING_CQE_F_MORE.
   if (!make_reactor(Backend::uring)) return;
   Server server(Backend::uring, {.receive_buffer_bytes = 64, .submission_entries = 4, .completion_entries = 8});
   CHECK(echo_clients(server, 4, 30'000, 5'000) == 4);
@@ -116,7 +115,7 @@ TEST_CASE("a completion queue much too small still loses no byte of any connecti
   CHECK(counters.receives_rearmed > counters.buffer_shortages);
 }
 
-TEST_CASE("a paused connection delivers nothing, its peer comes to a stop, and no byte is lost") {
+TEST_CASE("pausing a connection stops delivery and blocks the sender without data loss") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const Descriptor socket = connect_to(server.port());
@@ -144,7 +143,7 @@ TEST_CASE("a paused connection delivers nothing, its peer comes to a stop, and n
   });
 }
 
-TEST_CASE("pausing and resuming at random keeps the stream whole") {
+TEST_CASE("random pauses and resumes keep the stream intact") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.receive_buffers = 16, .receive_buffer_bytes = 1024});
     const Descriptor socket = connect_to(server.port());
@@ -154,7 +153,7 @@ TEST_CASE("pausing and resuming at random keeps the stream whole") {
     std::mt19937 random(4);
     bool paused = false;
     server.until([&] {
-      if (random() % 2 == 0) server.reactor().turn();  // gathered before the pause, delivered after the resume
+      if (random() % 2 == 0) server.reactor().run_once();  // Queue events before the pause.
       const std::size_t before = server.received[id].size();
       if (random() % 3 == 0) {
         paused ? server.network().resume(id) : server.network().pause(id);
@@ -171,14 +170,14 @@ TEST_CASE("pausing and resuming at random keeps the stream whole") {
   });
 }
 
-TEST_CASE("the end of a stream waits behind the bytes that a pause holds back") {
+TEST_CASE("`closed` is delivered after data held by pause()") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     Descriptor socket = connect_to(server.port());
     const ConnectionId id = server.accept();
     const auto bytes = pattern(1000, 5);
     send_all(socket.get(), bytes);
-    while (server.reactor().turn() == 0) server.reactor().wait(10'000'000);
+    while (server.reactor().run_once() == 0) server.reactor().wait(10'000'000);
     server.network().pause(id);
     socket.reset();
     server.settle(20);
@@ -191,7 +190,7 @@ TEST_CASE("the end of a stream waits behind the bytes that a pause holds back") 
   });
 }
 
-TEST_CASE("a large send to a slow reader is reported once, when all of it is gone") {
+TEST_CASE("a large send to a slow reader reports `sent` once, on completion") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const Descriptor socket = connect_to(server.port());
@@ -210,7 +209,7 @@ TEST_CASE("a large send to a slow reader is reported once, when all of it is gon
   });
 }
 
-TEST_CASE("a connection that was asked for carries bytes both ways") {
+TEST_CASE("an outbound connection sends and receives") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     auto reactor = make_reactor(backend);
@@ -218,44 +217,44 @@ TEST_CASE("a connection that was asked for carries bytes both ways") {
     Network& network = (*reactor)->network();
     const auto id = network.connect({.host = "127.0.0.1", .port = server.port()});
     REQUIRE_MESSAGE(id, id.error().message);
-    const auto said = pattern(5000, 1);
+    const auto request = pattern(5000, 1);
     bool connected = false;
-    std::vector<std::byte> heard;
+    std::vector<std::byte> echoed;
     bool ended = false;
     Echo echo(server);
     server.until([&] {
-      (*reactor)->turn();
+      (*reactor)->run_once();
       for (const NetworkEvent& event : network.poll()) {
         CHECK(event.connection == *id);
         if (event.kind == NetworkEventKind::connected) {
           connected = true;
-          network.send(*id, said);
+          network.send(*id, request);
         }
-        if (event.kind == NetworkEventKind::received) heard.insert(heard.end(), event.data.begin(), event.data.end());
+        if (event.kind == NetworkEventKind::received) echoed.insert(echoed.end(), event.data.begin(), event.data.end());
         if (event.kind == NetworkEventKind::closed) ended = true;
       }
-      if (heard.size() == said.size()) network.close(*id);
+      if (echoed.size() == request.size()) network.close(*id);
       return ended;
     });
     CHECK(connected);
-    CHECK(heard == said);
+    CHECK(echoed == request);
   });
 }
 
-TEST_CASE("a connection that does not come about ends with the reason") {
+TEST_CASE("a failed connect reports its error") {
   on_each_backend([](Backend backend) {
-    std::uint16_t nobody = 0;
+    std::uint16_t unused_port = 0;
     {
       Server server(backend);
-      nobody = server.port();
+      unused_port = server.port();
     }
     auto reactor = make_reactor(backend);
     REQUIRE(reactor);
     Network& network = (*reactor)->network();
-    const auto id = network.connect({.host = "127.0.0.1", .port = nobody});
+    const auto id = network.connect({.host = "127.0.0.1", .port = unused_port});
     int error = 0;
-    for (int turn = 0; id && turn < 10'000 && error == 0; ++turn) {
-      (*reactor)->turn();
+    for (int iteration = 0; id && iteration < 10'000 && error == 0; ++iteration) {
+      (*reactor)->run_once();
       for (const NetworkEvent& event : network.poll()) {
         CHECK(event.kind == NetworkEventKind::closed);
         error = event.error;

@@ -21,7 +21,7 @@ Result<std::string> read_private_file(std::string_view what, const std::string& 
   struct stat about{};
   if (!file.is_open() || ::fstat(file.get(), &about) != 0) return reject(errno);
   if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0)
-    return fail(ErrorCode::usage, fmt::format("{} {} may be read by others than its owner; chmod 600 it", what, path));
+    return fail(ErrorCode::usage, fmt::format("{} {} is accessible to other users; run `chmod 600` on it", what, path));
   std::string text(limit_bytes + 1, '\0');
   std::size_t got = 0;
   while (got < text.size()) {
@@ -33,7 +33,7 @@ Result<std::string> read_private_file(std::string_view what, const std::string& 
   }
   if (got > limit_bytes)
     return fail(ErrorCode::usage,
-                fmt::format("{} {} is longer than {} bytes: it is something else", what, path, limit_bytes));
+                fmt::format("{} {} is longer than {} bytes; check the path", what, path, limit_bytes));
   text.resize(got);
   return text;
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A file with a secret. Any thread.
+/// Reads files that contain secrets. Thread-safe.
 
 #include <string>
 #include <string_view>
@@ -10,8 +10,8 @@
 
 namespace lockstep::io {
 
-/// Reads all of it; refuses one that others than its owner may read, and one of more than 64 KiB. `what` names it in
-/// errors: "the cluster's key".
+/// Returns the file's contents. Fails if the file has group or world permissions or exceeds 64 KiB. `what` describes
+/// the file in error messages.
 [[nodiscard]] Result<std::string> read_private_file(std::string_view what, const std::string& path);
 
 }  // namespace lockstep::io

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Small facts from /proc and /sys, for diagnoses. Cold path. Any thread.
+/// Reads diagnostic values from /proc and /sys. Thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -9,13 +9,13 @@
 
 namespace lockstep::io {
 
-/// The first line of a file; nothing when it cannot be read.
+/// Returns the first line of a file, or nullopt if it is unreadable.
 [[nodiscard]] std::optional<std::string> line_of(const std::string& path);
-/// The number a file begins with.
+/// Returns the number at the start of a file.
 [[nodiscard]] std::optional<std::int64_t> number_in(const std::string& path);
-/// What stands behind "NAME:" in a file of such lines (/proc/self/status, /proc/meminfo), without blanks before it.
+/// Returns the value of a "NAME: value" line, as in /proc/meminfo.
 [[nodiscard]] std::optional<std::string> field_in(const std::string& path, const std::string& name);
-/// A number of /proc/self/status.
+/// Returns a numeric field of /proc/self/status.
 [[nodiscard]] std::optional<std::int64_t> status_field(const std::string& name);
 
 }  // namespace lockstep::io

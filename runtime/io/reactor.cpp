@@ -12,7 +12,7 @@ namespace {
 Result<std::unique_ptr<Reactor>> make_uring(const ReactorOptions& options) {
   auto reactor = UringReactor::make(options);
   if (!reactor) return reactor;
-  // Tried once per process: no feature bit tells whether a multishot receive works.
+  // No feature bit indicates multishot receive support, so probe it once per process.
   static const Result<void> receives = try_multishot_receive();
   if (!receives) return std::unexpected(receives.error());
   return reactor;
@@ -23,8 +23,8 @@ Result<std::unique_ptr<Reactor>> make_uring(const ReactorOptions& options) {
 Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options) {
   if (backend == Backend::epoll) return EpollReactor::make(options);
   auto reactor = make_uring(options);
-  const bool stand_in = !reactor && backend == Backend::automatic && reactor.error().code == ErrorCode::unsupported;
-  if (!stand_in) return reactor;
+  const bool fall_back = !reactor && backend == Backend::automatic && reactor.error().code == ErrorCode::unsupported;
+  if (!fall_back) return reactor;
   log(LogLevel::warning, "io", "{} Continuing with epoll (--io=auto).", reactor.error().message);
   return EpollReactor::make(options);
 }

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reactor: one thread's I/O, under a single place to sleep. Its Network and its Disk share whatever the thread waits
-/// in (one io_uring, or one epoll), so a thread that hosts perimeter and journal sleeps until either has something to
-/// do.
+/// Per-thread I/O event loop. Its Network and Disk share one io_uring or epoll instance, so one wait() covers both.
 ///
-/// turn() and wait() belong to the owning thread (the first one to call turn()); wake() may be called from any thread.
+/// The first thread to call run_once() or wait() becomes the owner. Only the owner may call them afterwards.
 
 #include <cstdint>
 #include <memory>
@@ -17,52 +15,52 @@
 
 namespace lockstep::io {
 
-/// What a reactor has counted since it was made; for metrics and tests.
+/// Totals since the reactor was created.
 struct ReactorCounters {
-  std::uint64_t enters = 0;                ///< system calls that submitted, gathered or slept
-  std::uint64_t sleeps = 0;                ///< waits that did go to the kernel
-  std::uint64_t wakes = 0;                 ///< wake() calls that found the owner asleep and cost a system call
-  std::uint64_t completions = 0;           ///< completions or readiness events seen
-  std::uint64_t queue_overflows = 0;       ///< turns in which the completion queue was found overflown
-  std::uint64_t buffer_shortages = 0;      ///< times a connection had to wait for a receive buffer
-  std::uint64_t receives_rearmed = 0;      ///< multishot receives started again after the kernel ended them
-  std::uint64_t partial_sends = 0;         ///< sends whose rest had to be sent again
-  std::uint64_t accept_pauses = 0;         ///< times a listener rested because descriptors or memory ran out
-  std::uint64_t rejected_connections = 0;  ///< closed at once because max_connections was reached
+  std::uint64_t enters = 0;                ///< System calls to submit, collect or wait.
+  std::uint64_t sleeps = 0;                ///< wait() calls that entered the kernel.
+  std::uint64_t wakes = 0;                 ///< wake() calls that needed a system call.
+  std::uint64_t completions = 0;           ///< Completions or readiness events.
+  std::uint64_t queue_overflows = 0;       ///< Polls that detected a completion queue overflow.
+  std::uint64_t buffer_shortages = 0;      ///< Times a connection waited for a receive buffer.
+  std::uint64_t receives_rearmed = 0;      ///< Multishot receives restarted after the kernel ended them.
+  std::uint64_t partial_sends = 0;         ///< Sends that transferred only part of their data.
+  std::uint64_t accept_pauses = 0;         ///< Accept backoffs caused by a lack of descriptors or memory.
+  std::uint64_t rejected_connections = 0;  ///< Connections closed because max_connections was reached.
 };
 
-/// Destroyed by its owning thread, or by any thread once the owner has ended. Submitted writes have then finished.
+/// Destroy a Reactor on its owning thread, or after that thread has exited. No write is in flight afterwards.
 class Reactor {
  public:
   virtual ~Reactor() = default;
   [[nodiscard]] virtual Network& network() = 0;
-  /// Where connections between nodes are to go; null: where all others do.
+  /// Returns a separate Network for peer connections, or null if they use network().
   [[nodiscard]] virtual Network* peers() { return nullptr; }
   [[nodiscard]] virtual Disk& disk() = 0;
-  /// Submits what is queued and gathers what has completed, without blocking. Returns how many completions it saw.
-  virtual int turn() = 0;
-  /// Sleeps until a completion, a wake(), or `timeout_ns` (< 0: no limit), then returns; the next turn() gathers.
+  /// Submits queued operations and collects completions without blocking. Returns the number of completions.
+  virtual int run_once() = 0;
+  /// Sleeps until a completion, a wake() or the timeout (negative: none). Call run_once() afterwards.
   virtual void wait(std::int64_t timeout_ns) = 0;
-  /// Ends a wait() under way or to come. Any thread.
+  /// Interrupts the current or next wait(). Thread-safe.
   virtual void wake() = 0;
-  /// "io_uring" or "epoll", for logs and metrics.
+  /// Returns "io_uring" or "epoll".
   [[nodiscard]] virtual std::string_view backend() const = 0;
-  /// Any thread; each figure is as its owner left it last.
+  /// Thread-safe, but not an atomic snapshot.
   [[nodiscard]] virtual ReactorCounters counters() const { return {}; }
 };
 
 enum class Backend { automatic, uring, epoll };
 
 struct ReactorOptions {
-  std::uint32_t max_connections = 4096;       ///< one more is accepted and closed at once
-  std::uint32_t receive_buffers = 512;        ///< a power of two, at most 32768; shared by all connections
-  std::uint32_t receive_buffer_bytes = 8192;  ///< a multiple of 64
-  std::uint32_t submission_entries = 1024;    ///< io_uring only
-  std::uint32_t completion_entries = 32768;   ///< io_uring only; the kernel's limit (65536) clamps it
+  std::uint32_t max_connections = 4096;       ///< Further connections are accepted and closed immediately.
+  std::uint32_t receive_buffers = 512;        ///< Shared by all connections. A power of two, at most 32768.
+  std::uint32_t receive_buffer_bytes = 8192;  ///< Must be a multiple of 64.
+  std::uint32_t submission_entries = 1024;    ///< io_uring only.
+  std::uint32_t completion_entries = 32768;   ///< io_uring only. The kernel clamps this to 65536.
 };
 
-/// Makes a reactor. `automatic` falls back from io_uring to epoll only where the host forbids it (EPERM, ENOSYS), with
-/// one loud line that names the cause and the remedy; `uring` fails with that text instead.
+/// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`
+/// fails.
 [[nodiscard]] Result<std::unique_ptr<Reactor>> make_reactor(Backend backend, const ReactorOptions& options = {});
 
 }  // namespace lockstep::io

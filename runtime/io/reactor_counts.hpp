@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ReactorCounts: what the owner of a reactor counts while it works, so that any thread may read it.
+/// Counters written by the reactor's thread and readable from any thread.
 
 #include "base/metrics.hpp"
 #include "runtime/io/reactor.hpp"
@@ -9,7 +9,7 @@
 namespace lockstep::io {
 
 struct ReactorCounts {
-  Counter enters;  ///< of epoll; an io_uring counts its own
+  Counter enters;  ///< epoll only. IoUring has its own counter.
   Counter sleeps;
   Counter completions;
   Counter buffer_shortages;
@@ -18,7 +18,7 @@ struct ReactorCounts {
   Counter accept_pauses;
   Counter rejected_connections;
 
-  /// Without what a backend's own parts count.
+  /// Returns the current values. The backend adds the counters kept by Waker and IoUring.
   [[nodiscard]] ReactorCounters read() const {
     return {.enters = enters.value(),
             .sleeps = sleeps.value(),

@@ -26,7 +26,7 @@ ReceiveBuffers::~ReceiveBuffers() {
 }
 
 Result<void> ReceiveBuffers::map(std::uint32_t count, std::uint32_t bytes) {
-  LOCKSTEP_ASSERT(memory_ == nullptr, "receive buffers are mapped once");
+  LOCKSTEP_ASSERT(memory_ == nullptr, "receive buffers must be mapped only once");
   count_ = count;
   bytes_ = bytes;
   links_.resize(count);

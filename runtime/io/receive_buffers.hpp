@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ReceiveBuffers: the memory bytes are received into, shared by all connections of one Network: `count` buffers of
-/// `bytes` each in one mapping (huge pages where the host gives them, else plain pages with a hint). It knows which
-/// buffer an address lies in and can chain buffers that wait for a paused connection; which buffers are free is kept by
-/// whoever fills them. One thread.
+/// Fixed-size receive buffers shared by all connections of a Network, on huge pages if available. Buffers can be
+/// chained for a paused connection. The backend tracks which buffers are free. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -15,7 +13,7 @@
 
 namespace lockstep::io {
 
-/// Buffers held back for one connection, oldest first.
+/// Undelivered buffers of a paused connection, oldest first.
 struct HeldBuffers {
   static constexpr std::uint32_t none = UINT32_MAX;
   std::uint32_t first = none;
@@ -40,9 +38,9 @@ class ReceiveBuffers {
     return static_cast<std::uint32_t>(static_cast<std::size_t>(data.data() - memory_) / bytes_);
   }
 
-  /// Puts the received bytes (which start a buffer) at the end of a chain.
+  /// Appends `data` to the chain. `data` must begin at the start of a buffer.
   void hold(HeldBuffers& chain, std::span<const std::byte> data);
-  /// Takes the oldest off a chain that is not empty.
+  /// Removes and returns the oldest buffer. The chain must not be empty.
   [[nodiscard]] std::span<const std::byte> unhold(HeldBuffers& chain);
 
  private:

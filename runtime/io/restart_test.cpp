@@ -10,7 +10,7 @@ using namespace lockstep;
 using namespace lockstep::io;
 using namespace lockstep::io::test;
 
-TEST_CASE("a port is free again as soon as its reactor is gone, connections or not") {
+TEST_CASE("destroying a reactor frees its port even with open connections") {
   on_each_backend([](Backend backend) {
     std::uint16_t port = 0;
     for (int i = 0; i < 20; ++i) {
@@ -19,12 +19,12 @@ TEST_CASE("a port is free again as soon as its reactor is gone, connections or n
       REQUIRE(bound);
       port = bound->port;
       const Descriptor peer = connect_to(port);
-      reactor->turn();
+      reactor->run_once();
     }
   });
 }
 
-TEST_CASE("a server killed in its work can be started again on its port") {
+TEST_CASE("a killed server can restart on the same port") {
   on_each_backend([](Backend backend) {
     std::uint16_t port = 0;
     for (int i = 0; i < 5; ++i) {
@@ -38,7 +38,7 @@ TEST_CASE("a server killed in its work can be started again on its port") {
         if (!reactor) ::_exit(1);
         const auto bound = (*reactor)->network().listen({"127.0.0.1", port});
         if (!bound) ::_exit(2);
-        (*reactor)->turn();
+        (*reactor)->run_once();
         if (::write(ready[1], &bound->port, sizeof bound->port) != sizeof bound->port) ::_exit(3);
         for (;;) (*reactor)->wait(-1);
       }

@@ -28,13 +28,13 @@ Result<AddressList> resolve(const Endpoint& at) {
   const int error = ::getaddrinfo(at.host.c_str(), std::to_string(at.port).c_str(), &hints, &found);
   if (error != 0) {
     return fail(ErrorCode::usage, "listen on " + at.text() + ": " + ::gai_strerror(error) +
-                                      "; give an address of this host, such as 127.0.0.1:7000");
+                                      "; use a local address, such as 127.0.0.1:7000");
   }
   return AddressList(found, &::freeaddrinfo);
 }
 
-/// Binds and listens. A process that was killed while its io_uring accepted leaves the port taken for some
-/// milliseconds, until the kernel has dropped that ring: so a port in use is tried again for a while. 0 or an errno.
+/// Returns 0 or an errno. Retries EADDRINUSE, because a killed process holds its port for a few milliseconds until the
+/// kernel tears down its io_uring.
 int bind_and_listen(int fd, const addrinfo& address) {
   constexpr int attempts = 50;
   constexpr auto pause = std::chrono::milliseconds(20);
@@ -62,7 +62,7 @@ Result<ListeningSocket> open_listener(const Endpoint& at) {
   const int on = 1;
   ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof on);
   if (at.shared) ::setsockopt(listener.get(), SOL_SOCKET, SO_REUSEPORT, &on, sizeof on);
-  // Linux hands this option on to accepted sockets, which saves a system call for each.
+  // Accepted sockets inherit this option, which saves a system call per connection.
   ::setsockopt(listener.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
   if (const int error = bind_and_listen(listener.get(), address); error != 0)
     return system_failure("listen", object, error);
@@ -82,7 +82,7 @@ Result<DiallingSocket> open_dialler(const Endpoint& to, int flags) {
   addrinfo* found = nullptr;
   if (const int error = ::getaddrinfo(to.host.c_str(), std::to_string(to.port).c_str(), &hints, &found); error != 0)
     return fail(ErrorCode::usage, "connect to " + to.text() + ": " + ::gai_strerror(error) +
-                                      "; give a numeric address and a port, such as 10.0.0.2:7100");
+                                      "; use a numeric address and a port, such as 10.0.0.2:7100");
   const AddressList addresses(found, &::freeaddrinfo);
   DiallingSocket dialler;
   dialler.socket = Descriptor(::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, IPPROTO_TCP));
@@ -95,7 +95,7 @@ Result<DiallingSocket> open_dialler(const Endpoint& to, int flags) {
 }
 
 bool is_accept_retryable(int error) {
-  // accept(2) passes on errors that the new connection already has.
+  // accept(2) also returns errors that are pending on the new connection.
   switch (error) {
     case EINTR:
     case ECANCELED:

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What both Network backends do with plain system calls: making a socket to listen or to connect with. Cold path. Any
-/// thread.
+/// Socket setup shared by both Network backends. Thread-safe.
 
 #include <sys/socket.h>
 
@@ -13,25 +12,24 @@ namespace lockstep::io {
 
 struct ListeningSocket {
   Descriptor socket;
-  Endpoint bound;  ///< the port the kernel chose when 0 was asked for
+  Endpoint bound;  ///< Has the assigned port if port 0 was requested.
 };
 
-/// A TCP socket that listens at `at` (an address or a name), with SO_REUSEADDR, and TCP_NODELAY for what it accepts.
-/// A port in use is tried for one second. The socket blocks: io_uring would otherwise answer EAGAIN instead of
-/// waiting.
+/// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY. `at` may contain a host name. Retries for one second if the
+/// port is in use. The socket is blocking, because io_uring would otherwise return EAGAIN.
 [[nodiscard]] Result<ListeningSocket> open_listener(const Endpoint& at);
 
-/// A socket to connect to an address with; it blocks, unless `flags` (as of socket(2)) say otherwise.
+/// An unconnected socket and its destination address.
 struct DiallingSocket {
   Descriptor socket;
   sockaddr_storage to{};
   socklen_t to_bytes = 0;
 };
-/// Numeric addresses only.
+/// Creates a socket for connecting to the numeric address `to`. `flags` is passed to socket(2).
 [[nodiscard]] Result<DiallingSocket> open_dialler(const Endpoint& to, int flags);
 
-/// The errors of accept that end one connection attempt and say nothing about the next. Any other (no descriptor, no
-/// memory) makes a listener rest for a while: it would only be met again at once.
+/// Returns true if an accept error affects only one connection. After other errors, such as EMFILE, the listener must
+/// back off.
 [[nodiscard]] bool is_accept_retryable(int error);
 
 inline constexpr std::int64_t accept_pause_ns = 100'000'000;

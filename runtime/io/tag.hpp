@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tag: how a completion or a readiness event finds what it belongs to: kind(8) | generation(24) | slot(32) in the 64
-/// bits the kernel carries along. Never a pointer: a slot's next user has another generation, so that a late event is
-/// told from a current one. Any thread; a value.
+/// The 64-bit user data of a completion or readiness event: kind(8) | generation(24) | slot(32). The generation
+/// identifies stale events after a slot is reused.
 
 #include <cstdint>
 
@@ -13,7 +12,7 @@ enum class TagKind : std::uint8_t { ignored, wake, accept, receive, send, cancel
 
 struct Tag {
   TagKind kind = TagKind::ignored;
-  std::uint32_t generation = 0;  ///< its low 24 bits travel
+  std::uint32_t generation = 0;  ///< Only the low 24 bits are packed.
   std::uint32_t slot = 0;
 
   static constexpr std::uint32_t generation_mask = (1u << 24) - 1;

@@ -15,19 +15,18 @@ using namespace lockstep::io::test;
 
 namespace {
 
-/// One thread adds to a plain counter and wakes, another sleeps until it has seen each addition; the plain counter
-/// shows (to a thread sanitizer too) that a wake publishes what came before it. `wake` and `sleep` as a reactor's.
-/// Returns false when a sleep had to be ended by its ten seconds' limit: a lost wake.
+/// Passes `rounds` values from a waking thread to a sleeping thread. The payload is non-atomic so that TSan checks the
+/// ordering. Returns false if a sleep hits its 10 s timeout, which indicates a lost wakeup.
 template <class Wake, class Sleep>
-bool hand_over(int rounds, Wake wake, Sleep sleep) {
+bool ping_pong(int rounds, Wake wake, Sleep sleep) {
   std::atomic<int> given{0}, taken{0};
   int payload = 0;
   bool lost = false;
-  std::thread source_peer([&] {
+  std::thread producer([&] {
     std::mt19937 random(1);
     for (int i = 1; i <= rounds; ++i) {
       payload = i;
-      given.store(i, std::memory_order_release);  // pairs with the owner's acquire load
+      given.store(i, std::memory_order_release);  // Pairs with the acquire load below.
       wake();
       if (random() % 4 == 0) wake();
       for (auto spin = random() % 200; spin > 0; --spin) std::atomic_signal_fence(std::memory_order_seq_cst);
@@ -46,13 +45,13 @@ bool hand_over(int rounds, Wake wake, Sleep sleep) {
     if (lost) break;
   }
   if (lost) taken.store(rounds, std::memory_order_release);
-  source_peer.join();
+  producer.join();
   return !lost;
 }
 
 }  // namespace
 
-TEST_CASE("a wake costs a system call only when the owner sleeps") {
+TEST_CASE("wake() makes a system call only if the owner is asleep") {
   Waker waker;
   REQUIRE(waker.open());
   for (int i = 0; i < 1000; ++i) waker.wake();
@@ -67,7 +66,7 @@ TEST_CASE("a wake costs a system call only when the owner sleeps") {
   CHECK(waker.begin_sleep());
 }
 
-TEST_CASE("no wake is lost between looking and falling asleep") {
+TEST_CASE("a wakeup that races with begin_sleep() is not lost") {
   Waker waker;
   REQUIRE(waker.open());
   const auto sleep = [&] {
@@ -79,24 +78,24 @@ TEST_CASE("no wake is lost between looking and falling asleep") {
     }
     waker.end_sleep();
   };
-  CHECK(hand_over(20'000, [&] { waker.wake(); }, sleep));
+  CHECK(ping_pong(20'000, [&] { waker.wake(); }, sleep));
 }
 
-TEST_CASE("no wake of a reactor is lost, whatever it waits in") {
+TEST_CASE("no reactor backend loses wakeups") {
   on_each_backend([](Backend backend) {
     const auto reactor = reactor_of(backend);
     const auto sleep = [&] {
       reactor->wait(10'000'000'000);
-      reactor->turn();
+      reactor->run_once();
     };
-    CHECK(hand_over(5'000, [&] { reactor->wake(); }, sleep));
+    CHECK(ping_pong(5'000, [&] { reactor->wake(); }, sleep));
   });
 }
 
-TEST_CASE("a wake that comes before the wait ends it without sleeping") {
+TEST_CASE("wait() returns immediately after an earlier wake()") {
   on_each_backend([](Backend backend) {
     const auto reactor = reactor_of(backend);
-    reactor->turn();
+    reactor->run_once();
     reactor->wake();
     reactor->wait(-1);
     CHECK(reactor->counters().sleeps == 0);
@@ -104,7 +103,7 @@ TEST_CASE("a wake that comes before the wait ends it without sleeping") {
   });
 }
 
-TEST_CASE("a reactor may be made and told to listen in one thread, and turned in another") {
+TEST_CASE("a reactor can be set up on one thread and run on another") {
   on_each_backend([](Backend backend) {
     auto reactor = reactor_of(backend);
     const auto bound = reactor->network().listen({});
@@ -113,13 +112,13 @@ TEST_CASE("a reactor may be made and told to listen in one thread, and turned in
     std::size_t accepted = 0;
     std::thread owner([&] {
       for (int i = 0; i < 1000 && accepted == 0; ++i) {
-        reactor->turn();
+        reactor->run_once();
         accepted += reactor->network().poll().size();
         reactor->wait(10'000'000);
       }
     });
     owner.join();
     CHECK(accepted == 1);
-    reactor.reset();  // the owner has ended
+    reactor.reset();  // Safe because the owning thread has exited.
   });
 }

@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Waker: ends another thread's sleep, at the price of a system call only when that thread does sleep. One word holds
-/// the whole agreement, so that there is no pair of flags to order against each other:
+/// Wakes another thread, with a system call only if that thread is asleep. The state is one atomic word:
 ///
-///     awake --begin_sleep (owner)--> asleep --wake (any)--> woken     the waker writes the eventfd
-///     awake --wake (any)--> woken                                     no system call; the next begin_sleep refuses
-///     any   --end_sleep (owner)--> awake
+///     awake --begin_sleep--> asleep --wake--> woken     writes the eventfd
+///     awake --wake--> woken                             the next begin_sleep returns false
+///     any   --end_sleep--> awake
 ///
-/// What a thread published before wake() is seen by the owner after the end_sleep() that took that wake. A wake() that
-/// finds the word already taken is not lost: it leaves `woken` behind. begin_sleep and end_sleep belong to the owner,
-/// wake to any thread. It does not sleep itself: the owner sleeps in whatever also watches descriptor().
+/// Writes made before wake() are visible to the owner after the end_sleep() that consumes the wakeup. Any thread may
+/// call wake(). Only the owner calls begin_sleep() and end_sleep(), and it waits on descriptor() between them.
 
 #include <sys/eventfd.h>
 
@@ -25,30 +23,30 @@ namespace lockstep::io {
 
 class Waker {
  public:
-  /// An error when the process has no descriptor left.
+  /// Creates the eventfd.
   [[nodiscard]] Result<void> open() {
     event_.reset(::eventfd(0, EFD_CLOEXEC));
     if (!event_.is_open()) return system_failure("eventfd", "for a reactor", errno);
     return {};
   }
 
-  /// The eventfd to watch while asleep; one that became readable is cleared by reading its 8 bytes.
+  /// Returns the eventfd to wait on. Read 8 bytes to clear it.
   [[nodiscard]] int descriptor() const { return event_.get(); }
 
-  /// False when a wake() has come since the last end_sleep(): do not sleep.
+  /// Returns false if wake() was called since the last end_sleep(). The caller must not sleep in that case.
   [[nodiscard]] bool begin_sleep() {
     std::uint32_t expected = awake;
-    // Pairs with the exchange in wake(): acquire, so that a refused sleeper sees what the waker published.
+    // Pairs with the exchange in wake(). Acquires on failure too, to see the waking thread's writes.
     return state_.compare_exchange_strong(expected, asleep, std::memory_order_acq_rel, std::memory_order_acquire);
   }
 
   void end_sleep() {
-    // Pairs with the exchange in wake(): acquires what each waker up to now published.
+    // Pairs with the exchange in wake() to acquire the writes of all waking threads.
     state_.exchange(awake, std::memory_order_acq_rel);
   }
 
   void wake() {
-    // Pairs with begin_sleep() and end_sleep(): releases what the caller published before.
+    // Releases the caller's writes to begin_sleep() and end_sleep().
     if (state_.exchange(woken, std::memory_order_acq_rel) != asleep) return;
     wakes_.fetch_add(1, std::memory_order_relaxed);
     const std::uint64_t one = 1;
@@ -56,7 +54,7 @@ class Waker {
     [[maybe_unused]] const ssize_t written = ::write(event_.get(), &one, sizeof one);
   }
 
-  /// wake() calls that cost a system call.
+  /// Returns the number of wake() calls that needed a system call.
   [[nodiscard]] std::uint64_t wakes() const { return wakes_.load(std::memory_order_relaxed); }
 
  private:

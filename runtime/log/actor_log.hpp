@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorLog: the file of Context::log()'s lines, a producer for each executor, so that lines of one executor are in its
-/// order and `sort -n` brings all into the order of history. It ends with its disk's first error and says so once; the
-/// node goes on.
+/// Writes Context::log() lines to a file. Lines are ordered per executor; `sort -n` restores journal order. The first
+/// disk error is logged and stops this log, but not the node.
 ///
-/// A sink belongs to its executor's thread, counters() to any, the rest to whoever made it.
+/// Use each sink only on its executor's thread. counters() is thread-safe. Other calls are for the owning thread.
 
 #include <cstdint>
 #include <deque>
@@ -19,14 +18,14 @@ namespace lockstep {
 
 class ActorLog {
  public:
-  /// `when_full`: drop where executors must not wait, as in a node; block where every line is wanted, as in a replay.
+  /// Pass WhenFull::drop if executors must not block (a live node), or WhenFull::block to keep every line (replay).
   [[nodiscard]] static Result<std::unique_ptr<ActorLog>> open(const std::string& path, std::uint32_t executors,
                                                               RecordLogOptions::WhenFull when_full);
 
   [[nodiscard]] LogSink& sink(std::uint32_t executor) { return sinks_[executor]; }
   [[nodiscard]] RecordLogCounters counters() const { return log_->counters(); }
   [[nodiscard]] bool failed() const { return log_->failed(); }
-  /// Writes all lines; no executor may run any more.
+  /// Flushes and closes the log. All executors must have stopped.
   [[nodiscard]] Result<void> close() { return log_->close(); }
 
  private:
@@ -34,7 +33,7 @@ class ActorLog {
    public:
     explicit Sink(RecordLog::Producer& producer) : producer_(producer) {}
     void write(std::string_view line) override {
-      // A line that is not taken is counted by the log.
+      // RecordLog counts dropped lines.
       (void)producer_.append(std::as_bytes(std::span(line)));
     }
 

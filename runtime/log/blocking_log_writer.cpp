@@ -17,7 +17,7 @@ void BlockingLogWriter::write(std::size_t bytes) {
     const ssize_t count = ::pwrite(fd_, rest.data(), rest.size(), static_cast<off_t>(end_));
     if (count < 0 && errno == EINTR) continue;
     if (count <= 0) {
-      error_ = count < 0 ? errno : EIO;  // a device that takes nothing and gives no reason
+      error_ = count < 0 ? errno : EIO;  // Treat a zero-byte write as EIO.
       return;
     }
     end_ += static_cast<std::uint64_t>(count);

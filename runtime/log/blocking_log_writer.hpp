@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BlockingLogWriter: LogWriter by pwrite(2), one buffer, one write at a time.
+/// LogWriter that uses pwrite(2) and a single buffer.
 
 #include "base/aligned_buffer.hpp"
 #include "runtime/log/log_writer.hpp"
@@ -10,7 +10,7 @@ namespace lockstep {
 
 class BlockingLogWriter final : public LogWriter {
  public:
-  /// Writes from `offset` on to `fd`, which outlives it.
+  /// Writes to `fd` starting at `offset`. `fd` must outlive the writer.
   BlockingLogWriter(int fd, std::uint64_t offset, std::size_t buffer_bytes)
       : fd_(fd), end_(offset), memory_(buffer_bytes), buffer_bytes_(buffer_bytes) {}
 

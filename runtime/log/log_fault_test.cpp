@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Record logs whose disk is slow, full or broken.
+// Tests RecordLog with a slow, full or failing disk.
 #include <fcntl.h>
 #include <sys/resource.h>
 
@@ -18,10 +18,10 @@ namespace {
 
 using Append = RecordLog::Append;
 
-/// A disk that stands still until it is let go, and then breaks if it is told to.
+/// Blocks writes until `running` is set, then fails them if `error` is non-zero.
 struct Disk {
   std::atomic<bool> running{false};
-  std::atomic<bool> stood{false};  ///< a write has met it standing still
+  std::atomic<bool> blocked{false};  ///< A write has blocked.
   int error = 0;
 };
 
@@ -31,7 +31,7 @@ class FaultyWriter final : public LogWriter {
   std::span<std::byte> buffer() override { return error_ == 0 ? real_.buffer() : std::span<std::byte>(); }
   void write(std::size_t bytes) override {
     while (!disk_.running.load(std::memory_order_acquire)) {
-      disk_.stood.store(true, std::memory_order_release);
+      disk_.blocked.store(true, std::memory_order_release);
       std::this_thread::yield();
     }
     error_ = disk_.error;
@@ -57,7 +57,7 @@ void wait_until(const std::atomic<bool>& flag) {
   while (!flag.load(std::memory_order_acquire)) std::this_thread::yield();
 }
 
-/// No file of this process grows beyond so many bytes; a write to there ends short, the next one fails with EFBIG.
+/// Lowers RLIMIT_FSIZE. A write that crosses the limit is short, and the next fails with EFBIG.
 class FileSizeLimit {
  public:
   explicit FileSizeLimit(rlim_t bytes) : handler_(std::signal(SIGXFSZ, SIG_IGN)) {
@@ -79,7 +79,7 @@ class FileSizeLimit {
 
 }  // namespace
 
-TEST_CASE("a log that drops when its ring is full counts each record it dropped and writes whole ones") {
+TEST_CASE("WhenFull::drop drops whole records and counts them") {
   const ScratchDirectory directory;
   Disk disk;
   const RecordLogOptions options{.path = directory.file("log"),
@@ -96,7 +96,7 @@ TEST_CASE("a log that drops when its ring is full counts each record it dropped 
     if (outcome == Append::dropped) ++dropped;
   };
   append(0);
-  wait_until(disk.stood);
+  wait_until(disk.blocked);
   for (std::uint64_t number = 1; number < 100; ++number) append(number);
   CHECK(dropped > 0);
   CHECK(dropped < 99);
@@ -110,7 +110,7 @@ TEST_CASE("a log that drops when its ring is full counts each record it dropped 
   CHECK(log->counters().stalls == 0);
 }
 
-TEST_CASE("a log that blocks when its ring is full holds its producer, counts that, and loses nothing") {
+TEST_CASE("WhenFull::block stalls the producer and loses no records") {
   const ScratchDirectory directory;
   Disk disk;
   const RecordLogOptions options{.path = directory.file("log"), .ring_bytes = 1024, .batch_records = 1};
@@ -120,8 +120,8 @@ TEST_CASE("a log that blocks when its ring is full holds its producer, counts th
     append_records(*log, 0, 100);
     done = true;
   });
-  wait_until(disk.stood);
-  std::this_thread::sleep_for(std::chrono::milliseconds(20));  // long enough to fill the ring
+  wait_until(disk.blocked);
+  std::this_thread::sleep_for(std::chrono::milliseconds(20));  // Let the ring fill.
   CHECK(!done);
   disk.running = true;
   producer.join();
@@ -144,7 +144,7 @@ TEST_CASE("flush waits for the disk") {
     CHECK(flushed);
     returned = true;
   });
-  wait_until(disk.stood);
+  wait_until(disk.blocked);
   std::this_thread::sleep_for(std::chrono::milliseconds(20));
   CHECK(!returned);
   disk.running = true;
@@ -152,7 +152,7 @@ TEST_CASE("flush waits for the disk") {
   CHECK(content(options.path) == records(0, 0, 10));
 }
 
-TEST_CASE("an error of the device ends the log, and who appends, flushes, closes or waits is told") {
+TEST_CASE("a device error fails append, flush and close and unblocks producers") {
   const ScratchDirectory directory;
   Disk disk;
   disk.error = EIO;
@@ -164,7 +164,7 @@ TEST_CASE("an error of the device ends the log, and who appends, flushes, closes
       outcome = log->producer(0).append(record(0, number));
     CHECK(outcome == Append::failed);
   });
-  wait_until(disk.stood);
+  wait_until(disk.blocked);
   disk.running = true;
   producer.join();
   const auto flushed = log->flush();
@@ -180,14 +180,14 @@ TEST_CASE("an error of the device ends the log, and who appends, flushes, closes
   CHECK(log->counters().written_bytes == 0);
 }
 
-TEST_CASE("a disk that gets full in the middle of a write ends the log with what fitted") {
+TEST_CASE("a full disk fails the log and keeps the bytes already written") {
   constexpr std::size_t limit = 10'000;
   with_each_writer([=](RecordLogOptions options) {
     options.batch_bytes = 3000;
     const auto log = open_log(options);
     {
       const FileSizeLimit full(limit);
-      // The disk may be full before the last is appended.
+      // The log may fail before all records are appended.
       for (std::uint64_t number = 0; number < 500; ++number)
         if (log->producer(0).append(record(0, number)) != Append::taken) break;
       const auto flushed = log->flush();
@@ -206,7 +206,7 @@ TEST_CASE("a disk that gets full in the middle of a write ends the log with what
   });
 }
 
-TEST_CASE("a device without space is named") {
+TEST_CASE("an ENOSPC error names the file") {
   with_each_writer([](RecordLogOptions options) {
     options.path = "/dev/full";
     const auto log = open_log(options);
@@ -217,7 +217,7 @@ TEST_CASE("a device without space is named") {
   });
 }
 
-TEST_CASE("a log that syncs reports a sync that fails") {
+TEST_CASE("flush reports a failed sync") {
   int ends[2];
   REQUIRE(::pipe(ends) == 0);
   const Descriptor reader(ends[0]);
@@ -226,7 +226,7 @@ TEST_CASE("a log that syncs reports a sync that fails") {
   disk.running = true;
   Descriptor file(::open(directory.file("log").c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0644));
   auto writer = std::make_unique<FaultyWriter>(disk, file.get(), 1000);
-  // What is synced is a pipe, which cannot be.
+  // fdatasync() fails on a pipe.
   RecordLog log({.path = "a pipe", .sync = true}, Descriptor(ends[1]), 0, std::move(writer));
   append_records(log, 0, 1);
   const auto flushed = log.flush();

@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LogWriter: how the thread of a record log gets bytes into its file. It hands out memory, and writes what was put
-/// there behind all that it was given before. Memory on its way to the file is not handed out again until it is there.
-/// A write that comes back short is completed by another; the first that fails is final: error() says why,
-/// nothing more is begun, nothing is tried again.
+/// Output backend of a RecordLog. The caller fills buffer() and appends it to the file with write(). Short writes are
+/// continued. The first error is permanent and stops all further writes.
 ///
-/// One thread, from bind() on. It does not open, sync or close the file.
+/// Only the thread that called bind() may use the writer. The caller opens, syncs and closes the file.
 
 #include <cstddef>
 #include <cstdint>
@@ -18,22 +16,21 @@ class LogWriter {
  public:
   virtual ~LogWriter() = default;
 
-  /// Before all that follows, on the thread that calls it. 0 or an errno.
+  /// Binds the writer to the calling thread. Must be called first. Returns 0 or an errno.
   [[nodiscard]] virtual int bind() { return 0; }
 
-  /// Memory to fill, the same until write(); waits for a write to end when all of it is on its way. Empty after an
-  /// error.
+  /// Returns the buffer for the next write(), or an empty span after an error. Blocks while all buffers are in flight.
   [[nodiscard]] virtual std::span<std::byte> buffer() = 0;
-  /// Begins to write the first `bytes`, at least one, of buffer().
+  /// Starts writing the first `bytes` bytes of buffer(). Requires bytes > 0.
   virtual void write(std::size_t bytes) = 0;
-  /// Takes note of the writes that have ended, without waiting.
+  /// Processes completed writes without blocking.
   virtual void poll() {}
-  /// Waits until nothing is on its way; after an error too.
+  /// Waits for all in-flight writes, even after an error.
   virtual void finish() {}
 
-  /// Where in the file the bytes end that are written without a gap.
+  /// Returns the file offset up to which all data has been written.
   [[nodiscard]] virtual std::uint64_t written_end() const = 0;
-  /// The errno of the first write that failed; 0 if none has.
+  /// Returns the errno of the first failed write, or 0.
   [[nodiscard]] virtual int error() const = 0;
 };
 

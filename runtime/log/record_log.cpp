@@ -23,7 +23,7 @@
 namespace lockstep {
 namespace {
 
-/// The first sleep after there was work; each further one is twice as long.
+/// Initial idle sleep. Doubles up to longest_sleep_us.
 constexpr std::int64_t shortest_sleep_ns = 50'000;
 
 Result<void> check(const RecordLogOptions& options) {
@@ -31,13 +31,13 @@ Result<void> check(const RecordLogOptions& options) {
     return fail(ErrorCode::usage, fmt::format("record log {}: {}", options.path, what));
   };
   if (options.path.empty()) return fail(ErrorCode::usage, "a record log needs a path");
-  if (options.producers == 0) return reject("producers is 0; it is the number of threads that append");
-  if (options.ring_bytes > ByteRing::max_capacity_bytes) return reject("ring_bytes is more than 2 GiB");
-  if (options.batch_records == 0) return reject("batch_records is 0; a write holds at least one");
-  if (options.batch_bytes == 0) return reject("batch_bytes is 0; a write holds at least one");
+  if (options.producers == 0) return reject("producers must be at least 1");
+  if (options.ring_bytes > ByteRing::max_capacity_bytes) return reject("ring_bytes must not exceed 2 GiB");
+  if (options.batch_records == 0) return reject("batch_records must be at least 1");
+  if (options.batch_bytes == 0) return reject("batch_bytes must be at least 1");
   if (options.sqpoll_cpu >= 0 && options.writer != RecordLogOptions::Writer::uring)
-    return reject("sqpoll_cpu is for the io_uring writer");
-  if (options.sqpoll_cpu >= 0 && options.sqpoll_idle_ms == 0) return reject("sqpoll_idle_ms is 0; give at least 1");
+    return reject("sqpoll_cpu requires the io_uring writer");
+  if (options.sqpoll_cpu >= 0 && options.sqpoll_idle_ms == 0) return reject("sqpoll_idle_ms must be at least 1");
   return {};
 }
 
@@ -65,7 +65,7 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
   return UringLogWriter::open(fd, end, uring);
 }
 
-/// The file, for us alone, and how long it is.
+/// Opens and exclusively locks the file. Returns its descriptor and size.
 Result<std::pair<Descriptor, std::uint64_t>> open_file(const std::string& path) {
   Descriptor file(::open(path.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0644));
   if (!file.is_open()) return system_failure("open", path, errno);
@@ -99,7 +99,7 @@ RecordLog::RecordLog(const RecordLogOptions& options, Descriptor file, std::uint
 }
 
 RecordLog::~RecordLog() {
-  (void)close();  // an error was logged when it came
+  (void)close();  // Any error has already been logged.
 }
 
 Result<void> RecordLog::flush() {
@@ -120,7 +120,7 @@ Result<void> RecordLog::close() {
   wake();
   thread_.join();
   State open = State::open;
-  state_.compare_exchange_strong(open, State::closed, std::memory_order_release);  // pairs with append()'s acquire
+  state_.compare_exchange_strong(open, State::closed, std::memory_order_release);  // Pairs with append().
   const std::lock_guard lock(mutex_);
   closed_ = true;
   writer_.reset();
@@ -142,16 +142,16 @@ RecordLogCounters RecordLog::counters() const {
   return sum;
 }
 
-// The writer thread.
+// Writer thread.
 
 void RecordLog::run() {
   if (const int error = writer_->bind(); error != 0) return fail_with("bind the ring for", error);
   std::uint64_t flushed = 0;
   while (!stop_.load(std::memory_order_acquire)) {
-    // Pairs with flush(): what was appended before that is in the rings when they are looked at below.
+    // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;
-    // A ring holds no more than its capacity, so that much is all that a flush has to wait for.
+    // Draining one ring capacity per producer covers all records appended before the flush.
     const bool worked = gather(flushing ? producers_.front()->ring_.capacity_bytes() : options_.batch_bytes);
     if (flushing || !worked) write_gathered();
     writer_->poll();
@@ -170,7 +170,7 @@ void RecordLog::run() {
   }
 }
 
-/// Takes up to so many bytes, and then the record that goes beyond, from each ring; whether there were any.
+/// Drains each ring until it is empty or `bytes_per_producer` is reached. Returns true if any record was read.
 bool RecordLog::gather(std::size_t bytes_per_producer) {
   bool any = false;
   for (const auto& producer : producers_) {
@@ -182,7 +182,7 @@ bool RecordLog::gather(std::size_t bytes_per_producer) {
       taken += record.size();
       ring.release();
       if (gathered_records_ < options_.batch_records) continue;
-      ring.flush();  // its producer goes on while this thread writes
+      ring.flush();  // Free space for the producer before writing.
       write_gathered();
     }
     ring.flush();
@@ -191,7 +191,7 @@ bool RecordLog::gather(std::size_t bytes_per_producer) {
   return any;
 }
 
-/// False when the writer has failed.
+/// Copies a record into the write buffers. Returns false if the writer has failed.
 bool RecordLog::copy(std::span<const std::byte> record) {
   while (!record.empty()) {
     if (gathered_bytes_ == buffer_.size()) write_gathered();
@@ -237,22 +237,20 @@ void RecordLog::wake() {
 void RecordLog::fail_with(const char* operation, int error) {
   writer_->finish();
   const std::uint64_t end = writer_->written_end();
-  // Writes behind the one that failed may have got there: what stands behind a gap is taken away. A file that cannot be
-  // cut, a device, has no bytes there either.
+  // Later writes may have succeeded, so truncate at the first gap. Ignore failure: devices cannot be truncated.
   (void)::ftruncate(file_.get(), static_cast<off_t>(end));
   Error failure = system_error(operation, options_.path, error);
   failure.message += fmt::format(
-      " (the log has ended: the file holds the first {} bytes that were appended, and "
-      "nothing that came after)",
+      " (logging has stopped; only the first {} appended bytes were written)",
       end - start_);
   log(LogLevel::error, "log", "{}", failure.message);
   const std::lock_guard lock(mutex_);
   error_ = std::move(failure);
-  state_.store(State::failed, std::memory_order_release);  // pairs with append()'s and failed()'s acquire
+  state_.store(State::failed, std::memory_order_release);  // Pairs with append() and failed().
   changed_.notify_all();
 }
 
-// A producer's thread.
+// Producer threads.
 
 RecordLog::Append RecordLog::Producer::append_to_full_ring(std::span<const std::byte> record) {
   if (record.size() > ring_.max_frame_bytes()) {
@@ -264,34 +262,34 @@ RecordLog::Append RecordLog::Producer::append_to_full_ring(std::span<const std::
     log_.wake();
     return Append::dropped;
   }
-  const std::span<std::byte> room = wait_for_capacity(record.size());
-  if (room.empty()) return Append::failed;
-  put(record, room);
+  const std::span<std::byte> frame = wait_for_capacity(record.size());
+  if (frame.empty()) return Append::failed;
+  put(record, frame);
   return Append::taken;
 }
 
-/// Empty when the log has ended.
+/// Blocks until `bytes` can be claimed. Returns an empty span if the log fails or closes.
 std::span<std::byte> RecordLog::Producer::wait_for_capacity(std::size_t bytes) {
   constexpr int spins = 100, yields = 100;
-  constexpr auto nap = std::chrono::microseconds(50);
+  constexpr auto backoff = std::chrono::microseconds(50);
   const auto began = std::chrono::steady_clock::now();
-  std::span<std::byte> room;
-  for (int turn = 0; room.empty(); ++turn) {
+  std::span<std::byte> frame;
+  for (int attempt = 0; frame.empty(); ++attempt) {
     if (log_.state_.load(std::memory_order_acquire) != State::open) return {};
     log_.wake();
-    if (turn < spins) {
+    if (attempt < spins) {
       cpu_relax();
-    } else if (turn < spins + yields) {
+    } else if (attempt < spins + yields) {
       sched_yield();
     } else {
-      std::this_thread::sleep_for(nap);  // a thread of real-time priority yields to no other
+      std::this_thread::sleep_for(backoff);  // A real-time thread does not yield to lower priorities.
     }
-    room = ring_.claim(bytes);
+    frame = ring_.claim(bytes);
   }
   const std::chrono::nanoseconds took = std::chrono::steady_clock::now() - began;
   stalls_.add();
   longest_stall_ns_.set(std::max(longest_stall_ns_.value(), static_cast<std::uint64_t>(took.count())));
-  return room;
+  return frame;
 }
 
 }  // namespace lockstep

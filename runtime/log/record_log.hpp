@@ -1,21 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RecordLog: writes records to a file without holding up who makes them: audit trails, execution reports, debug lines.
-/// Each thread that appends owns a Producer, a ring of its own into which a record is copied; one writer thread empties
-/// the rings, gathers records to batches, and writes those.
+/// Asynchronous file log for records such as audit trails and debug lines. Each producer thread copies records into its
+/// own ring. A writer thread drains the rings and writes in batches.
 ///
 ///     thread A ─▶ Producer 0: ring ─┐
 ///     thread B ─▶ Producer 1: ring ─┴─▶ writer thread: batch ─▶ pwrite(2), or io_uring ─▶ file
 ///
-/// The file holds the records back to back, exactly as they were appended: framing is the user's own. Records of one
-/// producer keep their order; between producers there is none. It is no journal: what was appended is safe once flush()
-/// has returned (with `sync`: from a power cut too), not before. Nothing is lost silently: a record that was not taken
-/// is counted and its append() says so, and an error of the disk ends the log for good, is logged in one line, and is
-/// what append(), flush() and close() report from then on. The file then holds what was appended up to some byte.
+/// Records are written without framing and are ordered only per producer. They are guaranteed to be in the file only
+/// after flush(), and durable only with `sync`. Dropped records are counted. A disk error is logged once and fails all
+/// later append(), flush() and close() calls. The file then holds a prefix of the data.
 ///
-/// append() belongs to the producer's thread; flush() to any; open(), close() and the end to the thread that owns the
-/// log, once no other uses it.
+/// Call append() only on the producer's thread. flush() is thread-safe. Close or destroy the log only after other
+/// threads have stopped using it.
 
 #include <atomic>
 #include <condition_variable>
@@ -38,36 +35,35 @@
 namespace lockstep {
 
 struct RecordLogOptions {
-  /// Who writes. The appending side is the same for both. Buffered writes, as these are, go through the page cache; the
-  /// kernel hands io_uring's to threads of its own, so blocking writes cost less CPU and are the default.
+  /// Output backend. `blocking` uses less CPU, because io_uring passes buffered writes to kernel worker threads.
   enum class Writer : std::uint8_t { blocking, uring };
-  /// What append() does when the ring is full: wait for the writer, or leave the record out and count it.
+  /// Behaviour of append() when the ring is full.
   enum class WhenFull : std::uint8_t { block, drop };
 
-  std::string path = {};        ///< made if missing; records go behind what the file holds
-  std::uint32_t producers = 1;  ///< threads that append
-  /// Of one producer, rounded up to a power of two. Room for the writer's longest stall: 50 ms of 1 M/s at 128 B each
-  /// are 8 MiB. A record is at most half of it, less 8.
+  std::string path = {};        ///< Created if missing, otherwise appended to.
+  std::uint32_t producers = 1;  ///< Number of appending threads.
+  /// Ring size per producer, rounded up to a power of two. 8 MiB absorbs a 50 ms writer stall at one million 128-byte
+  /// records per second. The maximum record size is ring_bytes / 2 - 8.
   std::size_t ring_bytes = 8 << 20;
-  std::uint32_t batch_records = 256;     ///< records gathered to one write, at most; fewer when no more have come
-  std::uint32_t batch_bytes = 64 << 10;  ///< bytes in one write, at most
+  std::uint32_t batch_records = 256;     ///< Maximum records per write.
+  std::uint32_t batch_bytes = 64 << 10;  ///< Maximum bytes per write.
   WhenFull when_full = WhenFull::block;
-  bool sync = false;                       ///< flush() and close() sync the file too
-  std::uint32_t longest_sleep_us = 1'000;  ///< between two looks at rings that stay empty; nobody wakes the writer
+  bool sync = false;                       ///< Sync the file in flush() and close().
+  std::uint32_t longest_sleep_us = 1'000;  ///< Maximum polling interval of an idle writer.
   Writer writer = Writer::blocking;
-  int sqpoll_cpu = -1;                ///< uring: CPU for a kernel thread that takes submissions; -1: none
-  std::uint32_t sqpoll_idle_ms = 10;  ///< without a submission, until that thread sleeps
-  bool sqpoll_forced = false;         ///< though there is no core to spare for it
+  int sqpoll_cpu = -1;                ///< CPU for the io_uring SQPOLL thread, or -1 to disable it.
+  std::uint32_t sqpoll_idle_ms = 10;  ///< Idle time before the SQPOLL thread sleeps.
+  bool sqpoll_forced = false;         ///< Allow SQPOLL without a dedicated core.
 };
 
 /// Sums over all producers, since open().
 struct RecordLogCounters {
   std::uint64_t appended_records = 0;
   std::uint64_t appended_bytes = 0;
-  std::uint64_t dropped_records = 0;   ///< not taken: the ring was full, or the record too long for it
-  std::uint64_t stalls = 0;            ///< appends that had to wait for room
-  std::uint64_t longest_stall_ns = 0;  ///< of them
-  std::uint64_t written_bytes = 0;     ///< in the file
+  std::uint64_t dropped_records = 0;   ///< The ring was full or the record was too long.
+  std::uint64_t stalls = 0;            ///< Appends that blocked on a full ring.
+  std::uint64_t longest_stall_ns = 0;
+  std::uint64_t written_bytes = 0;
   std::uint64_t writes = 0;
 };
 
@@ -75,32 +71,32 @@ class RecordLog {
  public:
   enum class Append : std::uint8_t {
     taken,
-    dropped,   ///< the ring is full
-    too_long,  ///< the ring would not hold it if it were empty
-    failed,    ///< the log has ended; flush() says why
+    dropped,   ///< The ring is full.
+    too_long,  ///< The record exceeds the maximum size.
+    failed,    ///< The log is closed or has failed. flush() returns the error.
   };
 
   class Producer;
 
-  /// Makes or opens the file, and starts the writer's thread. ErrorCode::busy when another log has it.
+  /// Opens or creates the file and starts the writer thread. Fails with ErrorCode::busy if the file is locked.
   [[nodiscard]] static Result<std::unique_ptr<RecordLog>> open(const RecordLogOptions& options);
 
-  /// As open(), on a file and a writer that the caller made, the file holding `end` bytes.
+  /// Uses the caller's file and writer. `end` is the current file size.
   RecordLog(const RecordLogOptions& options, Descriptor file, std::uint64_t end, std::unique_ptr<LogWriter> writer);
   RecordLog(const RecordLog&) = delete;
   RecordLog& operator=(const RecordLog&) = delete;
-  /// close().
+  /// Calls close().
   ~RecordLog();
 
-  /// `index` below the option's producers; for one thread.
+  /// Requires index < options.producers. Each producer must be used by only one thread.
   [[nodiscard]] Producer& producer(std::uint32_t index) { return *producers_[index]; }
 
-  /// Returns when all that was appended before is in the file, by this thread or by one that let it know. Blocks.
+  /// Blocks until every record whose append() happened before this call is written.
   [[nodiscard]] Result<void> flush();
-  /// flush(), and nothing may be appended afterwards. Again: as the first time.
+  /// Flushes the log and rejects further appends. Idempotent.
   [[nodiscard]] Result<void> close();
 
-  /// Any thread.
+  /// Thread-safe.
   [[nodiscard]] RecordLogCounters counters() const;
   [[nodiscard]] bool failed() const { return state_.load(std::memory_order_acquire) == State::failed; }
 
@@ -122,23 +118,23 @@ class RecordLog {
   std::unique_ptr<LogWriter> writer_;
   std::vector<std::unique_ptr<Producer>> producers_;
 
-  // The writer thread's own.
-  std::span<std::byte> buffer_;  ///< being filled
+  // Writer thread state.
+  std::span<std::byte> buffer_;  ///< Current write buffer.
   std::size_t gathered_bytes_ = 0;
   std::uint32_t gathered_records_ = 0;
   std::int64_t sleep_ns_ = 0;
   Counter writes_;
   Counter written_bytes_;
 
-  // Read by each append, written once: release with error_ set, acquire in append().
+  // Stored once with release, after any error_ is set. Loaded with acquire in append().
   alignas(cache_line_bytes) std::atomic<State> state_{State::open};
-  // 1 while the writer sleeps or is about to. Stored before it looks at flush_wanted_ and stop_ once more; who changes
-  // those does so before taking it back. All sequentially consistent, so one of the two sees the other.
+  // The writer sets this to 1, rechecks flush_wanted_ and stop_, then sleeps. Other threads set those fields, then
+  // clear this. Sequential consistency prevents a lost wakeup.
   alignas(cache_line_bytes) std::atomic<std::uint32_t> asleep_{0};
   std::atomic<std::uint64_t> flush_wanted_{0};
   std::atomic<bool> stop_{false};
 
-  std::mutex mutex_;  // guards the two below, and closed_
+  std::mutex mutex_;  // Guards flushed_, error_ and closed_.
   std::condition_variable changed_;
   std::uint64_t flushed_ = 0;
   std::optional<Error> error_;
@@ -146,31 +142,31 @@ class RecordLog {
   std::thread thread_;
 };
 
-/// One thread's way into a RecordLog.
+/// Per-thread handle for appending records.
 class alignas(cache_line_bytes) RecordLog::Producer {
  public:
   Producer(RecordLog& log, std::size_t ring_bytes, bool drops) : log_(log), drops_(drops), ring_(ring_bytes) {}
 
-  /// Copies the record into the ring. No allocation, lock or system call, but when the ring is full. An empty record is
-  /// taken and leaves no trace.
+  /// Copies the record into the ring. Needs no allocation, lock or system call unless the ring is full. An empty record
+  /// is accepted and ignored.
   [[nodiscard]] Append append(std::span<const std::byte> record) {
-    // Pairs with the release of whoever ended the log.
+    // Pairs with the release stores in close() and fail_with().
     if (log_.state_.load(std::memory_order_acquire) != State::open) [[unlikely]]
       return Append::failed;
     if (record.empty()) [[unlikely]]
       return Append::taken;
-    const std::span<std::byte> room = ring_.claim(record.size());
-    if (room.empty()) [[unlikely]]
+    const std::span<std::byte> frame = ring_.claim(record.size());
+    if (frame.empty()) [[unlikely]]
       return append_to_full_ring(record);
-    put(record, room);
+    put(record, frame);
     return Append::taken;
   }
 
  private:
   friend class RecordLog;
 
-  void put(std::span<const std::byte> record, std::span<std::byte> room) {
-    std::memcpy(room.data(), record.data(), record.size());
+  void put(std::span<const std::byte> record, std::span<std::byte> frame) {
+    std::memcpy(frame.data(), record.data(), record.size());
     ring_.publish();
     appended_records_.add();
     appended_bytes_.add(record.size());

@@ -12,7 +12,7 @@ using namespace lockstep::log_test;
 
 namespace {
 
-/// Follows a file that several producers wrote: each one's records must come whole, in order, from 0 on.
+/// Checks that each producer's records are intact and in order. Returns the count per producer.
 std::vector<std::uint64_t> records_by_producer(const Bytes& bytes, std::uint32_t producers) {
   std::vector<std::uint64_t> next(producers);
   std::size_t at = 0;
@@ -32,7 +32,7 @@ std::vector<std::uint64_t> records_by_producer(const Bytes& bytes, std::uint32_t
 
 }  // namespace
 
-TEST_CASE("a hundred records are in the file, byte for byte, when flush has returned, and after close") {
+TEST_CASE("flush writes all appended records") {
   with_each_writer([](const RecordLogOptions& options) {
     const auto log = open_log(options);
     append_records(*log, 0, 100);
@@ -44,7 +44,7 @@ TEST_CASE("a hundred records are in the file, byte for byte, when flush has retu
   });
 }
 
-TEST_CASE("close writes what no flush was asked for") {
+TEST_CASE("close writes unflushed records") {
   with_each_writer([](const RecordLogOptions& options) {
     const auto log = open_log(options);
     append_records(*log, 0, 100);
@@ -54,7 +54,7 @@ TEST_CASE("close writes what no flush was asked for") {
   });
 }
 
-TEST_CASE("records stay whole and in order through a ring and buffers far smaller than they are together") {
+TEST_CASE("records stay intact and in order with a small ring and small buffers") {
   with_each_writer([](RecordLogOptions options) {
     options.ring_bytes = 1024;
     options.batch_records = 4;
@@ -67,7 +67,7 @@ TEST_CASE("records stay whole and in order through a ring and buffers far smalle
   });
 }
 
-TEST_CASE("each of eight producers finds its records in its order") {
+TEST_CASE("records from eight producers keep their per-producer order") {
   constexpr std::uint32_t producers = 8;
   constexpr std::uint64_t each = 2000;
   with_each_writer([=](RecordLogOptions options) {
@@ -92,7 +92,7 @@ TEST_CASE("each of eight producers finds its records in its order") {
   });
 }
 
-TEST_CASE("a flush covers what its own thread appended while others go on appending") {
+TEST_CASE("flush writes the caller's records while another thread appends") {
   with_each_writer([](RecordLogOptions options) {
     options.producers = 2;
     options.ring_bytes = 4096;
@@ -119,7 +119,7 @@ TEST_CASE("a flush covers what its own thread appended while others go on append
   });
 }
 
-TEST_CASE("a log goes on behind what its file holds") {
+TEST_CASE("a reopened log appends to the existing file") {
   with_each_writer([](const RecordLogOptions& options) {
     {
       const auto log = open_log(options);
@@ -132,7 +132,7 @@ TEST_CASE("a log goes on behind what its file holds") {
   });
 }
 
-TEST_CASE("a record longer than a write's buffer is written whole") {
+TEST_CASE("a record larger than the write buffer is written intact") {
   with_each_writer([](RecordLogOptions options) {
     options.batch_bytes = 1000;
     const auto log = open_log(options);
@@ -147,7 +147,7 @@ TEST_CASE("a record longer than a write's buffer is written whole") {
   });
 }
 
-TEST_CASE("an empty record leaves no trace, and one that no ring would hold is refused and counted") {
+TEST_CASE("an empty record is ignored and an oversized record is rejected and counted") {
   with_each_writer([](RecordLogOptions options) {
     options.ring_bytes = 1024;
     const auto log = open_log(options);
@@ -161,7 +161,7 @@ TEST_CASE("an empty record leaves no trace, and one that no ring would hold is r
   });
 }
 
-TEST_CASE("a file belongs to one log at a time") {
+TEST_CASE("two logs cannot open the same file") {
   with_each_writer([](const RecordLogOptions& options) {
     const auto log = open_log(options);
     const auto second = RecordLog::open(options);
@@ -171,7 +171,7 @@ TEST_CASE("a file belongs to one log at a time") {
   });
 }
 
-TEST_CASE("a log that cannot be made says why") {
+TEST_CASE("open names the invalid option") {
   const ScratchDirectory directory;
   const std::string path = directory.file("log");
   const auto rejection = [](const RecordLogOptions& options) {
@@ -189,7 +189,7 @@ TEST_CASE("a log that cannot be made says why") {
             .find("sqpoll_idle_ms") != std::string::npos);
 }
 
-TEST_CASE("a polling thread is refused a CPU that the log's own threads need") {
+TEST_CASE("SQPOLL is rejected without a dedicated CPU") {
   const std::vector<int> two{0, 1};
   const std::vector<int> three{0, 1, 4};
   CHECK(!check_polling_cpu(1, two, 2));
@@ -199,7 +199,7 @@ TEST_CASE("a polling thread is refused a CPU that the log's own threads need") {
   CHECK(check_polling_cpu(2, three, 2).error().message.find("may not use") != std::string::npos);
 }
 
-TEST_CASE("a kernel thread that polls where it was forced to loses nothing") {
+TEST_CASE("forced SQPOLL on a shared CPU loses no records") {
   const ScratchDirectory directory;
   cpu_set_t set;
   REQUIRE(sched_getaffinity(0, sizeof set, &set) == 0);
@@ -214,13 +214,13 @@ TEST_CASE("a kernel thread that polls where it was forced to loses nothing") {
                            .sqpoll_forced = true};
   auto log = RecordLog::open(options);
   if (!log && log.error().code == ErrorCode::unsupported) {
-    MESSAGE("left out: this host forbids io_uring");
+    MESSAGE("skipped: io_uring is unavailable");
     return;
   }
   REQUIRE_MESSAGE(log, log.error().message);
   append_records(**log, 0, 1000);
   REQUIRE((*log)->flush());
-  std::this_thread::sleep_for(std::chrono::milliseconds(20));  // the polling thread falls asleep
+  std::this_thread::sleep_for(std::chrono::milliseconds(20));  // Let the SQPOLL thread go to sleep.
   append_records(**log, 0, 1000, 1000);
   REQUIRE((*log)->close());
   CHECK(content(options.path) == records(0, 0, 2000));

@@ -19,8 +19,7 @@ Result<std::unique_ptr<UringLogWriter>> UringLogWriter::open(int fd, std::uint64
                                                      options.poller->idle_ms)
                          : writer->ring_.open(entries, 2 * entries);
   if (result == -EINVAL && options.poller)
-    return fail(ErrorCode::usage, fmt::format("sqpoll_cpu {}: the kernel refuses to poll there; name a CPU that is "
-                                              "online and that this process may use",
+    return fail(ErrorCode::usage, fmt::format("sqpoll_cpu {}: rejected by the kernel; choose an online CPU in this process's affinity mask",
                                               options.poller->cpu));
   if (result != 0) return std::unexpected(io::ring_unavailable(-result));
   return writer;
@@ -86,7 +85,7 @@ void UringLogWriter::complete(std::uint32_t slot, std::int32_t result) {
   --in_flight_;
   if (result > 0) slots_[slot].done += static_cast<std::size_t>(result);
   const bool again = result > 0 || result == -EINTR || result == -EAGAIN;
-  if (!again && error_ == 0) error_ = result == 0 ? EIO : -result;  // 0: a device that takes nothing, without a reason
+  if (!again && error_ == 0) error_ = result == 0 ? EIO : -result;  // Treat a zero-byte write as EIO.
   if (error_ == 0 && slots_[slot].done < slots_[slot].bytes) submit(slot);
 }
 
@@ -99,13 +98,11 @@ std::uint64_t UringLogWriter::written_end() const {
 Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_t busy_threads) {
   if (std::ranges::find(allowed, cpu) == allowed.end())
     return fail(ErrorCode::usage,
-                fmt::format("sqpoll_cpu {}: this process may not use that CPU; name one of its own", cpu));
+                fmt::format("sqpoll_cpu {}: this process may not use that CPU; choose one in its affinity mask", cpu));
   if (allowed.size() > busy_threads) return {};
   return fail(
       ErrorCode::usage,
-      fmt::format("sqpoll_cpu {}: the polling thread needs a CPU beside those of the {} threads that append and "
-                  "write, and there are {}; on a shared one it stalls them for milliseconds "
-                  "(docs/guides/troubleshooting.md). Leave sqpoll_cpu out, or insist with sqpoll_forced",
+      fmt::format("sqpoll_cpu {}: the polling thread needs a dedicated CPU, but the log has {} other threads and only {} CPUs are available; unset sqpoll_cpu, or set sqpoll_forced to accept millisecond stalls (docs/guides/troubleshooting.md)",
                   cpu, busy_threads, allowed.size()));
 }
 

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// UringLogWriter: LogWriter by io_uring, several buffers on their way at once, each to a place in the file of its own,
-/// so that the order in which they get there does not matter. With a polling CPU a kernel thread takes the submissions
-/// and the writer's thread makes no system call to write (SQPOLL); without, one a buffer.
+/// LogWriter that keeps several io_uring writes in flight. Each has its own file offset, so they may complete in any
+/// order. A write costs one system call, or none with SQPOLL.
+///
+/// Only tests and benchmarks use this writer, through RecordLogOptions::Writer::uring. Nodes use BlockingLogWriter.
 
 #include <memory>
 #include <optional>
@@ -21,7 +22,7 @@ class UringLogWriter final : public LogWriter {
  public:
   struct Poller {
     int cpu = 0;
-    std::uint32_t idle_ms = 1;  ///< at least 1
+    std::uint32_t idle_ms = 1;  ///< Must be at least 1.
   };
   struct Options {
     std::size_t buffer_bytes = 64 << 10;
@@ -29,10 +30,11 @@ class UringLogWriter final : public LogWriter {
     std::optional<Poller> poller = {};
   };
 
-  /// Writes from `offset` on to `fd`, which outlives it. Any thread. Refused where the host has no io_uring.
+  /// Creates a writer that starts at `offset`. `fd` must outlive it. Any thread may call this. Fails if io_uring is
+  /// unavailable.
   [[nodiscard]] static Result<std::unique_ptr<UringLogWriter>> open(int fd, std::uint64_t offset,
                                                                     const Options& options);
-  /// The thread that was bound, or any once that one has ended.
+  /// Must run on the bound thread, or after that thread has exited.
   ~UringLogWriter() override { ring_.close(); }
   UringLogWriter(const UringLogWriter&) = delete;
   UringLogWriter& operator=(const UringLogWriter&) = delete;
@@ -46,12 +48,12 @@ class UringLogWriter final : public LogWriter {
   int error() const override { return error_; }
 
  private:
-  /// A buffer and where it goes.
+  /// A write buffer and its file offset.
   struct Slot {
     AlignedBuffer memory;
     std::uint64_t offset = 0;
     std::size_t bytes = 0;
-    std::size_t done = 0;  ///< of them, written
+    std::size_t done = 0;  ///< Bytes written so far.
   };
 
   UringLogWriter(int fd, std::uint64_t offset, const Options& options);
@@ -62,10 +64,10 @@ class UringLogWriter final : public LogWriter {
   void complete(std::uint32_t slot, std::int32_t result);
 
   int fd_;
-  std::uint64_t end_;  ///< of all that was given to write()
+  std::uint64_t end_;  ///< File offset of the next write.
   std::size_t buffer_bytes_;
   std::vector<Slot> slots_;
-  // Writes begun and, without a gap, ended; write n is in slot n % slots.
+  // Counts of started and contiguously completed writes. Write n uses slot n % slots_.size().
   std::uint64_t begun_ = 0;
   std::uint64_t ended_ = 0;
   std::uint32_t in_flight_ = 0;
@@ -73,8 +75,8 @@ class UringLogWriter final : public LogWriter {
   io::IoUring ring_;
 };
 
-/// Whether a kernel thread may poll on `cpu` beside `busy_threads` threads of this process, which may run on `allowed`.
-/// Without a CPU for each, it and they take turns of whole scheduler slices, some 4 ms each; so it is refused.
+/// Fails unless `allowed` contains `cpu` and has more than `busy_threads` CPUs. Sharing a CPU with the SQPOLL thread
+/// causes stalls of one scheduler slice (about 4 ms).
 [[nodiscard]] Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_t busy_threads);
 
 }  // namespace lockstep

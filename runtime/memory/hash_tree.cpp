@@ -23,11 +23,11 @@ std::uint64_t HashTree::storage_digests(std::uint64_t leaf_capacity) {
 
 HashTree::HashTree(std::span<Digest> storage, std::uint64_t leaf_capacity)
     : storage_(storage), leaf_capacity_(leaf_capacity) {
-  LOCKSTEP_ASSERT(storage.size() >= storage_digests(leaf_capacity), "too little storage for a hash tree");
+  LOCKSTEP_ASSERT(storage.size() >= storage_digests(leaf_capacity), "hash tree storage must fit the leaf capacity");
 }
 
 void HashTree::resize(std::uint64_t leaf_count, Digest fill) {
-  LOCKSTEP_ASSERT(leaf_count <= leaf_capacity_, "a hash tree was given more leaves than it was made for");
+  LOCKSTEP_ASSERT(leaf_count <= leaf_capacity_, "leaf count must not exceed the hash tree's capacity");
   if (leaf_count == leaf_count_) return;
   if (leaf_count > leaf_count_) std::ranges::fill(storage_.subspan(leaf_count_, leaf_count - leaf_count_), fill);
   stale_from_ = std::min({stale_from_, leaf_count, leaf_count_});
@@ -65,7 +65,7 @@ bool HashTree::update_node(const Levels& levels, std::span<const std::uint64_t> 
   const std::span<Digest> children = levels[number - 1];
   const std::uint64_t first = node * fanout;
   const std::uint64_t count = std::min(fanout, children.size() - first);
-  bool stale = (node + 1) << (number * 6) > stale_from_;  // children came or went
+  bool stale = (node + 1) << (number * 6) > stale_from_;  // Leaves were added or removed.
   if (number == 1) {
     stale = stale || changed[node] != 0;
   } else {

@@ -15,7 +15,7 @@ using lockstep::xxh3_128;
 
 namespace {
 
-/// The definition, word by word: each level from the one below, until one digest is left.
+/// Reference implementation that recomputes every level.
 Digest root_from_scratch(std::vector<Digest> digests) {
   if (digests.empty()) return {};
   for (std::uint64_t level = 1; digests.size() > 1; ++level) {
@@ -50,7 +50,7 @@ struct OwnedTree {
 
 }  // namespace
 
-TEST_CASE("a tree's storage is its leaves and the nodes above") {
+TEST_CASE("storage_digests counts leaves and inner nodes") {
   CHECK(HashTree::storage_digests(0) == 0);
   CHECK(HashTree::storage_digests(1) == 1);
   CHECK(HashTree::storage_digests(2) == 3);
@@ -59,9 +59,9 @@ TEST_CASE("a tree's storage is its leaves and the nodes above") {
   CHECK(HashTree::storage_digests(4097) == 4097 + 65 + 2 + 1);
 }
 
-TEST_CASE("an incremental root equals the one from scratch, whatever changed, grew or shrank") {
+TEST_CASE("the incremental root matches a full recomputation after updates and resizes") {
   std::mt19937_64 random(1);
-  constexpr std::uint64_t capacity = 300'000;  // four levels above the leaves
+  constexpr std::uint64_t capacity = 300'000;  // Four levels above the leaves.
   OwnedTree owned(capacity);
   CHECK(owned.root() == Digest{});
   for (int round = 0; round < 150; ++round) {
@@ -77,7 +77,7 @@ TEST_CASE("an incremental root equals the one from scratch, whatever changed, gr
   }
 }
 
-TEST_CASE("the first leaf that differs is found by descending") {
+TEST_CASE("first_difference finds the first differing leaf") {
   OwnedTree one(70'000);
   OwnedTree other(70'000);
   one.tree.resize(70'000, {1, 1});
@@ -91,7 +91,7 @@ TEST_CASE("the first leaf that differs is found by descending") {
   }
 }
 
-TEST_CASE("of trees with different counts of leaves, the first that differs or is missing is found") {
+TEST_CASE("first_difference handles trees of different sizes") {
   OwnedTree one(200);
   OwnedTree other(200);
   one.tree.resize(100, {1, 1});
@@ -103,7 +103,7 @@ TEST_CASE("of trees with different counts of leaves, the first that differs or i
   CHECK(one.tree.first_difference(other.tree) == 7);
 }
 
-TEST_CASE("a tree whose leaves come one by one has the same root") {
+TEST_CASE("the streaming TreeDigest computes the same root") {
   lockstep::TreeDigest digest;
   std::vector<Digest> leaves;
   for (const unsigned count : {0U, 1U, 2U, 63U, 64U, 65U, 127U, 128U, 129U, 4095U, 4096U, 4097U, 9000U}) {

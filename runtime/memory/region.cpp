@@ -24,7 +24,7 @@ void* map(std::size_t bytes, int flags) {
   return ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | flags, -1, 0);
 }
 
-/// Plain pages that start on a 2 MiB boundary, as transparent huge pages need; MAP_FAILED if there are none.
+/// Maps memory aligned to 2 MiB, as transparent huge pages require. Returns MAP_FAILED on error.
 void* map_aligned(std::size_t bytes) {
   void* const memory = map(bytes + huge_page_bytes, 0);
   if (memory == MAP_FAILED) return memory;
@@ -36,8 +36,8 @@ void* map_aligned(std::size_t bytes) {
   return begin + before;
 }
 
-/// madvise(2) succeeds even where the administrator has switched transparent huge pages off.
-bool kernel_gives_transparent_pages() {
+/// Reads sysfs, because madvise(2) succeeds even when transparent huge pages are disabled.
+bool transparent_huge_pages_enabled() {
   std::ifstream file("/sys/kernel/mm/transparent_hugepage/enabled");
   std::string modes;
   return std::getline(file, modes) && modes.find("[never]") == std::string::npos;
@@ -58,8 +58,8 @@ Result<Region> Region::allocate(std::size_t bytes, std::string_view purpose) {
                   fmt::format("mmap of {} MiB for {}: {}; give the node more memory or lower its limits", whole >> 20,
                               purpose, strerrordesc_np(errno)));
     }
-    const bool huge = kernel_gives_transparent_pages() && ::madvise(memory, whole, MADV_HUGEPAGE) == 0;
-    log(LogLevel::info, "memory", "{}: {} MiB on {} pages (vm.nr_hugepages has none to spare)", purpose, whole >> 20,
+    const bool huge = transparent_huge_pages_enabled() && ::madvise(memory, whole, MADV_HUGEPAGE) == 0;
+    log(LogLevel::info, "memory", "{}: {} MiB on {} pages (not enough free pages in vm.nr_hugepages)", purpose, whole >> 20,
         huge ? "transparent huge" : "plain");
     return Region(memory, whole, huge ? PageKind::transparent : PageKind::plain);
   }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Region: a range of zeroed pages from the kernel, given back when it goes. Two kinds: allocate() for what will all be
-/// used (batch pool, tick arenas, rings), on huge pages where the host has them; reserve() for a large range of which
-/// only what is touched ever takes memory (state). Cold path; any thread may own one.
+/// Owns a zero-filled anonymous mapping. Use allocate() for memory that will be fully used, such as pools and rings.
+/// Use reserve() for large sparse ranges, such as actor state.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,18 +15,18 @@
 namespace lockstep {
 
 enum class PageKind {
-  huge,         ///< hugetlbfs pages, set aside by the operator
-  transparent,  ///< ordinary memory that the kernel may back with huge pages
+  huge,         ///< Preallocated hugetlbfs pages.
+  transparent,  ///< Transparent huge pages.
   plain,
 };
 
 class Region {
  public:
   Region() = default;
-  /// At least `bytes`, tried as huge, then transparent, then plain pages; one log line says which `purpose` got.
+  /// Maps at least `bytes`. From 2 MiB up, prefers hugetlbfs, then transparent huge pages, and logs the result.
   [[nodiscard]] static Result<Region> allocate(std::size_t bytes, std::string_view purpose);
-  /// Address space for `bytes`, committed page by page on first touch. Without huge pages: they would commit 2 MiB for
-  /// an arena that uses 4 KiB.
+  /// Reserves address space that is committed on first access. Disables huge pages, which would commit 2 MiB for a 4
+  /// KiB arena.
   [[nodiscard]] static Result<Region> reserve(std::size_t bytes, std::string_view purpose);
 
   Region(Region&& other) noexcept

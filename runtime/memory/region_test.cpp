@@ -9,7 +9,7 @@
 using lockstep::PageKind;
 using lockstep::Region;
 
-TEST_CASE("an allocated region is zeroed, writable, and as large as asked at least") {
+TEST_CASE("an allocated region is zeroed, writable and at least the requested size") {
   for (const std::size_t bytes : {std::size_t{100}, std::size_t{3} << 20}) {
     auto region = Region::allocate(bytes, "a test");
     REQUIRE(region.has_value());
@@ -20,21 +20,21 @@ TEST_CASE("an allocated region is zeroed, writable, and as large as asked at lea
   }
 }
 
-TEST_CASE("a reserved region may be larger than the host's memory and is committed on touch") {
+TEST_CASE("a reserved region can exceed physical memory") {
   auto region = Region::reserve(std::size_t{1} << 40, "a test");
   REQUIRE(region.has_value());
   region->data()[region->size() - 1] = std::byte{1};
   CHECK(region->data()[0] == std::byte{0});
 }
 
-TEST_CASE("more address space than there is gives an error with the remedy") {
+TEST_CASE("reserving too much address space fails") {
   const auto region = Region::reserve(std::size_t{1} << 62, "a test");
   REQUIRE_FALSE(region.has_value());
   CHECK(region.error().code == lockstep::ErrorCode::full);
   CHECK(region.error().message.find("a test") != std::string::npos);
 }
 
-TEST_CASE("a moved region is given back once") {
+TEST_CASE("a moved region is unmapped once") {
   auto first = Region::allocate(4096, "a test");
   REQUIRE(first.has_value());
   Region second = std::move(*first);

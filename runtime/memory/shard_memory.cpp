@@ -22,7 +22,7 @@ constexpr std::uint64_t round_up(std::uint64_t bytes) {
   return (bytes + page_bytes - 1) / page_bytes * page_bytes;
 }
 
-/// What an arena of so many pages takes of the tables: marks, then digests, kept aligned to 16.
+/// Returns the size of an arena's dirty bitmap, padded to 16 bytes, plus its digests.
 std::uint64_t page_table_bytes(std::uint64_t pages) {
   return (words_for(pages) * 8 + 15) / 16 * 16 + HashTree::storage_digests(pages) * sizeof(Digest);
 }
@@ -30,7 +30,7 @@ std::uint64_t page_table_bytes(std::uint64_t pages) {
 constexpr std::size_t prefetched_bytes = 1024;
 constexpr std::size_t cache_line_bytes = 64;
 
-/// The digest of a whole page of zeroes: what pages are that were never written.
+/// Returns the digest of a zero-filled page, used for pages that were never written.
 Digest zero_page_digest() {
   static const Digest digest = [] {
     constexpr std::byte zeroes[page_bytes] = {};
@@ -60,7 +60,7 @@ struct ShardMemory::Layout {
     arena_marks = slots + round_up(max_arenas * sizeof(Slot));
     arena_digests = arena_marks + round_up(words_for(max_arenas) * 8);
     page_tables = arena_digests + round_up(HashTree::storage_digests(max_arenas) * sizeof(Digest));
-    // The most that arenas of one page each can take; fewer, larger ones take less a page.
+    // Single-page arenas are the worst case for table size.
     end = page_tables + round_up(image_bytes / page_bytes * page_table_bytes(1));
   }
 };
@@ -74,7 +74,7 @@ Result<std::unique_ptr<ShardMemory>> ShardMemory::make(std::uint64_t image_bytes
 }
 
 std::uint64_t ShardMemory::reserved_bytes(std::uint64_t image_bytes) {
-  const Layout layout(image_bytes, page_bytes / cache_line_bytes - 1);  // the colour that shifts it most
+  const Layout layout(image_bytes, page_bytes / cache_line_bytes - 1);  // Largest possible offset.
   return layout.image_end + layout.end;
 }
 
@@ -93,8 +93,7 @@ ShardMemory::ShardMemory(Region images, Region tables, const Layout& layout, Wri
 Result<void> ShardMemory::check_capacity(std::uint64_t capacity_bytes) const {
   if (capacity_bytes <= images_.size() - image_bytes_used_) return {};
   return fail(ErrorCode::full,
-              fmt::format("an arena of {} bytes for a shard whose {} arenas have declared {} of {} bytes: give shards "
-                          "more memory in genesis, or the actor type a smaller arena",
+              fmt::format("cannot allocate an arena of {} bytes: the shard's {} arenas already reserve {} of {} bytes; increase shard memory in genesis or reduce the actor type's arena size",
                           capacity_bytes, arena_count_, image_bytes_used_, images_.size()));
 }
 
@@ -123,8 +122,7 @@ Result<std::uint32_t> ShardMemory::create_arena(std::uint64_t capacity_bytes) {
 Result<void> ShardMemory::fill_image(std::byte* at, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                      const Fill& fill) const {
   const auto reject = [&] {
-    return fail(ErrorCode::corrupt, fmt::format("an image of a snapshot, of {} bytes, is not that of an arena of {} "
-                                                "bytes",
+    return fail(ErrorCode::corrupt, fmt::format("snapshot image of {} bytes is invalid for an arena of {} bytes",
                                                 image_bytes, capacity_bytes));
   };
   if (image_bytes > capacity_bytes) return reject();
@@ -155,11 +153,11 @@ Result<void> ShardMemory::replace_image(std::uint32_t index, std::uint64_t image
 }
 
 void ShardMemory::undo_create() {
-  LOCKSTEP_ASSERT(arena_count_ > 0, "the creation of an arena was undone where there is none");
+  LOCKSTEP_ASSERT(arena_count_ > 0, "undo_create() requires an arena");
   const std::uint32_t last = arena_count_ - 1;
   Slot& slot = slots_[last];
-  LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "the creation of an arena was undone after a checkpoint");
-  const std::uint64_t used_bytes = slot.arena.image().size();  // little: undo has cleared what lies beyond
+  LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after a checkpoint");
+  const std::uint64_t used_bytes = slot.arena.image().size();  // Undo has already zeroed the rest.
   std::memset(slot.arena.at(Link{}), 0, used_bytes);
   std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes) / page_bytes)), 0);
   arena_marks_[last / 64] &= ~(std::uint64_t{1} << (last % 64));
@@ -168,7 +166,7 @@ void ShardMemory::undo_create() {
   arena_count_ = last;
 }
 
-/// Where many small actors changed, most of a digest's time would be waiting for their images.
+/// Hides cache misses, which dominate digest() when many small actors have changed.
 void ShardMemory::prefetch(const Slot& slot) {
   const std::byte* const image = slot.arena.at(Link{});
   for (std::size_t line = 0; line < prefetched_bytes; line += 64) __builtin_prefetch(image + line);

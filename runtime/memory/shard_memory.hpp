@@ -1,22 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ShardMemory: the arenas of one shard, carved in order of creation from one reserved range of address space, each at
-/// its declared capacity and committed on touch; and the hash tree over them.
+/// Holds one shard's arenas and their hash trees. Arenas are placed in creation order in one reserved address range,
+/// each at its declared capacity. Pages are committed on first access.
 ///
-///     images:  | arena 0 | arena 1 | ...            one range; whole pages
-///     tables:  page marks and page digests of arena 0, of arena 1, ...; handles; arena marks; arena digests
+///     images:  | arena 0 | arena 1 | ...
+///     tables:  | slots | arena dirty bits | arena digests | page dirty bits and digests of each arena |
 ///
-/// Both ranges start where `colour` says within the first page: images of equal layout that began at the same place of
-/// their pages would compete for the same few sets of the caches. The pages of an image are counted from its own start.
+/// Both ranges are offset by `colour` cache lines, so that shards with equal layouts use different cache sets. Page
+/// numbers are relative to the start of each arena.
 ///
-/// digest() looks only at marked pages of marked arenas. A page is hashed over its bytes below the high-water mark, so
-/// a page of zeroes hashes the same whether it was never touched or was freed.
+/// digest() rehashes only dirty pages, up to the arena's high-water mark. Freed and untouched pages hash equally.
 ///
-/// A shortage of the host comes as an Error here, or as a signal at first touch; never as a trap. How much the
-/// arenas of a shard may declare together is a logical limit that the executor keeps.
-///
-/// Belongs to one executor; one thread.
+/// Running out of host memory causes an Error or a signal, never a trap. The executor enforces the logical limit on
+/// total arena capacity. Use only on the executor's thread.
 
 #include <cstddef>
 #include <cstdint>
@@ -34,38 +31,37 @@ namespace lockstep {
 
 class ShardMemory {
  public:
-  /// Room for arenas of `image_bytes` of capacity together. `barrier` is the executor's. Of the shards that one thread
-  /// works on each should have a `colour` of its own; there are as many as a page has cache lines.
+  /// Reserves `image_bytes` of total arena capacity. `barrier` is the executor's write barrier. Shards on the same
+  /// thread should use distinct colours, modulo the number of cache lines per page.
   [[nodiscard]] static Result<std::unique_ptr<ShardMemory>> make(std::uint64_t image_bytes, WriteBarrier& barrier,
                                                                  std::uint32_t colour = 0);
-  /// Address space that make() takes.
+  /// Returns the address space that make() reserves.
   [[nodiscard]] static std::uint64_t reserved_bytes(std::uint64_t image_bytes);
   ShardMemory(const ShardMemory&) = delete;
   ShardMemory& operator=(const ShardMemory&) = delete;
 
-  /// An empty arena of this capacity (as Arena wants it); its index is the number of those before it.
+  /// Creates an empty arena and returns its sequential index. The capacity must be valid for Arena.
   [[nodiscard]] Result<std::uint32_t> create_arena(std::uint64_t capacity_bytes);
-  /// Puts the bytes of an image where it belongs.
+  /// Callback that writes an arena's saved contents into `image`.
   using Fill = std::function<Result<void>(std::span<std::byte> image)>;
-  /// An arena that goes on from an image of `image_bytes`: refused when `fill` fails or what it put there is no image
-  /// of this capacity.
+  /// Creates an arena from a saved image. Fails if `fill` fails or the image is invalid for this capacity.
   [[nodiscard]] Result<std::uint32_t> restore_arena(std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                                     const Fill& fill);
-  /// As restore_arena, into an arena that there is. What is derived from the old image is to be made anew; after an
-  /// Error the memory is of no use.
+  /// Replaces an existing arena's image. The caller must rebuild state derived from the old image. This object is
+  /// unusable after an error.
   [[nodiscard]] Result<void> replace_image(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill);
-  /// Takes back the last create_arena(), without a trace: after the step in which it was created was undone.
+  /// Reverts the last create_arena(). Call after undoing the step that created the arena.
   void undo_create();
 
   [[nodiscard]] std::uint32_t arena_count() const { return arena_count_; }
-  /// Stays where it is.
+  /// Returns the arena. Its address is stable.
   [[nodiscard]] Arena& arena(std::uint32_t index) { return slots_[index].arena; }
-  /// Sum of the arenas' capacities.
+  /// Returns the total capacity of all arenas.
   [[nodiscard]] std::uint64_t declared_bytes() const { return image_bytes_used_; }
 
-  /// The root over all arenas, brought up to date. Between steps only.
+  /// Updates and returns the root hash over all arenas. Call only between steps.
   [[nodiscard]] Digest digest();
-  /// As of the last digest(): the tree whose leaves are the arenas, and those whose leaves are an arena's pages.
+  /// Both trees reflect the last digest() call.
   [[nodiscard]] const HashTree& arena_tree() const { return arena_tree_; }
   [[nodiscard]] const HashTree& page_tree(std::uint32_t index) const { return slots_[index].pages; }
 
@@ -94,7 +90,7 @@ class ShardMemory {
   std::uint32_t arena_count_ = 0;
   Slot* slots_;
   std::uint64_t* arena_marks_;
-  std::byte* page_tables_;  // of the arenas, one behind the other
+  std::byte* page_tables_;  // Per-arena tables, stored contiguously.
   std::uint64_t page_tables_used_ = 0;
   HashTree arena_tree_;
 };

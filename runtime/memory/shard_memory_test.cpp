@@ -23,7 +23,6 @@ namespace {
 constexpr std::uint64_t small_shard_bytes = std::uint64_t{64} << 20;
 constexpr std::uint64_t arena_bytes = 600 * page_bytes;
 
-/// A shard's memory with a barrier of its own.
 struct Fixture {
   explicit Fixture(std::uint64_t image_bytes = small_shard_bytes, std::uint32_t colour = 0)
       : log(1 << 16), barrier(log), memory(std::move(*ShardMemory::make(image_bytes, barrier, colour))) {}
@@ -44,7 +43,7 @@ void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
   std::memcpy(arena.at(block) + at, &value, sizeof value);
 }
 
-/// The digest by its definition: every page of every arena, nothing remembered.
+/// Reference implementation that hashes every page of every arena.
 Digest digest_from_scratch(ShardMemory& memory) {
   const auto root_of = [](const std::vector<Digest>& leaves) {
     std::vector<Digest> storage(HashTree::storage_digests(leaves.size()));
@@ -72,7 +71,7 @@ struct Block {
   std::uint32_t bytes;
 };
 
-/// One random step: creates, writes, allocates and frees; committed, or undone with all that it created.
+/// Runs random creates, writes, allocations and frees, then commits or undoes them.
 void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& blocks) {
   ShardMemory& memory = *fixture.memory;
   const std::vector<Block> before = blocks;
@@ -107,7 +106,7 @@ void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& 
 
 }  // namespace
 
-TEST_CASE("where a shard's memory starts within a page shows in no digest") {
+TEST_CASE("cache colouring does not affect the digest") {
   std::vector<Digest> digests;
   for (const std::uint32_t colour : {0U, 1U, 63U, 64U, 4095U}) {
     Fixture coloured(arena_bytes, colour);
@@ -123,7 +122,7 @@ TEST_CASE("where a shard's memory starts within a page shows in no digest") {
   }
 }
 
-TEST_CASE("the digest of changed pages equals the one from scratch, and is the same in two processes' memory") {
+TEST_CASE("the incremental digest matches a full recomputation and is independent of addresses") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     Fixture one;
     Fixture other;
@@ -136,7 +135,7 @@ TEST_CASE("the digest of changed pages equals the one from scratch, and is the s
         random_step(one, random, blocks);
         random_step(other, same_random, other_blocks);
       }
-      // One takes a digest at every checkpoint, the other only at the last: it must not matter.
+      // `other` is hashed only at the end. Hashing frequency must not affect the result.
       REQUIRE(one.memory->digest() == digest_from_scratch(*one.memory));
     }
     CHECK(one.memory->arena_count() > 5);
@@ -144,7 +143,7 @@ TEST_CASE("the digest of changed pages equals the one from scratch, and is the s
   }
 }
 
-TEST_CASE("pages that were written and freed hash as pages never touched") {
+TEST_CASE("freed pages hash like untouched pages") {
   Fixture fixture;
   Arena& arena = fixture.create();
   const Link block = arena.allocate(100 * page_bytes);
@@ -162,7 +161,7 @@ TEST_CASE("pages that were written and freed hash as pages never touched") {
   CHECK(fixture.memory->page_tree(0).leaf(50) == fixture.memory->page_tree(0).leaf(51));
 }
 
-TEST_CASE("an undone creation leaves no trace in memory, digest or what comes next") {
+TEST_CASE("undo_create restores the memory and the digest") {
   Fixture fixture;
   Fixture never;
   for (Fixture* each : {&fixture, &never}) {
@@ -186,7 +185,7 @@ TEST_CASE("an undone creation leaves no trace in memory, digest or what comes ne
   CHECK(fixture.memory->digest() == never.memory->digest());
 }
 
-TEST_CASE("a difference is found down to the actor and the page") {
+TEST_CASE("the hash trees locate the differing arena and page") {
   Fixture one;
   Fixture other;
   for (Fixture* fixture : {&one, &other}) {
@@ -208,7 +207,7 @@ ShardMemory::Fill copy_of(std::span<const std::byte> image) {
   };
 }
 
-TEST_CASE("restored images give the digest of those they were copied from") {
+TEST_CASE("restored arenas have the original digest") {
   Fixture fixture;
   std::mt19937_64 random(9);
   std::vector<Block> blocks;
@@ -229,7 +228,7 @@ TEST_CASE("restored images give the digest of those they were copied from") {
   CHECK(restored.memory->digest() == fixture.memory->digest());
 }
 
-TEST_CASE("an image that is none, or of another capacity, is refused") {
+TEST_CASE("restore_arena rejects a truncated image or a capacity mismatch") {
   Fixture fixture;
   const Arena& arena = fixture.create();
   std::vector<std::byte> image(arena.image().begin(), arena.image().end());
@@ -241,7 +240,7 @@ TEST_CASE("an image that is none, or of another capacity, is refused") {
   CHECK(fixture.memory->arena_count() == 1);
 }
 
-TEST_CASE("an arena whose image is replaced is that of the image") {
+TEST_CASE("replace_image reproduces the source arena's digest") {
   Fixture fixture;
   Arena& arena = fixture.create();
   static_cast<void>(arena.allocate(5000));
@@ -254,7 +253,7 @@ TEST_CASE("an arena whose image is replaced is that of the image") {
   CHECK(other.memory->digest() == fixture.memory->digest());
 }
 
-/// Remembers what it is told of.
+/// Records the reported page numbers.
 struct Seen final : lockstep::PageObserver {
   void before_change(const std::byte* image, const std::byte* page) override {
     pages.push_back(static_cast<std::uint64_t>(page - image) / page_bytes);
@@ -262,7 +261,7 @@ struct Seen final : lockstep::PageObserver {
   std::vector<std::uint64_t> pages;
 };
 
-TEST_CASE("an observer is told of a page once, before it changes, and again when marks were cleared") {
+TEST_CASE("an observer is notified of the first write to a page after each digest") {
   Fixture fixture;
   Arena& arena = fixture.create();
   const lockstep::Link link = arena.allocate(3 * page_bytes);
@@ -284,7 +283,7 @@ TEST_CASE("an observer is told of a page once, before it changes, and again when
   CHECK(seen.pages == std::vector<std::uint64_t>{1, 1});
 }
 
-TEST_CASE("arenas beyond what the shard has room for are refused with the remedy") {
+TEST_CASE("create_arena fails when the shard is full") {
   Fixture fixture(4 * page_bytes);
   static_cast<void>(fixture.create(3 * page_bytes));
   const auto too_much = fixture.memory->create_arena(2 * page_bytes);
@@ -293,7 +292,7 @@ TEST_CASE("arenas beyond what the shard has room for are refused with the remedy
   CHECK(fixture.memory->create_arena(page_bytes) == 1);
 }
 
-TEST_CASE("a shard of many arenas of one page fits its tables") {
+TEST_CASE("the tables fit a shard full of single-page arenas") {
   Fixture fixture(2'000 * page_bytes);
   for (int i = 0; i < 2'000; ++i) {
     static_cast<void>(fixture.create(page_bytes).allocate(64));

@@ -8,7 +8,7 @@
 
 using lockstep::TickArena;
 
-TEST_CASE("a tick arena hands out aligned memory, one behind the other, until it is full") {
+TEST_CASE("a tick arena allocates consecutive aligned blocks until it is full") {
   alignas(256) std::byte memory[256];
   TickArena arena(memory);
   CHECK(arena.allocate_bytes(3) == memory);
@@ -26,7 +26,7 @@ TEST_CASE("a tick arena hands out aligned memory, one behind the other, until it
   CHECK(arena.used_bytes() == arena.capacity_bytes());
 }
 
-TEST_CASE("a tick arena keeps to the whole multiples of 16 of the memory it is given") {
+TEST_CASE("a tick arena trims its memory to 16-byte alignment") {
   alignas(64) std::byte memory[64];
   const std::span<std::byte> all(memory);
   TickArena arena(all.subspan(1, 50));
@@ -36,7 +36,7 @@ TEST_CASE("a tick arena keeps to the whole multiples of 16 of the memory it is g
   CHECK(TickArena(all.subspan(1, 3)).capacity_bytes() == 0);
 }
 
-TEST_CASE("a tick arena goes back to a checkpoint or to nothing, and remembers the most it held") {
+TEST_CASE("resetting a tick arena frees memory and keeps the high-water mark") {
   alignas(64) std::byte memory[256];
   TickArena arena(memory);
   static_cast<void>(arena.allocate_bytes(32));

@@ -21,42 +21,42 @@ wire::WireError rejection(Admission admission) {
     case Admission::no_capacity:
       break;
   }
-  LOCKSTEP_ASSERT(false, "an accepted message has no refusal");
+  LOCKSTEP_ASSERT(false, "admission result must be a rejection");
   return {};
 }
 
 std::string_view rejection_text(wire::WireError error) {
   switch (error) {
     case wire::WireError::malformed:
-      return "not a frame of this protocol";
+      return "malformed frame";
     case wire::WireError::version:
-      return "no protocol version in common; this node speaks version 1";
+      return "unsupported protocol version; this node supports version 1";
     case wire::WireError::unknown_type:
-      return "no actor type of this node receives this message in this way";
+      return "no handler matches this actor type, message type and call kind (request or query)";
     case wire::WireError::too_large:
       return "the message is larger than the node accepts";
     case wire::WireError::verification_failed:
       return "the payload is not a valid message of its type";
     case wire::WireError::overload:
-      return "a limit of the node is reached; try again later";
+      return "the node is overloaded; try again later";
     case wire::WireError::unsupported:
-      return "the node does not support this";
+      return "the node does not support this operation";
     case wire::WireError::trapped:
       return "the handler failed and its writes were undone";
     case wire::WireError::stopping:
-      return "the node is about to stop";
+      return "the node is shutting down";
     case wire::WireError::halted:
-      return "the node has halted before a message that crashes it, and waits for its operator";
+      return "the node has halted before a message that crashes it; operator action is required";
     case wire::WireError::window:
-      return "the request acknowledges too little: its ack distance is not within the reply window";
+      return "too many unacknowledged requests: the ack distance exceeds the reply window";
     case wire::WireError::stale:
-      return "the session has said that it is done with this number";
+      return "this request number was already acknowledged";
     case wire::WireError::no_session:
-      return "there is no such session; it expired, or was closed";
+      return "no such session; it expired or was closed";
     case wire::WireError::reply_lost:
-      return "the request ran before, and its answer was too much to keep";
+      return "the request was already executed, but its reply did not fit the reply cache";
     case wire::WireError::not_leader:
-      return "this node does not lead its cluster";
+      return "this node is not the leader";
     case wire::WireError::session_moved:
       return "the session was resumed over another connection";
   }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a codec tells its perimeter. A codec turns a connection's bytes into messages for the Intake, and answers into
-/// bytes for the Outbox; it knows nothing of sockets. Codecs are called per chunk of bytes and per answer, without a
-/// virtual call: a perimeter has one of each kind.
+/// Types shared by the codecs. A codec decodes client bytes into messages for the Intake and encodes replies for the
+/// Outbox. It performs no I/O. A perimeter has one codec of each kind and calls it without virtual dispatch.
 
 #include <algorithm>
 #include <cstddef>
@@ -19,49 +18,50 @@ namespace lockstep {
 
 struct Consumed {
   enum class Then : std::uint8_t {
-    more,           ///< the rest is the start of something longer, or nothing is left
-    wait_capacity,  ///< the rest must be given again when the sequencer or an executor has room
-    wait_replies,   ///< the rest must be given again when requests of this connection have been answered
-    drain,          ///< the client is done: answer what is in flight, then close
-    close,          ///< close as soon as what was written is sent
+    more,           ///< More input is needed.
+    wait_capacity,  ///< Retry the remaining bytes when the sequencer or executor has capacity.
+    wait_replies,   ///< Retry the remaining bytes after in-flight requests complete.
+    drain,          ///< Complete in-flight requests, then close.
+    close,          ///< Flush the output, then close.
   };
   std::size_t bytes = 0;
   Then then = Then::more;
 };
 
 struct CodecLimits {
-  std::uint32_t max_in_flight = 4096;  ///< unanswered requests of a connection, after which it is not read
-  std::uint32_t reply_window = 1024;   ///< of the history (genesis): durable sessions may ask back less far
+  std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.
+  std::uint32_t reply_window = 1024;   ///< See Genesis::reply_window.
   std::uint32_t session_expiry_ms = 60'000;
 
-  /// Of a native connection: one window's worth, so that a client that keeps to it never acknowledges too little.
+  /// Returns the in-flight limit for native connections, capped so that a conforming client stays within the reply
+  /// window.
   [[nodiscard]] std::uint32_t native_in_flight() const { return std::min(max_in_flight, reply_window); }
 };
 
-/// Counted by a perimeter's thread, read by any.
+/// Written by the perimeter thread; readable from any thread.
 struct PerimeterMetrics {
-  Counter connections;  ///< open now
+  Counter connections;  ///< Currently open.
   Counter connections_total;
-  Counter connections_rejected_total;  ///< beyond max_connections
-  Counter cut_off_total;               ///< clients that did not read
-  Counter overdue_total;               ///< clients that did not send the rest of a hello or a frame
+  Counter connections_rejected_total;  ///< Rejected because of max_connections.
+  Counter cut_off_total;               ///< Clients disconnected for not reading replies.
+  Counter overdue_total;               ///< Clients disconnected by the frame or handshake timeout.
   Counter received_bytes_total;
   Counter sent_bytes_total;
   Counter requests_total;
   Counter queries_total;
-  Counter session_records_total;  ///< sessions' beginnings, resumptions and ends that were stamped
+  Counter session_records_total;  ///< Session open, resume and close records submitted.
   Counter replies_total;
-  Counter outstanding_total;                     ///< requests in flight when a stop could wait no longer
-  Counter orphans_total;                         ///< answers whose connection had gone
-  Counter holds_total;                           ///< times a connection was not read, for want of room or of answers
-  Counter errors_total[wire::wire_error_count];  ///< by WireError
+  Counter outstanding_total;                     ///< Requests still in flight at the shutdown deadline.
+  Counter orphans_total;                         ///< Replies dropped because the connection had closed.
+  Counter holds_total;                           ///< Times a connection was paused by backpressure.
+  Counter errors_total[wire::wire_error_count];  ///< Indexed by WireError.
 };
 
-/// A refusal as the wire names it.
+/// Maps a failed admission to its wire error.
 [[nodiscard]] wire::WireError rejection(Admission admission);
-/// A readable sentence for a client's log.
+/// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);
-/// As docs/reference/determinism.md and TrapKind have it.
+/// Returns the enumerator's name, as listed in docs/reference/determinism.md.
 [[nodiscard]] std::string_view trap_name(TrapKind kind);
 
 }  // namespace lockstep

@@ -19,7 +19,7 @@ ConnectionTable::ConnectionTable(std::uint32_t max_connections, std::uint64_t in
       session_base_(session_number(incarnation, perimeter, 0)),
       connections_(std::make_unique<Connection[]>(max_connections)),
       by_counter_(std::bit_ceil(std::size_t{max_connections} * 2)) {
-  LOCKSTEP_ASSERT(max_connections != 0, "a perimeter without connections serves nobody");
+  LOCKSTEP_ASSERT(max_connections != 0, "max_connections must be positive");
   free_.reserve(max_connections);
 }
 

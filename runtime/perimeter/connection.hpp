@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Connection: what a perimeter knows of one client: its session, bytes that wait in either direction, and how far it
-/// has come on its way from hello to close. An idle one holds no buffer.
+/// Connection holds one client's session, buffers and protocol state. An idle connection holds no buffers.
 ///
-/// ConnectionTable finds connections by the network's id and by session, both without hashing. Sessions are numbered so
-/// that a session's low bits are its place in a table twice the size of the connection limit; a number whose place is
-/// taken is passed over.
+/// ConnectionTable looks up connections by network id or session id without hashing. The low bits of a session id index
+/// a table of twice the connection limit. Ids whose slot is occupied are skipped.
 ///
-/// Belong to one perimeter and its thread.
+/// Perimeter thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -29,35 +27,35 @@ enum class CodecKind : std::uint8_t { native, resp };
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
   none,
-  room,     ///< the sequencer or a query ring is full
-  replies,  ///< max_in_flight requests are unanswered
-  ended,    ///< nothing it sends matters any more
+  capacity,     ///< The sequencer or a query ring is full.
+  replies,  ///< max_in_flight requests are outstanding.
+  ended,    ///< The connection is closing; input is ignored.
 };
 
 struct Connection {
-  io::ConnectionId id = io::ConnectionId::none;  ///< none: the slot is free
-  std::uint64_t session = 0;                     ///< ephemeral: its number, and where answers to it are routed
-  std::uint64_t durable = 0;                     ///< native: the session it speaks for, once that is open
-  std::uint64_t secret = 0;                      ///< native: of that session
-  std::uint32_t capabilities = 0;                ///< native: that both sides have
-  std::uint32_t in_flight = 0;                   ///< requests, queries and session records without an answer
+  io::ConnectionId id = io::ConnectionId::none;  ///< `none` marks a free slot.
+  std::uint64_t session = 0;                     ///< Ephemeral session id, used to route replies.
+  std::uint64_t durable = 0;                     ///< Durable session id, once open. Native protocol only.
+  std::uint64_t secret = 0;                      ///< Secret of the durable session.
+  std::uint32_t capabilities = 0;                ///< Negotiated capabilities. Native protocol only.
+  std::uint32_t in_flight = 0;                   ///< Requests, queries and session records awaiting a reply.
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
-  bool handshake_done = false;   ///< native: said hello
-  bool opening = false;          ///< native: its session is being opened or resumed
-  bool sending = false;          ///< a send is in flight; `outgoing` may not change
-  bool dirty = false;            ///< listed for the flush at the turn's end
-  bool close_when_idle = false;  ///< said goodbye: close when nothing is in flight
+  bool handshake_done = false;   ///< A hello frame was received. Native protocol only.
+  bool opening = false;          ///< The durable session is being opened or resumed.
+  bool sending = false;          ///< A send is in flight; `outgoing` must not change.
+  bool dirty = false;            ///< Queued for the next Outbox::flush().
+  bool close_when_idle = false;  ///< Close once no requests are in flight.
   bool close_when_flushed = false;
-  bool closing = false;          ///< close() was called
-  std::int64_t close_by_ns = 0;  ///< steady time; when close_when_flushed waits for a client that does not read
-  std::int64_t frame_by_ns = 0;  ///< steady time; of FrameDeadlines, as the next two; 0: it owes nothing
-  Connection* owing_before = nullptr;
-  Connection* owing_behind = nullptr;
-  std::string input;                  ///< the start of a frame whose rest has not come, or what is held back
-  std::string outgoing;               ///< in flight
-  std::string output;                 ///< to be sent next
-  std::unique_ptr<RespSession> resp;  ///< of a RESP connection that has spoken
+  bool closing = false;          ///< close() was called.
+  std::int64_t close_deadline_ns = 0;  ///< Steady-time deadline for close_when_flushed.
+  std::int64_t frame_deadline_ns = 0;  ///< Steady-time deadline in FrameDeadlines, or 0 if not listed.
+  Connection* deadline_prev = nullptr;
+  Connection* deadline_next = nullptr;
+  std::string input;                  ///< A partial frame, or input buffered while paused.
+  std::string outgoing;               ///< Bytes being sent.
+  std::string output;                 ///< Bytes for the next send.
+  std::unique_ptr<RespSession> resp;  ///< Created on the first RESP input.
 
   Connection();
   ~Connection();
@@ -72,9 +70,9 @@ class ConnectionTable {
   /// Sessions are session_number(incarnation, perimeter, …).
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
-  /// A new connection with a session, or nullptr at the limit.
+  /// Adds a connection and assigns its session id. Returns nullptr at the connection limit.
   [[nodiscard]] Connection* open(io::ConnectionId id);
-  /// nullptr when it is not (or no longer) known.
+  /// Returns nullptr if the connection is unknown.
   [[nodiscard]] Connection* find(io::ConnectionId id);
   [[nodiscard]] Connection* find_session(std::uint64_t session);
   void release(Connection& connection);
@@ -89,8 +87,8 @@ class ConnectionTable {
   std::uint64_t session_base_;
   std::uint32_t counter_ = 0;
   std::uint32_t count_ = 0;
-  std::uint32_t used_ = 0;                     ///< slots ever used
-  std::unique_ptr<Connection[]> connections_;  ///< never move: sends read from them
+  std::uint32_t used_ = 0;                     ///< High-water mark of used slots.
+  std::unique_ptr<Connection[]> connections_;  ///< Addresses are stable because pending sends reference them.
   std::vector<Connection*> free_;
   std::vector<Connection*> by_network_slot_;
   std::vector<Connection*> by_counter_;

@@ -22,14 +22,14 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
       max_payload_bytes_(max_payload_bytes),
       scratch_(routes_.queries.empty() ? nullptr : std::make_unique<Unit[]>(max_payload_bytes / sizeof(Unit) + 1)) {
   LOCKSTEP_ASSERT((routes_.sequencer == nullptr) != (routes_.records == nullptr),
-                  "records go to a sequencer or into a ring");
+                  "exactly one of sequencer and records must be set");
   if (routes_.sequencer != nullptr)
-    LOCKSTEP_ASSERT(max_payload_bytes <= routes_.sequencer->max_payload_bytes(), "payloads would not fit a batch");
+    LOCKSTEP_ASSERT(max_payload_bytes <= routes_.sequencer->max_payload_bytes(), "max_payload_bytes must fit a batch");
   else
     LOCKSTEP_ASSERT(sizeof(RecordHeader) + max_payload_bytes <= routes_.records->max_frame_bytes(),
-                    "payloads would not fit the ring to the sequencer");
+                    "max_payload_bytes must fit the sequencer ring");
   for (const ByteRing* ring : routes_.queries)
-    LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(), "payloads would not fit a ring");
+    LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(), "max_payload_bytes must fit a query ring");
   if (routes_.leadership != nullptr && takes_queries())
     waiting_ = std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes());
 }
@@ -146,7 +146,7 @@ int Intake::release_queries() {
     if (header.round > routes_.leadership->reads.passed) break;
     ByteRing& ring = ring_to(header.actor_type, header.key);
     const std::span<std::byte> to = ring.claim(frame.size());
-    if (to.empty()) break;  // the executor has not kept up: in a later turn
+    if (to.empty()) break;  // The executor's ring is full; retry on a later poll.
     copy(to.data(), frame);
     waiting_->release();
   }
@@ -154,7 +154,7 @@ int Intake::release_queries() {
   return released;
 }
 
-void Intake::forget_queries() {
+void Intake::drop_queries() {
   if (waiting_ == nullptr) return;
   while (!waiting_->peek().empty()) waiting_->release();
 }

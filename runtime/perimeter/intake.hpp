@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Intake: the gate behind the codecs. It takes a framed message, copies it once to where the sequencer wants it,
-/// checks it there against what the application receives, and lets it in: as a record for the sequencer (directly when
-/// both share a thread, over a ring when not), or as a query for the executor that owns the actor. What it refuses
-/// leaves no trace.
+/// Validates decoded messages and forwards them. A request is copied once, into the open batch or the ring to the
+/// sequencer thread, and verified in place. A query goes to the executor that owns the actor. Rejected messages are
+/// never journaled.
 ///
-/// A cluster's member keeps queries here until it is sure that it leads and has executed all that was ever answered:
-/// see ReadRounds. Those that may be answered from older state, and all of a node that stands alone, go on at once.
+/// In a cluster, linearizable queries wait here for a ReadIndex round (see ReadRounds). Stale queries, and all queries
+/// on a standalone node, are forwarded immediately.
 ///
-/// Belongs to one perimeter and its thread.
+/// Perimeter thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -25,7 +24,7 @@
 
 namespace lockstep {
 
-/// A message as a codec framed it; `payload` may lie anywhere.
+/// A decoded message. `payload` may be unaligned.
 struct InboundMessage {
   std::uint32_t actor_type = 0;
   std::uint32_t message_type = 0;
@@ -38,8 +37,8 @@ struct InboundMessage {
 
 enum class Admission {
   accepted,
-  no_capacity,  ///< back-pressure: the same message again in a later turn
-  halted,       ///< the node stores nothing more; see Routes::halted
+  no_capacity,  ///< Backpressure; retry on a later poll.
+  halted,       ///< See Routes::halted.
   not_leader,
   unknown_type,
   too_large,
@@ -49,47 +48,45 @@ enum class Admission {
 class Intake {
  public:
   struct Routes {
-    /// The sequencer of the same thread, or null.
+    /// Set if the sequencer runs on this thread.
     Sequencer* sequencer = nullptr;
-    /// Else the ring to it.
+    /// Set if the sequencer runs on another thread.
     ByteRing* records = nullptr;
-    /// One per executor; empty when the node takes no queries.
+    /// One ring per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
-    /// Which of them owns an actor's shard; `context` is handed through.
+    /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
-    /// Nothing is let in but queries: the node has halted before a message that crashes it.
+    /// The node has halted before a poison message and accepts only queries.
     bool halted = false;
-    /// Of a cluster's member: nothing but stale queries is let in while it does not lead. Null: a node that stands
-    /// alone.
+    /// Null on a standalone node. A member that is not the leader accepts only stale queries.
     Leadership* leadership = nullptr;
   };
 
-  /// `application` outlives it. `max_payload_bytes` must fit the batches and, with rings, half of a ring.
+  /// `application` must outlive the intake. `max_payload_bytes` must fit a batch and half of each ring.
   Intake(const Application& application, Routes routes, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);
-  /// `stale`: any member answers, from what it has executed.
+  /// Submits a query. If `stale` is set, any member may serve it from its local state.
   [[nodiscard]] Admission query(const InboundMessage& message, bool stale = false);
-  /// Sends on the queries whose round has passed; returns how many. Once a loop turn.
+  /// Forwards queries whose ReadIndex round has completed and returns their count. Call once per poll.
   int release_queries();
-  /// Forgets those that wait: their clients ask elsewhere.
-  void forget_queries();
-  /// A session's record: `kind` is session_open or session_close, `payload` what it carries. Accepted, no_capacity,
-  /// halted or not_leader.
+  /// Drops all waiting queries. Their clients retry on another member.
+  void drop_queries();
+  /// Submits a session_open or session_close record. Returns accepted, no_capacity, halted or not_leader.
   [[nodiscard]] Admission submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                          std::span<const std::byte> payload, std::int64_t arrival_ns);
 
-  /// Makes what was let in visible to the other threads; once a loop turn.
+  /// Publishes accepted messages to the other threads. Call once per poll.
   void flush();
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   [[nodiscard]] bool is_halted() const { return routes_.halted; }
-  /// Whether requests are let in, as far as leadership goes.
+  /// Returns true on a standalone node or on a leader that is ready for requests.
   [[nodiscard]] bool may_stamp() const {
     return routes_.leadership == nullptr || routes_.leadership->stamping.load(std::memory_order_relaxed);
   }
-  /// Who leads instead; 0 when that is not known.
+  /// Returns the leader's id, or 0 if unknown.
   [[nodiscard]] std::uint64_t leader() const {
     return routes_.leadership == nullptr ? 0 : routes_.leadership->leader.load(std::memory_order_relaxed);
   }
@@ -109,8 +106,8 @@ class Intake {
   const Application& application_;
   Routes routes_;
   std::size_t max_payload_bytes_;
-  std::unique_ptr<Unit[]> scratch_;    ///< where a query is aligned for its check
-  std::unique_ptr<ByteRing> waiting_;  ///< of a member: QueryFrames, by round; both ends are this thread's
+  std::unique_ptr<Unit[]> scratch_;    ///< Aligned buffer for verifying queries.
+  std::unique_ptr<ByteRing> waiting_;  ///< Queries awaiting a ReadIndex round. Used only by this thread.
 };
 
 }  // namespace lockstep

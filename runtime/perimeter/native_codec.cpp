@@ -14,7 +14,7 @@ using wire::FrameHeader;
 using wire::FrameKind;
 using wire::WireError;
 
-/// Room for what later versions add to the hello.
+/// Allows later protocol versions to extend the hello frame.
 constexpr std::uint32_t max_hello_bytes = 4096;
 
 template <class T>
@@ -87,7 +87,7 @@ Consumed::Then NativeCodec::take(Connection& connection, const FrameHeader& head
   return take_message(connection, header, payload, arrival_ns);
 }
 
-/// The session is opened, or resumed, by a record; hello_ok follows when that has been executed.
+/// Submits a record that opens or resumes the session. hello_ok is sent after that record executes.
 Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const std::byte> payload,
                                        std::int64_t arrival_ns) {
   wire::Hello hello;
@@ -115,7 +115,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     return Then::close;
   }
   connection.handshake_done = true;
-  if (admission == Admission::halted) {  // no session begins, but queries are answered
+  if (admission == Admission::halted) {  // A halted node cannot open sessions but still serves queries.
     connection.durable = hello.resume_session;
     send_handshake(connection);
     return Then::more;
@@ -144,7 +144,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   append(output, ok);
 }
 
-/// What is in flight is answered first, for with the session its answers would go.
+/// Waits for in-flight requests first, because closing the session would discard their replies.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
   if (connection.in_flight != 0) return Then::wait_replies;
   if (connection.durable == 0) return Then::drain;
@@ -180,7 +180,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                .ack_distance = header.ack_distance,
                                .payload = payload};
   if (is_query && !intake_.takes_queries()) {
-    if (!intake_.may_stamp()) {  // a fenced member: the one that leads can tell
+    if (!intake_.may_stamp()) {  // A fenced member redirects queries to the leader.
       redirect(connection);
       return Then::close;
     }

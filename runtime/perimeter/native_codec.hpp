@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// NativeCodec: the frames of lockstep/wire.hpp, from bytes to messages and back. It trusts nothing: a frame that is
-/// not of the protocol gets an error and ends the connection, since what follows it cannot be told; a message that is
-/// refused gets an error and the connection goes on.
+/// Encodes and decodes the frames of lockstep/wire.hpp. All input is untrusted. A malformed frame produces an error and
+/// closes the connection, because framing is lost. A rejected message produces an error but leaves the connection open.
 ///
-/// Belongs to one perimeter and its thread. It keeps nothing between calls: what a connection needs is in it.
+/// All per-client state is in Connection. Perimeter thread only.
 
 #include <cstdint>
 #include <span>
@@ -21,7 +20,7 @@ namespace lockstep {
 
 class NativeCodec {
  public:
-  /// Where secrets of sessions come from: nobody may be able to tell them in advance.
+  /// Generates session secrets, which must be unpredictable.
   using DrawSecret = std::uint64_t (*)();
 
   NativeCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
@@ -33,13 +32,13 @@ class NativeCodec {
         schema_id_(schema_id),
         draw_secret_(draw_secret) {}
 
-  /// Takes whole frames from the front of `bytes`.
+  /// Consumes complete frames from the start of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, std::int64_t arrival_ns);
-  /// Writes the answer to one of the connection's frames; whether the connection ends with it.
+  /// Encodes a reply. Returns true if the connection must then close.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, std::span<const std::byte> payload);
-  /// Tells the client that the node closes the connection.
+  /// Notifies the client that the node is closing the connection.
   void goodbye(Connection& connection);
-  /// Tells the client that another node leads, and that the connection ends.
+  /// Sends a not_leader error with the leader's id. The caller closes the connection.
   void redirect(Connection& connection);
 
  private:

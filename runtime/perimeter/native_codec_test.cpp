@@ -23,7 +23,7 @@ std::string hex_of(const T& object) {
 
 }  // namespace
 
-TEST_CASE("frames have the bytes that clients in other languages were written against") {
+TEST_CASE("the frame header wire format is stable") {
   wire::FrameHeader header;
   header.length = 0x01020304;
   header.kind = wire::FrameKind::request;
@@ -43,7 +43,7 @@ TEST_CASE("frames have the bytes that clients in other languages were written ag
         "3837363534333231");
 }
 
-TEST_CASE("hello and its answer begin with the bytes LOCKSTEP and have room to resume a session") {
+TEST_CASE("the hello, hello_ok and error wire formats are stable") {
   wire::Hello hello;
   hello.capabilities = wire::capability_queries;
   hello.resume_session = 0x0102030405060708;

@@ -8,7 +8,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t spare_buffers = 256;
-/// A buffer that one large reply blew up is not kept.
+/// Larger buffers are freed instead of pooled.
 constexpr std::size_t largest_kept_bytes = 256 * 1024;
 constexpr std::size_t first_bytes = 4096;
 
@@ -25,7 +25,7 @@ std::string Outbox::take_buffer() {
   return buffer;
 }
 
-void Outbox::give_back(std::string& buffer) {
+void Outbox::release_buffer(std::string& buffer) {
   std::string taken = std::exchange(buffer, std::string());
   if (taken.capacity() < first_bytes || taken.capacity() > largest_kept_bytes || spare_.size() == spare_buffers) return;
   taken.clear();
@@ -48,7 +48,7 @@ void Outbox::flush(std::vector<Connection*>& cut_off) {
     }
     if (connection->sending) continue;
     if (connection->output.empty()) {
-      give_back(connection->output);
+      release_buffer(connection->output);
       continue;
     }
     connection->outgoing.swap(connection->output);
@@ -61,15 +61,15 @@ void Outbox::flush(std::vector<Connection*>& cut_off) {
 
 void Outbox::sent(Connection& connection) {
   connection.sending = false;
-  give_back(connection.outgoing);
+  release_buffer(connection.outgoing);
   if (!connection.output.empty() && !connection.dirty) mark(connection);
 }
 
 void Outbox::forget(Connection& connection) {
   if (connection.dirty) std::erase(dirty_, &connection);
-  give_back(connection.input);
-  give_back(connection.outgoing);
-  give_back(connection.output);
+  release_buffer(connection.input);
+  release_buffer(connection.outgoing);
+  release_buffer(connection.output);
 }
 
 }  // namespace lockstep

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Outbox: what a perimeter has to say, gathered per connection during a turn and sent once at its end, one send in
-/// flight per connection. While it is in flight new bytes gather in a second buffer. Buffers are lent to connections
-/// that have something to say and taken back when it is said, so the memory follows the traffic, not the connections.
+/// Buffers output per connection and sends it at the end of each poll iteration. A connection has at most one send in
+/// flight; further output collects in a second buffer. Buffers are pooled, so memory scales with traffic rather than
+/// connection count.
 ///
-/// A client that does not read is cut off when more than `max_output_bytes` wait for it: a reply is never what stops
-/// the node.
+/// A client with more than `max_output_bytes` unsent is disconnected, so a slow reader cannot stall the node.
 ///
-/// Belongs to one perimeter and its thread.
+/// Perimeter thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -24,21 +23,21 @@ class Outbox {
  public:
   Outbox(io::Network& network, std::size_t max_output_bytes) : network_(network), max_output_bytes_(max_output_bytes) {}
 
-  /// Where to append what this connection is to be told. Valid until flush().
+  /// Returns the connection's output buffer, valid until flush().
   [[nodiscard]] std::string& open(Connection& connection) {
     if (!connection.dirty) mark(connection);
     return connection.output;
   }
 
-  /// Sends what was gathered. Connections over their limit are put into `cut_off` instead.
+  /// Sends buffered output. Connections over the output limit are added to `cut_off` instead.
   void flush(std::vector<Connection*>& cut_off);
-  /// The send in flight is done.
+  /// Handles a send completion.
   void sent(Connection& connection);
 
-  /// An empty buffer that has, if possible, memory already; and its way back.
+  /// Returns an empty buffer, from the pool if possible.
   [[nodiscard]] std::string take_buffer();
-  void give_back(std::string& buffer);
-  /// Forgets a connection that is about to be released.
+  void release_buffer(std::string& buffer);
+  /// Reclaims the buffers of a connection that is about to be released.
   void forget(Connection& connection);
 
   [[nodiscard]] std::size_t max_output_bytes() const { return max_output_bytes_; }

@@ -16,11 +16,11 @@ std::span<const std::byte> bytes_of(const std::string& text) {
   return std::as_bytes(std::span(text));
 }
 
-/// getrandom(2) gives 8 bytes whole and, once the kernel is up, at once.
+/// An 8-byte getrandom(2) call is never short and does not block once the entropy pool is initialised.
 std::uint64_t random_secret() {
   std::uint64_t secret = 0;
   const ssize_t drawn = ::getrandom(&secret, sizeof secret, 0);
-  LOCKSTEP_ASSERT(drawn == sizeof secret, "the kernel has no random numbers to give");
+  LOCKSTEP_ASSERT(drawn == sizeof secret, "getrandom failed");
   return secret;
 }
 
@@ -36,13 +36,13 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       native_(intake_, outbox_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns),
-      led_(intake_.may_stamp()) {
+      was_leader_(intake_.may_stamp()) {
   if (options.resp) resp_.emplace(intake_, outbox_, metrics_, options.codec, *options.resp);
 }
 
 Result<io::Endpoint> Perimeter::listen(const io::Endpoint& at, CodecKind codec) {
   if (codec == CodecKind::resp && !resp_)
-    return fail(ErrorCode::usage, "listening for RESP on " + at.text() + ": this program maps no RESP commands");
+    return fail(ErrorCode::usage, "cannot listen for RESP on " + at.text() + ": this program maps no RESP commands");
   Result<io::Endpoint> bound = network_.listen(at);
   if (bound) listeners_.push_back(codec);
   return bound;
@@ -97,13 +97,13 @@ void Perimeter::deliver(std::span<const std::byte> frame) {
     ends = native_.send_reply(*connection, reply, frame.subspan(sizeof reply, reply.length));
   else if (!resp_->send_reply(*connection, reply, frame.data() + sizeof reply))
     replied = 0;
-  // A session that moved here may be answered what its last connection sent.
+  // A resumed session may receive replies to requests sent on its previous connection.
   replied = std::min(replied, connection->in_flight);
   connection->in_flight -= replied;
   in_flight_ -= replied;
   const std::uint32_t limit =
       connection->codec == CodecKind::native ? options_.codec.native_in_flight() : options_.codec.max_in_flight;
-  if (connection->hold == Hold::replies && connection->in_flight <= limit / 2) hold(*connection, Hold::room);
+  if (connection->hold == Hold::replies && connection->in_flight <= limit / 2) hold(*connection, Hold::capacity);
   if (ends || (connection->close_when_idle && connection->in_flight == 0)) end(*connection);
 }
 
@@ -111,8 +111,8 @@ int Perimeter::retry_held() {
   std::size_t tried = 0;
   while (tried != held_.size()) {
     Connection& connection = *held_[tried];
-    if (connection.hold == Hold::room) feed(connection, bytes_of(connection.input));  // else it was ended meanwhile
-    if (connection.hold == Hold::room) break;  // first come, first served: nobody overtakes it
+    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));  // Skip closing ones.
+    if (connection.hold == Hold::capacity) break;  // Still blocked; preserve FIFO order.
     ++tried;
   }
   held_.erase(held_.begin(), held_.begin() + static_cast<std::ptrdiff_t>(tried));
@@ -127,7 +127,7 @@ int Perimeter::take_events() {
       continue;
     }
     Connection* const connection = connections_.find(event.connection);
-    if (connection == nullptr) continue;  // one beyond the limit, closed as it came
+    if (connection == nullptr) continue;  // The connection was rejected on accept.
     switch (event.kind) {
       case io::NetworkEventKind::received:
         on_received(*connection, event.data);
@@ -155,7 +155,7 @@ void Perimeter::on_accepted(const io::NetworkEvent& event) {
   }
   connection->codec = listeners_[event.listener];
   metrics_.connections_total.add();
-  note_what_is_owed(*connection, true);
+  update_frame_deadline(*connection, true);
 }
 
 void Perimeter::on_received(Connection& connection, std::span<const std::byte> bytes) {
@@ -171,7 +171,7 @@ void Perimeter::on_received(Connection& connection, std::span<const std::byte> b
   if (held_.empty())
     feed(connection, bytes_of(connection.input));
   else
-    hold(connection, Hold::room);  // behind those that came before it
+    hold(connection, Hold::capacity);  // Queue after the connections that are already paused.
 }
 
 void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
@@ -185,7 +185,7 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       hold(connection, Hold::none);
       break;
     case Consumed::Then::wait_capacity:
-      hold(connection, Hold::room);
+      hold(connection, Hold::capacity);
       break;
     case Consumed::Then::wait_replies:
       hold(connection, Hold::replies);
@@ -199,20 +199,21 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
       end(connection);
       break;
   }
-  note_what_is_owed(connection, consumed.bytes != 0);
+  update_frame_deadline(connection, consumed.bytes != 0);
 }
 
-/// `anew`: it is not what was owed before. Who is held back owes nothing: the rest may lie unread.
-void Perimeter::note_what_is_owed(Connection& connection, bool anew) {
+/// Starts or stops the frame timeout. `restart` indicates a new frame. A paused connection has no timeout, because the
+/// rest of its frame may be in the socket buffer.
+void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool unfinished =
       !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);
   if (connection.hold != Hold::none || !unfinished)
     frames_.stop(connection);
-  else if (anew || connection.frame_by_ns == 0)
+  else if (restart || connection.frame_deadline_ns == 0)
     frames_.start(connection, now_.steady_ns);
 }
 
-/// Each would hold one of the connections there are for ever.
+/// Closes connections whose frame timeout has expired, so that they cannot occupy a slot forever.
 void Perimeter::end_overdue() {
   while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
     metrics_.overdue_total.add();
@@ -222,7 +223,7 @@ void Perimeter::end_overdue() {
 
 void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> rest) {
   if (rest.empty()) {
-    if (!connection.input.empty()) outbox_.give_back(connection.input);
+    if (!connection.input.empty()) outbox_.release_buffer(connection.input);
     return;
   }
   if (connection.input.empty()) {
@@ -233,7 +234,7 @@ void Perimeter::keep_rest(Connection& connection, std::span<const std::byte> res
   }
 }
 
-/// Keeps the network's reading and the list of those that wait for room in step with a connection's state.
+/// Sets the connection's pause state and updates the network and the retry queue to match.
 void Perimeter::hold(Connection& connection, Hold hold) {
   const Hold before = std::exchange(connection.hold, hold);
   if (before == hold) return;
@@ -243,15 +244,15 @@ void Perimeter::hold(Connection& connection, Hold hold) {
   }
   if (hold == Hold::none) network_.resume(connection.id);
   if (hold != Hold::none) frames_.stop(connection);
-  if (hold == Hold::room) held_.push_back(&connection);
+  if (hold == Hold::capacity) held_.push_back(&connection);
 }
 
-/// Nothing more is read from it; it is closed when what was written has been sent.
+/// Stops reading and closes the connection once its output is flushed.
 void Perimeter::end(Connection& connection) {
   hold(connection, Hold::ended);
   if (connection.close_when_flushed) return;
   connection.close_when_flushed = true;
-  connection.close_by_ns = now_.steady_ns + options_.linger_ns;
+  connection.close_deadline_ns = now_.steady_ns + options_.linger_ns;
   ended_.push_back(&connection);
 }
 
@@ -282,24 +283,24 @@ void Perimeter::flush_output() {
 
 void Perimeter::close_ended() {
   for (Connection* const connection : ended_)
-    if (connection->unsent_bytes() == 0 || connection->close_by_ns <= now_.steady_ns) close(*connection);
+    if (connection->unsent_bytes() == 0 || connection->close_deadline_ns <= now_.steady_ns) close(*connection);
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
   deadline_ns_ = stop_ == Stop::draining ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min(deadline_ns_, frames_.next_ns());
-  for (const Connection* const connection : ended_) deadline_ns_ = std::min(deadline_ns_, connection->close_by_ns);
+  for (const Connection* const connection : ended_) deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
 
-/// When another node leads, what clients have asked here may have been lost or not: they ask again there, under the
-/// same numbers. Who has no session and is owed nothing may stay.
+/// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader
+/// with the same request numbers. Idle native connections without a session stay open.
 void Perimeter::follow_leadership() {
-  if (std::exchange(led_, intake_.may_stamp()) <= intake_.may_stamp()) return;
+  if (std::exchange(was_leader_, intake_.may_stamp()) <= intake_.may_stamp()) return;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
     if (connection.codec == CodecKind::native && connection.durable == 0 && connection.in_flight == 0) continue;
     if (connection.codec == CodecKind::native) native_.redirect(connection);
     end(connection);
   }
-  intake_.forget_queries();
+  intake_.drop_queries();
 }
 
 void Perimeter::step_stop() {

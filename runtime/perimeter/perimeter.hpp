@@ -1,22 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Perimeter: the node's side towards its clients. It takes their bytes from a Network, lets codecs frame and check
-/// them, has them stamped, and brings the answers of the executors back to the connection they belong to.
+/// The client-facing agent. It decodes and validates requests, submits them to the sequencer and routes replies back to
+/// their connections.
 ///
-///     Network ──received──▶ codec ──▶ Intake ──▶ sequencer           executors ──ReplyFrame──▶ codec ──▶ Outbox ──▶
-///     Network
+///     requests:  Network ──▶ codec ──▶ Intake ──▶ sequencer
+///     replies:   executors ──▶ codec ──▶ Outbox ──▶ Network
 ///
-/// * Back-pressure is not reading: when the sequencer or an executor has no room, a connection is paused where it is
-///   and goes on later, in the order they were paused. Nothing is dropped after its stamp.
-/// * Answers are always drained, whatever the state of the input, so executors never wait for clients.
-/// * Every limit is answered: too many connections, too large frames, too many unanswered requests, clients that do not
-///   read, or that begin a frame and do not end it. A client between two frames may be silent for ever.
-/// * Native clients have durable sessions, which records open and end: hello and goodbye are answered when theirs has
-///   been executed. RESP connections have ephemeral ones (frames.hpp).
+/// When the sequencer or an executor is full, connections are paused and later resumed in FIFO order. Backpressure
+/// never drops a sequenced request. Reply rings are always drained, so executors never wait for clients.
 ///
-/// One thread calls do_work(); listen(), add_replies() come before. request_stop(), stopped() and metrics() are for any
-/// thread.
+/// Limits apply to connection count, frame size, in-flight requests, unsent output and the time to complete a frame.
+/// There is no idle timeout between frames.
+///
+/// Native clients use durable sessions; hello and goodbye complete when their journal records execute. RESP clients use
+/// ephemeral sessions (see frames.hpp).
+///
+/// One thread calls do_work(), after listen() and add_replies(). request_stop(), stopped() and metrics() are
+/// thread-safe.
 
 #include <atomic>
 #include <cstddef>
@@ -42,31 +43,31 @@ class Perimeter final : public Agent {
  public:
   struct Options {
     std::uint32_t max_connections = 10'000;
-    std::size_t max_output_bytes = 16U << 20;        ///< waiting for one client; beyond it is cut off
-    std::size_t max_payload_bytes = 64U << 10;       ///< of one message
-    std::int64_t linger_ns = 2'000'000'000;          ///< how long a last word may wait for a client that does not read
-    std::int64_t frame_timeout_ns = 30'000'000'000;  ///< for the rest of a frame that has begun, and for a hello
+    std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
+    std::size_t max_payload_bytes = 64U << 10;       ///< Per message.
+    std::int64_t linger_ns = 2'000'000'000;          ///< Time allowed to flush output before closing.
+    std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame or the handshake.
     CodecLimits codec;
-    std::uint64_t incarnation = 1;  ///< of the node: how often it has started; no two sessions of a history are equal
-    std::uint8_t index = 0;         ///< of this perimeter, in its sessions' numbers
+    std::uint64_t incarnation = 1;  ///< The node's start count; keeps session ids unique across restarts.
+    std::uint8_t index = 0;         ///< Perimeter index, embedded in session ids.
     std::uint64_t schema_id = 0;
-    NativeCodec::DrawSecret draw_secret = nullptr;  ///< null: the kernel's random numbers
-    std::optional<resp::Application> resp;          ///< how RESP commands map to messages; needed to listen for them
+    NativeCodec::DrawSecret draw_secret = nullptr;  ///< Null selects getrandom(2).
+    std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
   };
 
   Perimeter(io::Network& network, const Application& application, Intake::Routes routes, const Options& options);
   Perimeter(const Perimeter&) = delete;
   Perimeter& operator=(const Perimeter&) = delete;
 
-  /// Starts to accept clients that speak `codec`; the returned endpoint has the port that was bound.
+  /// Accepts clients that use `codec`. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at, CodecKind codec);
-  /// Answers of one executor: ReplyFrames.
+  /// Registers an executor's ring of ReplyFrames.
   void add_replies(ByteRing& ring) { replies_.push_back(&ring); }
 
-  /// Stops accepting and reading, waits for the answers of what is in flight until `deadline_ns` (steady), says goodbye
-  /// and closes.
+  /// Starts a graceful shutdown: stops accepting and reading, waits for in-flight requests until `deadline_ns` (steady
+  /// time), then sends goodbye and closes all connections.
   void request_stop(std::int64_t deadline_ns);
-  /// No connection is left after request_stop().
+  /// Returns true once shutdown has closed all connections.
   [[nodiscard]] bool stopped() const { return stopped_.load(std::memory_order_acquire); }
 
   [[nodiscard]] const PerimeterMetrics& metrics() const { return metrics_; }
@@ -90,7 +91,7 @@ class Perimeter final : public Agent {
   void close(Connection& connection);
   void flush_output();
   void close_ended();
-  void note_what_is_owed(Connection& connection, bool anew);
+  void update_frame_deadline(Connection& connection, bool restart);
   void end_overdue();
   void step_stop();
   void follow_leadership();
@@ -106,19 +107,19 @@ class Perimeter final : public Agent {
   std::vector<CodecKind> listeners_;
   std::vector<ByteRing*> replies_;
 
-  Now now_;                           ///< of the turn
-  std::vector<Connection*> held_;     ///< Hold::room, in the order they were paused; some ended since
-  std::vector<Connection*> ended_;    ///< close_when_flushed
-  FrameDeadlines frames_;             ///< whose rest is waited for
-  std::vector<Connection*> cut_off_;  ///< of the turn
-  std::uint64_t in_flight_ = 0;       ///< over all connections
+  Now now_;                           ///< Time of the current poll iteration.
+  std::vector<Connection*> held_;     ///< FIFO of connections waiting for capacity; some may be closing.
+  std::vector<Connection*> ended_;    ///< Connections with close_when_flushed set.
+  FrameDeadlines frames_;
+  std::vector<Connection*> cut_off_;  ///< Connections over the output limit in this iteration.
+  std::uint64_t in_flight_ = 0;       ///< Total across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
-  bool led_;  ///< requests were let in, in the last turn
+  bool was_leader_;  ///< Value of may_stamp() in the previous iteration.
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;
-  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< set by request_stop, read by do_work; carries only itself
+  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Set by request_stop(). Relaxed: it guards no data.
   std::atomic<bool> stopped_{false};
 };
 

@@ -12,16 +12,16 @@ using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
 
-TEST_CASE("a hello is answered when its record was executed, and what follows it waits until then") {
+TEST_CASE("hello_ok and pipelined requests wait until the session record executes") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame() + deposit_frame(1));
-  fixture.iterations(5);
+  fixture.poll_times(5);
   CHECK(fixture.read(client).empty());
   CHECK(fixture.network.is_paused(client));
   CHECK(fixture.stamped() == 0);
   fixture.execute();
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.read(client).size() == 1);
   CHECK(fixture.stamped() == 1);
   RecordCursor records(fixture.pool.view(2).payload);
@@ -30,11 +30,11 @@ TEST_CASE("a hello is answered when its record was executed, and what follows it
   CHECK(record->header->session == 1);
 }
 
-TEST_CASE("a client without a session is answered queries, leaves no trace, and may ask for one later") {
+TEST_CASE("a client can query without a session or journal record and open a session later") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame(wire::Hello{}));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto handshake = fixture.read(client);
   REQUIRE(handshake.size() == 1);
   wire::HelloOk ok;
@@ -44,9 +44,9 @@ TEST_CASE("a client without a session is answered queries, leaves no trace, and 
   fixture.network.client_sends(
       client, message_frame<GetBalance>(FrameKind::query, 1, 6, payload_of<GetBalance>(std::uint64_t{6})));
   fixture.network.client_sends(client, deposit_frame(2));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.execute_queries() == 1);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 2);
   CHECK(read[0].error().code == WireError::no_session);
@@ -55,9 +55,9 @@ TEST_CASE("a client without a session is answered queries, leaves no trace, and 
   CHECK(fixture.sequencer.last_seq() == 0);
 
   fixture.network.client_sends(client, hello_frame() + deposit_frame(3));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   fixture.execute();
-  fixture.iterations(3);
+  fixture.poll_times(3);
   const auto second = fixture.read(client);
   REQUIRE(second.size() == 1);
   std::memcpy(&ok, second[0].payload.data(), sizeof ok);
@@ -65,17 +65,17 @@ TEST_CASE("a client without a session is answered queries, leaves no trace, and 
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("a session goes on over another connection") {
+TEST_CASE("a session can be resumed on another connection") {
   PerimeterFixture fixture;
-  fixture.handshake_done();
+  fixture.connect_client();
   wire::Hello hello;
   hello.resume_session = 1;
   hello.resume_secret = 55;
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame(hello));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   fixture.execute();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   wire::HelloOk ok;
@@ -84,20 +84,20 @@ TEST_CASE("a session goes on over another connection") {
   CHECK(ok.session_secret == 55);
 }
 
-TEST_CASE("a connection whose session moved, or expired, hears why and ends") {
+TEST_CASE("a connection gets an error and closes when its session moves or expires") {
   for (const auto& [event, error] : {std::pair{SessionEvent::moved, WireError::session_moved},
                                      std::pair{SessionEvent::expired, WireError::no_session}}) {
     PerimeterFixture fixture;
-    const auto client = fixture.handshake_done();
-    fixture.network.client_sends(client, deposit_frame(1));  // stays unanswered
-    fixture.turn();
+    const auto client = fixture.connect_client();
+    fixture.network.client_sends(client, deposit_frame(1));  // Never gets a reply.
+    fixture.poll();
     fixture.push_reply({.route = fixture.routes.at(1),
                         .request = 1,
                         .outcome = Outcome::session,
                         .replies = 0,
                         .detail = static_cast<std::uint32_t>(event)},
                        {});
-    fixture.iterations(4);
+    fixture.poll_times(4);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 1);
     CHECK(read[0].header.request == 0);
@@ -106,62 +106,62 @@ TEST_CASE("a connection whose session moved, or expired, hears why and ends") {
   }
 }
 
-TEST_CASE("who takes the place of a connection that was ended while it waited for room is served") {
+TEST_CASE("the slot of a connection closed while paused can be reused") {
   PerimeterFixture::Options options;
   options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
   PerimeterFixture fixture(options);
-  const auto busy = fixture.handshake_done();
+  const auto busy = fixture.connect_client();
   wire::Hello hello;
   hello.resume_session = 555;
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame(hello) + deposit_frame(1));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   RecordCursor records(fixture.pool.view(2).payload);
   const std::uint64_t route = records.next()->header->request;
   std::string bytes;
   for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
   fixture.network.client_sends(busy, bytes);
-  fixture.iterations(10);
+  fixture.poll_times(10);
   REQUIRE(fixture.network.is_paused(busy));
   fixture.push_reply({.route = route,
                       .request = 555,
                       .outcome = Outcome::session,
                       .detail = static_cast<std::uint32_t>(SessionEvent::unknown)},
                      {});
-  fixture.iterations(4);
+  fixture.poll_times(4);
   REQUIRE(fixture.network.is_paused(busy));
   CHECK(fixture.read(client).at(0).error().code == WireError::no_session);
   CHECK_FALSE(fixture.network.is_open(client));
   for (int i = 0; i != 100; ++i) {
     fixture.execute();
-    fixture.turn();
+    fixture.poll();
   }
   fixture.steady_ns += 60'000'000'000;
-  fixture.iterations(2);
-  fixture.handshake_done();
+  fixture.poll_times(2);
+  fixture.connect_client();
   CHECK(fixture.handshake.header.kind == FrameKind::hello_ok);
 }
 
-TEST_CASE("too many sessions are an overload that ends the connection") {
+TEST_CASE("exceeding the session limit returns overload and closes the connection") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame());
-  fixture.iterations(2);
+  fixture.poll_times(2);
   RecordCursor records(fixture.pool.view(1).payload);
   fixture.push_reply({.route = records.next()->header->request,
                       .request = 1,
                       .outcome = Outcome::session,
                       .detail = static_cast<std::uint32_t>(SessionEvent::rejected)},
                      {});
-  fixture.iterations(4);
+  fixture.poll_times(4);
   CHECK(fixture.read(client).at(0).error().code == WireError::overload);
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a request that acknowledges too little is refused before the stamp") {
+TEST_CASE("a request outside the reply window is rejected before sequencing") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   const std::string payload = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
   wire::FrameHeader header;
   header.kind = FrameKind::request;
@@ -172,36 +172,36 @@ TEST_CASE("a request that acknowledges too little is refused before the stamp") 
   fixture.network.client_sends(client, frame(header, payload));
   header.ack_distance = 1023;
   fixture.network.client_sends(client, frame(header, payload));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.read(client).at(0).error().code == WireError::window);
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("one frame may answer several copies of a request, and an answer that nobody here asked for is passed on") {
+TEST_CASE("one reply can complete several retries, and unsolicited replies are forwarded") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(client, deposit_frame(1) + deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   for (const std::uint16_t replies : {std::uint16_t{2}, std::uint16_t{0}}) {
     fixture.push_reply({.route = fixture.routes.at(1), .request = 1, .outcome = Outcome::no_reply, .replies = replies},
                        {});
   }
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.read(client).size() == 2);
   wire::FrameHeader goodbye;
   goodbye.kind = FrameKind::goodbye;
-  fixture.network.client_sends(client, frame(goodbye, ""));  // at once: nothing is in flight
-  fixture.turn();
+  fixture.network.client_sends(client, frame(goodbye, ""));  // Handled immediately: nothing is in flight.
+  fixture.poll();
   CHECK(fixture.perimeter.metrics().session_records_total.value() == 2);
 }
 
-TEST_CASE("a member that does not lead sends clients to the one that does") {
+TEST_CASE("a follower redirects clients to the leader") {
   Leadership leadership;
   leadership.leader = 3;
   PerimeterFixture fixture({.leadership = &leadership});
   const auto client = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame());
-  fixture.iterations(3);
+  fixture.poll_times(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
@@ -210,7 +210,7 @@ TEST_CASE("a member that does not lead sends clients to the one that does") {
   CHECK(fixture.sequencer.last_seq() == 0);
 }
 
-TEST_CASE("a member that answers no queries sends who asks one to the member that leads") {
+TEST_CASE("a member that does not serve queries redirects them to the leader") {
   Leadership leadership;
   leadership.leader = 3;
   PerimeterFixture fixture({.with_queries = false, .leadership = &leadership});
@@ -218,7 +218,7 @@ TEST_CASE("a member that answers no queries sends who asks one to the member tha
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.network.client_sends(client,
                                hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload));
-  fixture.iterations(3);
+  fixture.poll_times(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 2);
   CHECK(read[1].error().code == WireError::not_leader);
@@ -226,29 +226,29 @@ TEST_CASE("a member that answers no queries sends who asks one to the member tha
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a member that leads no more sends away who has a session, and leaves who is owed nothing") {
+TEST_CASE("losing leadership disconnects clients with sessions but keeps idle sessionless clients") {
   Leadership leadership;
   leadership.stamping = true;
   PerimeterFixture fixture({.leadership = &leadership});
   const auto client = fixture.network.connect();
-  const auto asker = fixture.network.connect();
+  const auto reader = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame());
-  fixture.network.client_sends(asker, hello_frame(wire::Hello{}));
-  fixture.iterations(2);
+  fixture.network.client_sends(reader, hello_frame(wire::Hello{}));
+  fixture.poll_times(2);
   fixture.execute();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   REQUIRE(fixture.read(client).size() == 1);
   fixture.network.client_sends(client, deposit_frame(1));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   leadership.stamping = false;
-  fixture.iterations(3);
+  fixture.poll_times(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
   CHECK_FALSE(fixture.network.is_open(client));
-  CHECK(fixture.network.is_open(asker));
-  fixture.execute();  // what it sent may be history all the same
-  fixture.iterations(2);
+  CHECK(fixture.network.is_open(reader));
+  fixture.execute();  // The client's request may still commit.
+  fixture.poll_times(2);
   leadership.stamping = true;
-  CHECK(fixture.network.is_open(asker));
+  CHECK(fixture.network.is_open(reader));
 }

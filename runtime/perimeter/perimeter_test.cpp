@@ -12,32 +12,32 @@ using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
 
-TEST_CASE("a client is greeted with its session and the limits it has to keep") {
+TEST_CASE("the handshake returns the session and the connection limits") {
   PerimeterFixture::Options options;
   options.perimeter.schema_id = 77;
   options.perimeter.draw_secret = [] { return std::uint64_t{1234}; };
   PerimeterFixture fixture(options);
-  fixture.handshake_done();
+  fixture.connect_client();
   REQUIRE(fixture.handshake.header.kind == FrameKind::hello_ok);
   wire::HelloOk ok;
   REQUIRE(fixture.handshake.payload.size() == sizeof ok);
   std::memcpy(&ok, fixture.handshake.payload.data(), sizeof ok);
-  CHECK(ok.session == 1);  // the number of its record
+  CHECK(ok.session == 1);  // Sequence number of the session_open record.
   CHECK(ok.session_secret == 1234);
   CHECK(ok.schema_id == 77);
   CHECK(ok.version == 1);
   CHECK(ok.max_in_flight == 1024);
   CHECK(ok.reply_window == 1024);
   CHECK(ok.session_expiry_ms == 60'000);
-  fixture.handshake_done();
+  fixture.connect_client();
   wire::HelloOk second;
   std::memcpy(&second, fixture.handshake.payload.data(), sizeof second);
   CHECK(second.session != ok.session);
 }
 
-TEST_CASE("a request is stamped as it was framed, and its answer comes back with its number") {
+TEST_CASE("a request is sequenced unchanged and its reply carries the request number") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   const std::string payload = payload_of<Deposit>(std::uint64_t{9}, std::int64_t{42});
   wire::FrameHeader header;
   header.kind = FrameKind::request;
@@ -47,7 +47,7 @@ TEST_CASE("a request is stamped as it was framed, and its answer comes back with
   header.actor_type = teller_type;
   header.key = 9;
   fixture.network.client_sends(client, frame(header, payload));
-  fixture.turn();
+  fixture.poll();
   REQUIRE(fixture.pool.sealed() == 2);
   RecordCursor records(fixture.pool.view(2).payload);
   const auto record = records.next();
@@ -61,7 +61,7 @@ TEST_CASE("a request is stamped as it was framed, and its answer comes back with
   CHECK(std::string_view(reinterpret_cast<const char*>(record->payload.data()), record->payload.size()) == payload);
 
   fixture.execute();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].header.kind == FrameKind::reply);
@@ -70,7 +70,7 @@ TEST_CASE("a request is stamped as it was framed, and its answer comes back with
   CHECK(read[0].payload == payload);
 }
 
-TEST_CASE("frames cut at any byte give the same records") {
+TEST_CASE("frames split at any byte produce the same records") {
   for (const std::size_t chunk : {1U, 7U, 31U, 33U, 100U}) {
     PerimeterFixture fixture;
     fixture.network.set_chunk_bytes(chunk);
@@ -78,7 +78,7 @@ TEST_CASE("frames cut at any byte give the same records") {
     std::string bytes = hello_frame();
     for (std::uint64_t request = 1; request <= 20; ++request) bytes += deposit_frame(request);
     fixture.network.client_sends(client, bytes);
-    while (fixture.turn() != 0) fixture.execute();
+    while (fixture.poll() != 0) fixture.execute();
     CHECK(fixture.stamped() == 20);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 21);
@@ -86,28 +86,28 @@ TEST_CASE("frames cut at any byte give the same records") {
   }
 }
 
-TEST_CASE("a client is sent what a turn has for it in one piece") {
+TEST_CASE("replies from one poll iteration are combined into one send") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 50; ++request) bytes += deposit_frame(request);
   fixture.network.client_sends(client, bytes);
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.execute() == 50);
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.network.client_reads(client).empty());
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.read(client).size() == 50);
 }
 
-TEST_CASE("what may not enter is answered, leaves no trace, and the connection goes on") {
+TEST_CASE("an invalid request gets an error, is not journaled and leaves the connection open") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   const std::string good = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
 
   SUBCASE("a message type the actor does not receive") {
     fixture.network.client_sends(client, message_frame<Withdraw>(FrameKind::request, 1, 1, good));
-    fixture.iterations(2);
+    fixture.poll_times(2);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 1);
     CHECK(read[0].header.kind == FrameKind::error);
@@ -121,39 +121,39 @@ TEST_CASE("what may not enter is answered, leaves no trace, and the connection g
     header.message_type = message_id<Deposit>;
     header.actor_type = 12345;
     fixture.network.client_sends(client, frame(header, good));
-    fixture.iterations(2);
+    fixture.poll_times(2);
     CHECK(fixture.read(client).at(0).error().code == WireError::unknown_type);
   }
   SUBCASE("a query sent as a request, and a request sent as a query") {
     const std::string query = payload_of<GetBalance>(std::uint64_t{1});
     fixture.network.client_sends(client, message_frame<GetBalance>(FrameKind::request, 1, 1, query));
     fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::query, 2, 1, good));
-    fixture.iterations(2);
+    fixture.poll_times(2);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 2);
     CHECK(read[0].error().code == WireError::unknown_type);
     CHECK(read[1].error().code == WireError::unknown_type);
   }
-  SUBCASE("a payload that is no message of its type") {
+  SUBCASE("a payload that fails verification") {
     fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::request, 1, 1, std::string(24, '\xff')));
-    fixture.iterations(2);
+    fixture.poll_times(2);
     CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
   }
   SUBCASE("an empty payload") {
     fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::request, 1, 1, ""));
-    fixture.iterations(2);
+    fixture.poll_times(2);
     CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
   }
   CHECK(fixture.stamped() == 0);
   CHECK_FALSE(fixture.sequencer.has_open_records());
   fixture.network.client_sends(client, deposit_frame(2));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("what is not of the protocol gets an error and ends the connection, the others unharmed") {
+TEST_CASE("a protocol violation gets an error and closes only that connection") {
   PerimeterFixture fixture;
-  const auto other = fixture.handshake_done();
+  const auto other = fixture.connect_client();
   const auto client = fixture.network.connect();
   WireError expected = WireError::malformed;
   SUBCASE("garbage") {
@@ -165,7 +165,7 @@ TEST_CASE("what is not of the protocol gets an error and ends the connection, th
   SUBCASE("a second hello") {
     fixture.network.client_sends(client, hello_frame() + hello_frame());
   }
-  SUBCASE("a frame only a node sends") {
+  SUBCASE("a server-only frame kind") {
     wire::FrameHeader header;
     header.kind = FrameKind::reply;
     fixture.network.client_sends(client, hello_frame() + frame(header, ""));
@@ -173,12 +173,12 @@ TEST_CASE("what is not of the protocol gets an error and ends the connection, th
   SUBCASE("request number 0") {
     fixture.network.client_sends(client, hello_frame() + deposit_frame(0));
   }
-  SUBCASE("flags nobody defined") {
+  SUBCASE("undefined flags") {
     std::string bytes = deposit_frame(1);
     bytes[5] = 1;
     fixture.network.client_sends(client, hello_frame() + bytes);
   }
-  SUBCASE("a length beyond the limit, long before its bytes arrive") {
+  SUBCASE("an oversized length, before the payload arrives") {
     wire::FrameHeader header;
     header.kind = FrameKind::request;
     header.request = 1;
@@ -187,27 +187,27 @@ TEST_CASE("what is not of the protocol gets an error and ends the connection, th
     fixture.network.client_sends(client, hello_frame() + bytes);
     expected = WireError::too_large;
   }
-  SUBCASE("a hello of another protocol") {
+  SUBCASE("a hello with the wrong magic number") {
     wire::Hello hello;
     hello.magic = 1;
     fixture.network.client_sends(client, hello_frame(hello));
   }
-  SUBCASE("a version this node does not speak") {
+  SUBCASE("an unsupported protocol version") {
     wire::Hello hello;
     hello.version_min = 2;
     hello.version_max = 9;
     fixture.network.client_sends(client, hello_frame(hello));
     expected = WireError::version;
   }
-  SUBCASE("a session to resume that there is not") {
+  SUBCASE("resuming an unknown session") {
     wire::Hello hello;
     hello.resume_session = 5;
     fixture.network.client_sends(client, hello_frame(hello));
     expected = WireError::no_session;
   }
-  fixture.iterations(4);
+  fixture.poll_times(4);
   fixture.execute();
-  fixture.iterations(4);
+  fixture.poll_times(4);
   const auto read = fixture.read(client);
   REQUIRE_FALSE(read.empty());
   CHECK(read.back().header.kind == FrameKind::error);
@@ -218,33 +218,33 @@ TEST_CASE("what is not of the protocol gets an error and ends the connection, th
   CHECK(fixture.perimeter.metrics().errors_total[static_cast<std::size_t>(expected)].value() == 1);
 
   fixture.network.client_sends(other, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("a buffer whose tables share children is refused in a moment, not verified for seconds") {
+TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly") {
   // Each of 40 nodes points at the next twice: 2^40 paths in 600 bytes.
   flatbuffers::FlatBufferBuilder builder;
   auto node = CreateNode(builder);
   for (int i = 0; i != 40; ++i) node = CreateNode(builder, node, node);
   builder.Finish(node);
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(
       client, message_frame<Node>(FrameKind::request, 1, 1,
                                   {reinterpret_cast<const char*>(builder.GetBufferPointer()), builder.GetSize()}));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }
 
-TEST_CASE("a trapped handler is an error to the client that asked, with the trap's kind") {
+TEST_CASE("a trap returns an error with the trap kind") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(client, deposit_frame(8));
-  fixture.turn();
+  fixture.poll();
   RecordCursor records(fixture.pool.view(2).payload);
   fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].header.request == 8);
@@ -252,16 +252,16 @@ TEST_CASE("a trapped handler is an error to the client that asked, with the trap
   CHECK(read[0].error().detail == 4);
 }
 
-TEST_CASE("a request without a reply ends in an empty one") {
+TEST_CASE("a handler that does not reply produces an empty reply frame") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(client, deposit_frame(8));
-  fixture.turn();
+  fixture.poll();
   RecordCursor records(fixture.pool.view(2).payload);
   RecordHeader record = *records.next()->header;
   record.message_type = 0;
   fixture.send_reply(record, {}, Outcome::no_reply);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].header.kind == FrameKind::reply);
@@ -273,22 +273,22 @@ TEST_CASE("a full pool pauses reading and loses nothing") {
   PerimeterFixture::Options options;
   options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
   PerimeterFixture fixture(options);
-  const auto first = fixture.handshake_done();
-  const auto second = fixture.handshake_done();
+  const auto first = fixture.connect_client();
+  const auto second = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
   fixture.network.client_sends(first, bytes);
-  fixture.iterations(10);
+  fixture.poll_times(10);
   CHECK(fixture.network.is_paused(first));
   CHECK(fixture.pool.sealed() == 4);
   fixture.network.client_sends(second, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.network.is_paused(second));
   int executed = 0;
   for (int i = 0; i != 100; ++i) {
     executed += fixture.execute();
-    fixture.turn();
+    fixture.poll();
   }
   CHECK(executed == 201);
   CHECK_FALSE(fixture.network.is_paused(first));
@@ -299,88 +299,88 @@ TEST_CASE("a full pool pauses reading and loses nothing") {
   CHECK(fixture.read(second).size() == 1);
 }
 
-TEST_CASE("a connection with too many unanswered requests is not read until they are answered") {
+TEST_CASE("a connection at max_in_flight is paused until replies arrive") {
   PerimeterFixture::Options options;
   options.perimeter.codec.max_in_flight = 4;
   PerimeterFixture fixture(options);
-  const auto client = fixture.handshake_done();
-  const auto other = fixture.handshake_done();
+  const auto client = fixture.connect_client();
+  const auto other = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 10; ++request) bytes += deposit_frame(request);
   fixture.network.client_sends(client, bytes);
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.stamped() == 4);
   CHECK(fixture.network.is_paused(client));
   fixture.network.client_sends(other, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.stamped() == 5);
   for (int i = 0; i != 10; ++i) {
     fixture.execute();
-    fixture.turn();
+    fixture.poll();
   }
   CHECK(fixture.read(client).size() == 10);
   CHECK_FALSE(fixture.network.is_paused(client));
 }
 
-TEST_CASE("a client that does not read is cut off at its limit, and its answers stop nobody") {
+TEST_CASE("a client that does not read is disconnected without blocking other clients") {
   PerimeterFixture::Options options;
   options.perimeter.max_output_bytes = 2000;
   PerimeterFixture fixture(options);
-  const auto deaf = fixture.handshake_done();
-  const auto other = fixture.handshake_done();
-  fixture.network.set_reading(deaf, false);
+  const auto stalled = fixture.connect_client();
+  const auto other = fixture.connect_client();
+  fixture.network.set_reading(stalled, false);
   for (std::uint64_t request = 1; request <= 100; ++request) {
-    if (fixture.network.is_open(deaf)) fixture.network.client_sends(deaf, deposit_frame(request));
-    fixture.turn();
+    if (fixture.network.is_open(stalled)) fixture.network.client_sends(stalled, deposit_frame(request));
+    fixture.poll();
     fixture.execute();
   }
-  fixture.iterations(2);
-  CHECK_FALSE(fixture.network.is_open(deaf));
+  fixture.poll_times(2);
+  CHECK_FALSE(fixture.network.is_open(stalled));
   CHECK(fixture.perimeter.metrics().cut_off_total.value() == 1);
   CHECK(fixture.replies.is_empty());
   fixture.network.client_sends(other, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   fixture.execute();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.read(other).size() == 1);
 }
 
-TEST_CASE("an answer whose client has gone is dropped, even when another took its place") {
+TEST_CASE("a reply to a closed connection is dropped even if the slot was reused") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(client, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   fixture.network.client_closes(client);
-  fixture.turn();
-  const auto next = fixture.handshake_done();
+  fixture.poll();
+  const auto next = fixture.connect_client();
   fixture.execute();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.perimeter.metrics().orphans_total.value() == 1);
   CHECK(fixture.read(next).empty());
 }
 
-TEST_CASE("connections beyond the limit are closed as they come, and the place of one that left is used again") {
+TEST_CASE("connections over the limit are rejected until a slot is freed") {
   PerimeterFixture::Options options;
   options.perimeter.max_connections = 2;
   PerimeterFixture fixture(options);
-  const auto first = fixture.handshake_done();
-  fixture.handshake_done();
+  const auto first = fixture.connect_client();
+  fixture.connect_client();
   const auto third = fixture.network.connect();
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK_FALSE(fixture.network.is_open(third));
   CHECK(fixture.perimeter.metrics().connections_rejected_total.value() == 1);
   fixture.network.client_closes(first);
-  fixture.iterations(2);
-  fixture.handshake_done();
+  fixture.poll_times(2);
+  fixture.connect_client();
   CHECK(fixture.handshake.header.kind == FrameKind::hello_ok);
 }
 
 TEST_CASE("a query goes to the executor that owns the actor and is never journaled") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.network.client_sends(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.stamped() == 0);
   const auto asked = fixture.queries.peek();
   REQUIRE_FALSE(asked.empty());
@@ -391,34 +391,34 @@ TEST_CASE("a query goes to the executor that owns the actor and is never journal
   CHECK(query.length == payload.size());
   fixture.queries.release();
   fixture.push_reply({query.route, query.request, message_id<Balance>, 0}, {});
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].header.request == 3);
 }
 
-TEST_CASE("a node without queries says so") {
+TEST_CASE("a node that does not serve queries returns unsupported") {
   PerimeterFixture::Options options;
   options.with_queries = false;
   PerimeterFixture fixture(options);
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(
       client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload_of<GetBalance>(std::uint64_t{6})));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.read(client).at(0).error().code == WireError::unsupported);
 }
 
-TEST_CASE("a full query ring holds the connection back and loses nothing") {
+TEST_CASE("a full query ring pauses the connection without losing queries") {
   PerimeterFixture::Options options;
   options.perimeter.codec.reply_window = 4096;
   PerimeterFixture fixture(options);
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   std::string bytes;
   for (std::uint64_t request = 1; request <= 4000; ++request)
     bytes += message_frame<GetBalance>(FrameKind::query, request, 6, payload);
   fixture.network.client_sends(client, bytes);
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.network.is_paused(client));
   std::uint64_t expected = 0;
   for (int i = 0; i != 20; ++i) {
@@ -428,44 +428,44 @@ TEST_CASE("a full query ring holds the connection back and loses nothing") {
       CHECK(query.request == ++expected);
       fixture.queries.release();
     }
-    fixture.turn();
+    fixture.poll();
   }
   CHECK(expected == 4000);
 }
 
-TEST_CASE("after a client's goodbye what is in flight is answered, then the connection ends") {
+TEST_CASE("goodbye completes in-flight requests before closing the connection") {
   PerimeterFixture fixture;
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   wire::FrameHeader goodbye;
   goodbye.kind = FrameKind::goodbye;
   fixture.network.client_sends(client, deposit_frame(1) + frame(goodbye, ""));
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.network.is_open(client));
   fixture.execute();
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.read(client).size() == 1);
   CHECK(fixture.routes.size() == 1);
-  fixture.execute();  // the end of the session
-  fixture.iterations(3);
+  fixture.execute();  // Executes the session_close record.
+  fixture.poll_times(3);
   CHECK(fixture.routes.empty());
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a stop answers what is in flight, takes nothing new, says goodbye and closes") {
+TEST_CASE("shutdown completes in-flight requests, ignores new ones, sends goodbye and closes") {
   PerimeterFixture fixture;
-  const auto busy = fixture.handshake_done();
-  const auto idle = fixture.handshake_done();
+  const auto busy = fixture.connect_client();
+  const auto idle = fixture.connect_client();
   fixture.network.client_sends(busy, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   fixture.perimeter.request_stop(1000);
-  fixture.turn();
+  fixture.poll();
   CHECK_FALSE(fixture.network.is_listening());
   fixture.network.client_sends(busy, deposit_frame(2));
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK_FALSE(fixture.perimeter.stopped());
   CHECK(fixture.perimeter.deadline_ns() == 1000);
   fixture.execute();
-  fixture.iterations(5);
+  fixture.poll_times(5);
   CHECK(fixture.perimeter.stopped());
   CHECK(fixture.stamped() == 1);
   const auto read = fixture.read(busy);
@@ -477,85 +477,85 @@ TEST_CASE("a stop answers what is in flight, takes nothing new, says goodbye and
 }
 
 TEST_CASE(
-    "a client that owes the rest of its hello or of a frame is closed in time, and one between two frames is not") {
+    "an incomplete handshake or frame times out, but an idle connection does not") {
   PerimeterFixture::Options options;
   options.perimeter.frame_timeout_ns = 1000;
   PerimeterFixture fixture(options);
-  const auto idle = fixture.handshake_done();
-  const auto dripping = fixture.handshake_done();
-  const auto quick = fixture.handshake_done();
+  const auto idle = fixture.connect_client();
+  const auto dripping = fixture.connect_client();
+  const auto quick = fixture.connect_client();
   fixture.steady_ns = 100;
-  fixture.network.connect();  // and says nothing
-  fixture.turn();
+  fixture.network.connect();  // Never sends a hello.
+  fixture.poll();
   CHECK(fixture.network.open_count() == 4);
   CHECK(fixture.perimeter.deadline_ns() == 1100);
   const std::string whole = deposit_frame(1);
   fixture.steady_ns = 200;
   fixture.network.client_sends(dripping, whole.substr(0, 5));
   fixture.network.client_sends(quick, whole.substr(0, 5));
-  fixture.turn();
+  fixture.poll();
   fixture.steady_ns = 1099;
-  fixture.network.client_sends(dripping, whole.substr(5, 5));  // no more time for that
+  fixture.network.client_sends(dripping, whole.substr(5, 5));  // Does not extend the deadline.
   fixture.network.client_sends(quick, whole.substr(5) + deposit_frame(2).substr(0, 5));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.open_count() == 4);
   fixture.steady_ns = 1100;
-  fixture.iterations(2);
-  CHECK(fixture.network.open_count() == 3);  // the silent one has gone
+  fixture.poll_times(2);
+  CHECK(fixture.network.open_count() == 3);  // The client without a hello was closed.
   CHECK(fixture.perimeter.deadline_ns() == 1200);
   fixture.steady_ns = 1200;
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.open_count() == 2);
-  CHECK(fixture.perimeter.deadline_ns() == 2099);  // of the frame that `quick` began anew
+  CHECK(fixture.perimeter.deadline_ns() == 2099);  // Deadline for the second frame of `quick`.
   fixture.network.client_sends(quick, deposit_frame(2).substr(5));
-  fixture.turn();
+  fixture.poll();
   CHECK(fixture.perimeter.deadline_ns() == INT64_MAX);
   fixture.steady_ns = 1'000'000'000;
   fixture.network.client_sends(idle, deposit_frame(1));
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.open_count() == 2);
   CHECK(fixture.stamped() == 3);
   CHECK(fixture.perimeter.metrics().overdue_total.value() == 2);
 }
 
-TEST_CASE("a frame that waits for the node, not for its client, may take as long as that takes") {
+TEST_CASE("the frame timeout does not run while the connection is paused") {
   PerimeterFixture::Options options;
   options.perimeter.frame_timeout_ns = 1000;
   options.perimeter.codec.max_in_flight = 4;
   options.perimeter.codec.reply_window = 4;
   PerimeterFixture fixture(options);
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 8; ++request) bytes += deposit_frame(request);
   fixture.network.client_sends(client, bytes + deposit_frame(9).substr(0, 7));
-  fixture.turn();
+  fixture.poll();
   fixture.steady_ns = 1'000'000;
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.network.open_count() == 1);
   for (int i = 0; i != 6; ++i) {
-    fixture.turn();
+    fixture.poll();
     fixture.execute();
   }
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.stamped() == 8);
-  CHECK(fixture.perimeter.deadline_ns() == 1'001'000);  // now it is the client's turn
+  CHECK(fixture.perimeter.deadline_ns() == 1'001'000);  // The timeout starts when reading resumes.
 }
 
-TEST_CASE("a stop ends at its deadline, whatever is unanswered and whoever does not read") {
+TEST_CASE("shutdown meets its deadline despite outstanding requests and blocked clients") {
   PerimeterFixture::Options options;
   options.perimeter.linger_ns = 500;
   PerimeterFixture fixture(options);
-  const auto client = fixture.handshake_done();
+  const auto client = fixture.connect_client();
   fixture.network.client_sends(client, deposit_frame(1));
-  fixture.turn();
+  fixture.poll();
   fixture.network.set_reading(client, false);
   fixture.perimeter.request_stop(1000);
   fixture.steady_ns = 1000;
-  fixture.iterations(5);
+  fixture.poll_times(5);
   CHECK_FALSE(fixture.perimeter.stopped());
   CHECK(fixture.perimeter.metrics().outstanding_total.value() == 1);
   CHECK(fixture.perimeter.deadline_ns() == 1500);
   fixture.steady_ns = 1500;
-  fixture.iterations(5);
+  fixture.poll_times(5);
   CHECK(fixture.perimeter.stopped());
 }

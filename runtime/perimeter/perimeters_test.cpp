@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Several perimeters, each on a thread of its own, before one sequencer.
+// Tests multiple perimeter threads that feed one sequencer.
 #include <doctest/doctest.h>
 
 #include <array>
@@ -36,7 +36,7 @@ struct Side {
     thread = std::thread([this, &end] {
       SystemClock clock;
       while (!end.load(std::memory_order_relaxed)) {
-        const int seen = reactor->turn();
+        const int seen = reactor->run_once();
         if (seen + perimeter.do_work({clock.real_ns(), clock.steady_ns()}) == 0) reactor->wait(200'000);
       }
     });
@@ -60,7 +60,7 @@ struct Side {
   std::thread thread;
 };
 
-/// The sequencer's thread, which also plays journal and executor: it checks each batch and echoes its records.
+/// Runs the sequencer and stands in for the journal and executor: validates each batch and echoes its records.
 class EchoNode {
  public:
   EchoNode()
@@ -79,7 +79,7 @@ class EchoNode {
   }
 
   std::array<std::unique_ptr<Side>, 2> sides;
-  /// After the clients are done.
+  /// Call after the clients have finished.
   [[nodiscard]] std::uint64_t records() const { return records_.load(std::memory_order_acquire); }
   [[nodiscard]] std::uint64_t defects() const { return defects_.load(std::memory_order_relaxed); }
 
@@ -143,7 +143,7 @@ class EchoNode {
 
 }  // namespace
 
-TEST_CASE("perimeters on threads of their own share one order, and each client gets its own answers") {
+TEST_CASE("multiple perimeter threads share one sequencer and route replies to the right clients") {
   constexpr std::int64_t requests = 3'000;
   EchoNode node;
   std::atomic<int> wrong{0};

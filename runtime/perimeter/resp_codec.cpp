@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// A command is its message and RESP's own bytes around each argument.
+/// Derives the command size limit, allowing for RESP framing around each argument.
 RespLimits limits_for(std::size_t max_payload_bytes) {
   RespLimits limits;
   limits.max_command_bytes = 2 * max_payload_bytes + limits.max_inline_bytes;
@@ -32,7 +32,7 @@ RespCodec::RespCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, 
       parser_(limits_for(intake.max_payload_bytes())),
       builder_(intake.max_payload_bytes()) {
   LOCKSTEP_ASSERT(application.translate != nullptr && application.render != nullptr,
-                  "a RESP application translates and renders");
+                  "a RESP application must set translate and render");
 }
 
 Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {
@@ -42,7 +42,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   Consumed consumed;
   while (consumed.bytes != text.size()) {
-    // Half, for they leave all at once, and whoever reads them is not to be cut off.
+    // Pause at half the output limit: buffered replies are released together and must not trigger a disconnect.
     if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
@@ -51,7 +51,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
     if (parsed.status == RespParsed::Status::incomplete) return consumed;
     if (parsed.status == RespParsed::Status::broken) {
       metrics_.errors_total[static_cast<std::size_t>(wire::WireError::malformed)].add();
-      reply_now(connection, fmt::format("-ERR {}\r\n", parsed.complaint));
+      reply_now(connection, fmt::format("-ERR {}\r\n", parsed.error_text));
       consumed.then = Then::drain;
       return consumed;
     }
@@ -66,10 +66,10 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
 Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   const std::span<const std::string_view> arguments = parser_.arguments();
   reply_.clear();
-  resp::Command command(capital_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
+  resp::Command command(uppercase_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
   try {
     application_.translate(command);
-  } catch (const TrapError&) {  // the message would exceed the limit
+  } catch (const TrapError&) {  // The message would exceed the size limit.
     reply_ = rejection_reply(wire::WireError::too_large);
     reply_now(connection, reply_);
     return Then::more;
@@ -78,15 +78,15 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
 }
 
 Consumed::Then RespCodec::run_translated(Connection& connection, resp::Command& command, const Now& now) {
-  if (command.is_asked()) return ask(connection, command, now);
+  if (command.is_forwarded()) return ask(connection, command, now);
   bool ends = false;
-  if (!command.has_been_replied_to()) {
-    const RespServerFacts facts{metrics_.connections.value(), metrics_.requests_total.value(),
+  if (!command.has_reply()) {
+    const RespServerInfo info{metrics_.connections.value(), metrics_.requests_total.value(),
                                 static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
                                 application_.databases, connection.session};
-    ends = reply_to_server_command(command, *connection.resp, facts);
+    ends = reply_to_server_command(command, *connection.resp, info);
   }
-  if (!command.has_been_replied_to()) {
+  if (!command.has_reply()) {
     constexpr std::size_t longest_echo = 128;
     std::string name(parser_.arguments()[0].substr(0, longest_echo));
     std::ranges::replace_if(name, [](char c) { return c < ' ' || c > '~'; }, '?');
@@ -114,41 +114,41 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   return Then::more;
 }
 
-/// An answer that needs nobody still waits for those before it.
+/// Sends a locally generated reply after the replies to all earlier commands.
 void RespCodec::reply_now(Connection& connection, std::string_view text) {
   RespSession& session = *connection.resp;
   if (session.count == 0) {
     outbox_.open(connection).append(text);
     return;
   }
-  RespSession::Pending& place = *session.find(session.push(0));
-  place.early.assign(text);
-  session.keep(place);
+  RespSession::Pending& slot = *session.find(session.push(0));
+  slot.early.assign(text);
+  session.keep(slot);
 }
 
 bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload) {
-  if (connection.resp == nullptr) return false;  // nothing was asked over it
+  if (connection.resp == nullptr) return false;  // The connection has sent no commands.
   RespSession& session = *connection.resp;
-  RespSession::Pending* const place = session.find(reply.request);
-  if (place == nullptr || place->replied) return false;
-  if (place != &session.front()) {
-    render(*place, reply, payload, place->early);
-    session.keep(*place);
+  RespSession::Pending* const slot = session.find(reply.request);
+  if (slot == nullptr || slot->replied) return false;
+  if (slot != &session.front()) {
+    render(*slot, reply, payload, slot->early);
+    session.keep(*slot);
     return true;
   }
   std::string& output = outbox_.open(connection);
-  render(*place, reply, payload, output);
+  render(*slot, reply, payload, output);
   session.pop();
   for (; session.count != 0 && session.front().replied; session.pop()) output.append(session.front().early);
   return true;
 }
 
-void RespCodec::render(const RespSession::Pending& place, const ReplyFrame& reply, const std::byte* payload,
+void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
                        std::string& output) const {
   resp::Writer out(output);
   switch (reply.outcome) {
     case Outcome::reply:
-      application_.render({place.shape, reply.message_type, payload}, out);
+      application_.render({slot.shape, reply.message_type, payload}, out);
       break;
     case Outcome::trapped:
       metrics_.errors_total[static_cast<std::size_t>(wire::WireError::trapped)].add();
@@ -156,14 +156,14 @@ void RespCodec::render(const RespSession::Pending& place, const ReplyFrame& repl
                             trap_name(static_cast<TrapKind>(reply.detail))));
       break;
     case Outcome::no_reply:
-    case Outcome::rejected:  // of durable sessions only
+    case Outcome::rejected:  // Occurs only for durable sessions.
     case Outcome::session:
       out.simple("OK");
       break;
   }
 }
 
-std::string_view RespCodec::capital_name(std::string_view name) {
+std::string_view RespCodec::uppercase_name(std::string_view name) {
   name_.assign(name);
   for (char& c : name_)
     if (c >= 'a' && c <= 'z') c = static_cast<char>(c - 'a' + 'A');

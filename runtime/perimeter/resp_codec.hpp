@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RespCodec: RESP2 commands in, messages of an application out, and the answers back in the order of the commands. The
-/// mapping is the application's (lockstep/resp.hpp); commands about the connection are answered here. What is refused
-/// or trapped is an error reply; bytes that are not of the protocol get one and end the connection once the commands
-/// before them are answered.
+/// Translates RESP2 commands into messages using the application's mapping (lockstep/resp.hpp) and returns replies in
+/// command order. Connection commands are handled locally. Rejections and traps become error replies. A protocol error
+/// also closes the connection once earlier commands have completed.
 ///
-/// Belongs to one perimeter and its thread.
+/// Perimeter thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -30,10 +29,9 @@ class RespCodec {
   RespCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, const CodecLimits& limits,
             const resp::Application& application);
 
-  /// Takes whole commands from the front of `bytes`.
+  /// Consumes complete commands from the start of `bytes`.
   [[nodiscard]] Consumed consume(Connection& connection, std::span<const std::byte> bytes, const Now& now);
-  /// Writes, or keeps in its place, the answer to one of the connection's commands. False when it has been answered
-  /// before: the first reply is the one that counts.
+  /// Writes a reply, or buffers it until earlier commands complete. Returns false if the command already has a reply.
   [[nodiscard]] bool send_reply(Connection& connection, const ReplyFrame& reply, const std::byte* payload);
 
  private:
@@ -43,9 +41,9 @@ class RespCodec {
   [[nodiscard]] Then run_translated(Connection& connection, resp::Command& command, const Now& now);
   [[nodiscard]] Then ask(Connection& connection, const resp::Command& command, const Now& now);
   void reply_now(Connection& connection, std::string_view text);
-  void render(const RespSession::Pending& place, const ReplyFrame& reply, const std::byte* payload,
+  void render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
               std::string& output) const;
-  [[nodiscard]] std::string_view capital_name(std::string_view name);
+  [[nodiscard]] std::string_view uppercase_name(std::string_view name);
   [[nodiscard]] std::string rejection_reply(wire::WireError error);
 
   Intake& intake_;
@@ -55,8 +53,8 @@ class RespCodec {
   resp::Application application_;
   RespParser parser_;
   MessageBuilder builder_;
-  std::string name_;   ///< of the command in hand, in capitals
-  std::string reply_;  ///< to the command in hand, when it is answered on the spot
+  std::string name_;   ///< Upper-case name of the current command.
+  std::string reply_;  ///< Locally generated reply to the current command.
   std::int64_t started_ns_ = -1;
 };
 

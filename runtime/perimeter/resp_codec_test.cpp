@@ -16,7 +16,7 @@ namespace {
 
 struct RespFixture : PerimeterFixture {
   explicit RespFixture(Options options = {}) : PerimeterFixture(with_resp(options)) {
-    LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::resp).has_value(), "a fake network can listen");
+    LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::resp).has_value(), "listen must succeed on a fake network");
   }
   static Options with_resp(Options options) {
     options.perimeter.resp = bank_resp_application();
@@ -26,13 +26,13 @@ struct RespFixture : PerimeterFixture {
   std::string talk(io::ConnectionId client, std::string_view bytes) {
     network.client_sends(client, bytes);
     for (int i = 0; i != 4; ++i) {
-      turn();
+      poll();
       execute();
     }
-    iterations(2);
+    poll_times(2);
     return network.client_reads(client);
   }
-  /// The sealed records that nobody has executed.
+  /// Returns the unexecuted records and marks them as executed, without replying.
   std::vector<RecordHeader> waiting() {
     std::vector<RecordHeader> records;
     for (std::uint64_t index = executed + 1; index <= pool.sealed(); ++index) {
@@ -47,13 +47,13 @@ struct RespFixture : PerimeterFixture {
   }
   void reply_amount(const RecordHeader& record, std::int64_t amount) {
     const std::string payload = payload_of<Deposit>(std::uint64_t{1}, amount);
-    reply(record, std::as_bytes(std::span(payload)));
+    send_reply(record, std::as_bytes(std::span(payload)));
   }
 };
 
 }  // namespace
 
-TEST_CASE("a command is one message to one actor, and its reply is the answer") {
+TEST_CASE("a command becomes one actor message and returns the actor's reply") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "*3\r\n$7\r\nDEPOSIT\r\n$1\r\n7\r\n$2\r\n42\r\n") == ":42\r\n");
@@ -65,32 +65,32 @@ TEST_CASE("a command is one message to one actor, and its reply is the answer") 
   CHECK(record->header->request == 1);
 }
 
-TEST_CASE("a number that the client did not send is the usual error, not what an earlier command left") {
+TEST_CASE("a missing argument is an error and does not reuse the previous command's value") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "DEPOSIT 7 5\r\nBIG\r\n") == ":5\r\n-ERR wrong number of arguments for 'big' command\r\n");
 }
 
-TEST_CASE("answers leave in the order of the commands, in whatever order they arrive") {
+TEST_CASE("out-of-order replies are sent in command order") {
   RespFixture fixture;
   const auto client = fixture.client();
   fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nPING\r\nDEPOSIT 1 3\r\nECHO last\r\n");
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 3);
-  CHECK(records[2].ack_distance == 3);  // three commands before it are unanswered
+  CHECK(records[2].ack_distance == 3);  // Three earlier commands are outstanding.
   fixture.reply_amount(records[2], 3);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client).empty());
   fixture.reply_amount(records[0], 1);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) == ":1\r\n");
   fixture.reply_amount(records[1], 2);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) == ":2\r\n+PONG\r\n:3\r\n$4\r\nlast\r\n");
 }
 
-TEST_CASE("SELECT belongs to a connection and to the commands behind it") {
+TEST_CASE("SELECT affects only later commands on the same connection") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "DEPOSIT 1 1\r\nSELECT 3\r\nDEPOSIT 1 1\r\n") == ":1\r\n+OK\r\n:1000\r\n");
@@ -98,7 +98,7 @@ TEST_CASE("SELECT belongs to a connection and to the commands behind it") {
   CHECK(fixture.talk(client, "SELECT 16\r\n") == "-ERR DB index is out of range\r\n");
 }
 
-TEST_CASE("what tools and libraries ask a server first is answered") {
+TEST_CASE("common client setup commands are supported") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "PING\r\n") == "+PONG\r\n");
@@ -113,7 +113,7 @@ TEST_CASE("what tools and libraries ask a server first is answered") {
   CHECK(fixture.talk(client, "HELLO 2\r\n").substr(0, 5) == "*12\r\n");
 }
 
-TEST_CASE("a client's id is positive, its own, and the same wherever it is told") {
+TEST_CASE("client ids are positive, unique and equal in CLIENT ID and HELLO") {
   RespFixture fixture;
   const auto first = fixture.client();
   const auto second = fixture.client();
@@ -124,7 +124,7 @@ TEST_CASE("a client's id is positive, its own, and the same wherever it is told"
   CHECK(fixture.talk(first, "HELLO 2\r\n").find("$2\r\nid\r\n" + id) != std::string::npos);
 }
 
-TEST_CASE("commands that cannot be are answered, and the connection goes on") {
+TEST_CASE("an invalid command gets an error and leaves the connection open") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "NONSENSE\r\n") == "-ERR unknown command 'NONSENSE'\r\n");
@@ -135,56 +135,56 @@ TEST_CASE("commands that cannot be are answered, and the connection goes on") {
   CHECK(fixture.talk(client, "BIG 1000\r\n") == "$5\r\nother\r\n");
 }
 
-TEST_CASE("a trap and a missing reply are answers too") {
+TEST_CASE("a trap returns an error and an empty reply returns OK") {
   RespFixture fixture;
   const auto client = fixture.client();
   fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n");
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto records = fixture.waiting();
   fixture.send_reply(records[0], {}, Outcome::trapped, 4);
   fixture.send_reply(records[1], {}, Outcome::no_reply);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) ==
         "-ERR the handler failed and its writes were undone (trap effect_bytes)\r\n+OK\r\n");
 }
 
-TEST_CASE("of two replies to one command the first is the answer, and the next command has its own") {
+TEST_CASE("a second reply to the same command is ignored") {
   RespFixture fixture;
   const auto client = fixture.client();
   fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n");
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 2);
   fixture.reply_amount(records[0], 10);
   fixture.reply_amount(records[0], 11);
   fixture.reply_amount(records[1], 20);
   fixture.reply_amount(records[1], 21);
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) == ":10\r\n:20\r\n");
 }
 
-TEST_CASE("bytes that are not RESP end the connection behind the answers it has earned") {
+TEST_CASE("a protocol error closes the connection after earlier replies are sent") {
   RespFixture fixture;
   const auto client = fixture.client();
   const auto other = fixture.client();
   fixture.network.client_sends(client, "DEPOSIT 1 1\r\n*1\r\n:5\r\nPING\r\n");
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.network.is_open(client));
   fixture.reply_amount(fixture.waiting().at(0), 1);
-  fixture.iterations(3);
+  fixture.poll_times(3);
   CHECK(fixture.network.client_reads(client) == ":1\r\n-ERR Protocol error: expected '$'\r\n");
   CHECK_FALSE(fixture.network.is_open(client));
   CHECK(fixture.talk(other, "PING\r\n") == "+PONG\r\n");
 }
 
-TEST_CASE("QUIT is answered, then the connection ends") {
+TEST_CASE("QUIT replies OK and closes the connection") {
   RespFixture fixture;
   const auto client = fixture.client();
   CHECK(fixture.talk(client, "DEPOSIT 1 1\r\nQUIT\r\nPING\r\n") == ":1\r\n+OK\r\n");
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a pipeline longer than the limit is read as fast as it is answered") {
+TEST_CASE("a pipeline longer than max_in_flight completes") {
   PerimeterFixture::Options options;
   options.perimeter.codec.max_in_flight = 8;
   RespFixture fixture(options);
@@ -198,16 +198,16 @@ TEST_CASE("a pipeline longer than the limit is read as fast as it is answered") 
   fixture.network.client_sends(client, bytes);
   std::string read;
   for (int i = 0; i != 100; ++i) {
-    fixture.turn();
+    fixture.poll();
     fixture.execute();
     read += fixture.network.client_reads(client);
   }
-  fixture.iterations(2);
+  fixture.poll_times(2);
   read += fixture.network.client_reads(client);
   CHECK(read == expected);
 }
 
-TEST_CASE("answers that wait for an older one take a bounded place, and all come in the end") {
+TEST_CASE("buffering of out-of-order replies is bounded and loses nothing") {
   PerimeterFixture::Options options;
   options.perimeter.max_output_bytes = 20'000;
   RespFixture fixture(options);
@@ -221,32 +221,32 @@ TEST_CASE("answers that wait for an older one take a bounded place, and all come
   }
   fixture.network.set_chunk_bytes(3000);
   fixture.network.client_sends(client, bytes);
-  fixture.iterations(20);
+  fixture.poll_times(20);
   CHECK(fixture.network.is_paused(client));
   std::string read;
   for (int i = 0; i != 100; ++i) {
     fixture.execute();
-    fixture.turn();
+    fixture.poll();
     read += fixture.network.client_reads(client);
   }
   CHECK(read == expected);
 }
 
-TEST_CASE("an answer for a connection that has asked nothing is nobody's") {
+TEST_CASE("a reply to a connection that sent no commands is dropped") {
   RespFixture fixture;
   const auto first = fixture.client();
   fixture.network.client_sends(first, "DEPOSIT 1 5\r\n");
-  fixture.iterations(2);
+  fixture.poll_times(2);
   const std::uint64_t route = fixture.waiting().at(0).session;
   const auto second = fixture.client();
-  fixture.turn();
+  fixture.poll();
   fixture.push_reply({.route = route + 1, .request = 1}, {});
-  fixture.iterations(2);
+  fixture.poll_times(2);
   CHECK(fixture.network.client_reads(second).empty());
   CHECK(fixture.talk(second, "DEPOSIT 1 6\r\n") == ":6\r\n");
 }
 
-TEST_CASE("a full pool holds a pipeline back without losing or repeating a command") {
+TEST_CASE("a full pool pauses a pipeline without losing or repeating a command") {
   PerimeterFixture::Options options;
   options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
   RespFixture fixture(options);
@@ -258,7 +258,7 @@ TEST_CASE("a full pool holds a pipeline back without losing or repeating a comma
   std::string read;
   for (int i = 0; i != 100; ++i) {
     if (i % 3 == 0) fixture.execute();
-    fixture.turn();
+    fixture.poll();
     read += fixture.network.client_reads(client);
   }
   std::string expected;
@@ -266,7 +266,7 @@ TEST_CASE("a full pool holds a pipeline back without losing or repeating a comma
   CHECK(read == expected);
 }
 
-TEST_CASE("a perimeter that maps no commands does not listen for them") {
+TEST_CASE("listening for RESP fails without a command mapping") {
   PerimeterFixture fixture;
   const auto rejected = fixture.perimeter.listen({}, CodecKind::resp);
   REQUIRE_FALSE(rejected.has_value());

@@ -15,12 +15,12 @@ namespace {
 
 using resp::Command;
 
-/// Client libraries compare it to decide what they may send; commands this server lacks are refused by name.
-constexpr std::string_view spoken_version = "7.0.0";
+/// Client libraries use this version for feature detection. Unsupported commands return an error.
+constexpr std::string_view reported_version = "7.0.0";
 
-/// Redis's are positive; the bit that all connections have in common is not needed to tell them apart.
-std::int64_t client_id(const RespServerFacts& facts) {
-  return static_cast<std::int64_t>(facts.session & ~ephemeral_bit);
+/// Clears the ephemeral bit, because Redis client ids are positive.
+std::int64_t client_id(const RespServerInfo& info) {
+  return static_cast<std::int64_t>(info.session & ~ephemeral_bit);
 }
 
 bool equal_ignoring_case(std::string_view text, std::string_view capitals) {
@@ -37,11 +37,11 @@ void reply_to_ping(Command& command) {
     command.reply().bulk(command.argument(0));
 }
 
-void reply_to_select(Command& command, RespSession& session, const RespServerFacts& facts) {
+void reply_to_select(Command& command, RespSession& session, const RespServerInfo& info) {
   if (!command.has_arguments(1)) return;
   const auto index = command.integer(0);
   if (!index) return;
-  if (*index < 0 || *index >= facts.databases) {
+  if (*index < 0 || *index >= info.databases) {
     command.reply().error("ERR DB index is out of range");
     return;
   }
@@ -49,7 +49,7 @@ void reply_to_select(Command& command, RespSession& session, const RespServerFac
   command.reply().simple("OK");
 }
 
-/// No documentation and no key positions are told; clients fall back to what they know.
+/// Returns no command metadata, so clients use their built-in tables.
 void reply_to_command(Command& command) {
   if (!command.arguments().empty() && equal_ignoring_case(command.argument(0), "COUNT"))
     command.reply().integer(0);
@@ -57,7 +57,7 @@ void reply_to_command(Command& command) {
     command.reply().array(0);
 }
 
-void reply_to_client(Command& command, RespSession& session, const RespServerFacts& facts) {
+void reply_to_client(Command& command, RespSession& session, const RespServerInfo& info) {
   if (!command.has_arguments(1, 64)) return;
   const std::string_view verb = command.argument(0);
   if (equal_ignoring_case(verb, "SETNAME")) {
@@ -71,46 +71,46 @@ void reply_to_client(Command& command, RespSession& session, const RespServerFac
     else
       command.reply().bulk(session.name);
   } else if (equal_ignoring_case(verb, "ID")) {
-    command.reply().integer(client_id(facts));
+    command.reply().integer(client_id(info));
   } else if (equal_ignoring_case(verb, "SETINFO") || equal_ignoring_case(verb, "NO-EVICT") ||
              equal_ignoring_case(verb, "NO-TOUCH")) {
     command.reply().simple("OK");
   } else {
-    command.reply().error("ERR this server knows CLIENT SETNAME, GETNAME, ID and SETINFO");
+    command.reply().error("ERR only CLIENT SETNAME, GETNAME, ID and SETINFO are supported");
   }
 }
 
-/// Just what benchmarks and libraries ask for; everything else has no value here.
-void reply_to_config(Command& command, const RespServerFacts& facts) {
+/// Supports only the parameters that benchmarks and client libraries read.
+void reply_to_config(Command& command, const RespServerInfo& info) {
   if (command.arguments().size() < 2 || !equal_ignoring_case(command.argument(0), "GET")) {
-    command.reply().error("ERR this server knows CONFIG GET only");
+    command.reply().error("ERR only CONFIG GET is supported");
     return;
   }
-  const std::string databases = std::to_string(facts.databases);
+  const std::string databases = std::to_string(info.databases);
   const std::array<std::array<std::string_view, 2>, 4> known{
       {{"save", ""}, {"appendonly", "yes"}, {"maxmemory", "0"}, {"databases", databases}}};
   const auto asked = command.arguments().subspan(1);
-  const auto is_asked = [&](const std::array<std::string_view, 2>& entry) {
+  const auto is_requested = [&](const std::array<std::string_view, 2>& entry) {
     return std::ranges::any_of(asked, [&](std::string_view name) { return name == "*" || name == entry[0]; });
   };
   resp::Writer out = command.reply();
-  out.array(2 * static_cast<std::size_t>(std::ranges::count_if(known, is_asked)));
+  out.array(2 * static_cast<std::size_t>(std::ranges::count_if(known, is_requested)));
   for (const auto& entry : known) {
-    if (!is_asked(entry)) continue;
+    if (!is_requested(entry)) continue;
     out.bulk(entry[0]);
     out.bulk(entry[1]);
   }
 }
 
-void reply_to_info(Command& command, const RespServerFacts& facts) {
+void reply_to_info(Command& command, const RespServerInfo& info) {
   command.reply().bulk(fmt::format(
       "# Server\r\nredis_version:{}\r\nserver_name:lockstep\r\nredis_mode:standalone\r\nuptime_in_seconds:{}"
       "\r\n\r\n# Clients\r\nconnected_clients:{}\r\n\r\n# Persistence\r\nloading:0\r\naof_enabled:1\r\n\r\n"
       "# Stats\r\ntotal_commands_processed:{}\r\n\r\n# Replication\r\nrole:master\r\n",
-      spoken_version, facts.uptime_seconds, facts.connections, facts.commands));
+      reported_version, info.uptime_seconds, info.connections, info.commands));
 }
 
-void reply_to_hello(Command& command, const RespServerFacts& facts) {
+void reply_to_hello(Command& command, const RespServerInfo& info) {
   if (!command.arguments().empty() && command.argument(0) != "2") {
     command.reply().error("NOPROTO unsupported protocol version");
     return;
@@ -120,11 +120,11 @@ void reply_to_hello(Command& command, const RespServerFacts& facts) {
   out.bulk("server");
   out.bulk("lockstep");
   out.bulk("version");
-  out.bulk(spoken_version);
+  out.bulk(reported_version);
   out.bulk("proto");
   out.integer(2);
   out.bulk("id");
-  out.integer(client_id(facts));
+  out.integer(client_id(info));
   out.bulk("mode");
   out.bulk("standalone");
   out.bulk("role");
@@ -133,24 +133,24 @@ void reply_to_hello(Command& command, const RespServerFacts& facts) {
 
 }  // namespace
 
-bool reply_to_server_command(Command& command, RespSession& session, const RespServerFacts& facts) {
+bool reply_to_server_command(Command& command, RespSession& session, const RespServerInfo& info) {
   const std::string_view name = command.name();
   if (name == "PING") {
     reply_to_ping(command);
   } else if (name == "ECHO") {
     if (command.has_arguments(1)) command.reply().bulk(command.argument(0));
   } else if (name == "SELECT") {
-    reply_to_select(command, session, facts);
+    reply_to_select(command, session, info);
   } else if (name == "COMMAND") {
     reply_to_command(command);
   } else if (name == "CLIENT") {
-    reply_to_client(command, session, facts);
+    reply_to_client(command, session, info);
   } else if (name == "CONFIG") {
-    reply_to_config(command, facts);
+    reply_to_config(command, info);
   } else if (name == "INFO") {
-    reply_to_info(command, facts);
+    reply_to_info(command, info);
   } else if (name == "HELLO") {
-    reply_to_hello(command, facts);
+    reply_to_hello(command, info);
   } else if (name == "QUIT") {
     command.reply().simple("OK");
     return true;

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The commands every RESP server is expected to answer, whatever its application: those that are about the connection
-/// and the server, not about data. Called on the perimeter's thread.
+/// Built-in RESP connection and server commands, such as PING and INFO. Perimeter thread only.
 
 #include <cstdint>
 
@@ -11,16 +10,16 @@
 
 namespace lockstep {
 
-/// What INFO and HELLO tell.
-struct RespServerFacts {
+/// Values reported by INFO and HELLO.
+struct RespServerInfo {
   std::uint64_t connections = 0;
   std::uint64_t commands = 0;
   std::uint64_t uptime_seconds = 0;
   std::uint32_t databases = 16;
-  std::uint64_t session = 0;  ///< of the connection
+  std::uint64_t session = 0;  ///< The connection's ephemeral session id.
 };
 
-/// Answers `command` if it is one of them; true if the client asked to end.
-[[nodiscard]] bool reply_to_server_command(resp::Command& command, RespSession& session, const RespServerFacts& facts);
+/// Replies to `command` if it is built in. Returns true for QUIT.
+[[nodiscard]] bool reply_to_server_command(resp::Command& command, RespSession& session, const RespServerInfo& info);
 
 }  // namespace lockstep

@@ -8,27 +8,27 @@ namespace {
 
 using Status = RespParsed::Status;
 
-RespParsed broken(std::string_view complaint) {
-  return {Status::broken, 0, complaint};
+RespParsed broken(std::string_view error_text) {
+  return {Status::broken, 0, error_text};
 }
 
 /// The number in a header line: "*3\r\n", "$-1\r\n".
 struct HeaderNumber {
   Status status = Status::incomplete;
   std::int64_t value = 0;
-  std::size_t line_bytes = 0;  ///< with its end
+  std::size_t line_bytes = 0;  ///< Includes the line terminator.
 };
 
-/// Reads a header line from its type byte on. Digits beyond what any limit allows are as broken as other characters.
+/// Parses a header line, starting at its type byte. Too many digits are a protocol error.
 HeaderNumber header_number(std::string_view bytes) {
-  constexpr std::size_t most_digits = 18;  // no overflow
+  constexpr std::size_t max_digits = 18;  // Cannot overflow int64.
   std::size_t at = 1;
   const bool negative = at != bytes.size() && bytes[at] == '-';
   if (negative) ++at;
   const std::size_t first_digit = at;
   std::int64_t value = 0;
   for (; at != bytes.size() && bytes[at] >= '0' && bytes[at] <= '9'; ++at) {
-    if (at - first_digit == most_digits) return {Status::broken, 0, 0};
+    if (at - first_digit == max_digits) return {Status::broken, 0, 0};
     value = value * 10 + (bytes[at] - '0');
   }
   const bool has_digits = at != first_digit;
@@ -76,7 +76,7 @@ RespParsed RespParser::parse(std::string_view bytes, RespScan& scan) {
   RespParsed parsed = parse_array(bytes, scan, collect);
   if (parsed.status == Status::complete) {
     scan = {};
-    if (!collect) {  // its front came earlier: now that all is here, read it once more for the arguments
+    if (!collect) {  // The command arrived in pieces; parse it again to collect the arguments.
       parsed = parse_array(bytes, scan, true);
       scan = {};
     }
@@ -123,7 +123,7 @@ RespParsed RespParser::parse_inline(std::string_view bytes) {
 
 bool RespParser::split_inline(std::string_view line) {
   unquoted_.clear();
-  unquoted_.reserve(line.size());  // so that views of it stay valid
+  unquoted_.reserve(line.size());  // Prevents reallocation, which would invalidate the views.
   std::size_t at = 0;
   for (;;) {
     while (at != line.size() && is_space(line[at])) ++at;
@@ -135,8 +135,8 @@ bool RespParser::split_inline(std::string_view line) {
   }
 }
 
-/// One argument from `at` on, as Redis' sdssplitargs reads it: quotes may stand anywhere in it, and a closing quote
-/// must be followed by a space.
+/// Parses one argument at `at`, like Redis' sdssplitargs. A quote may open anywhere, and a closing quote must be
+/// followed by a space.
 std::string_view RespParser::unquote(std::string_view line, std::size_t& at, bool& balanced) {
   const std::size_t begin = unquoted_.size();
   char quote = '\0';
@@ -156,7 +156,7 @@ std::string_view RespParser::unquote(std::string_view line, std::size_t& at, boo
       unquoted_ += quote == '"' ? escaped(line[at + 1]) : '\'';
       ++at;
     } else if (c == quote) {
-      if (at + 1 != line.size() && !is_space(line[at + 1])) break;  // "a"b
+      if (at + 1 != line.size() && !is_space(line[at + 1])) break;  // Rejects input such as "a"b.
       quote = '\0';
     } else {
       unquoted_ += c;

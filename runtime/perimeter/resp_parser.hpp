@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RESP2 requests, from bytes to arguments: arrays of bulk strings ("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n") and inline
-/// commands
-/// ("GET k\r\n", with Redis' quoting). It goes on where it stopped when a command arrives in pieces, so its work is
-/// linear in the bytes, and every length is bounded before anything is stored. Pure; any thread.
+/// Incremental parser for RESP2 requests: arrays of bulk strings, and inline commands with Redis quoting. Parsing of a
+/// partial array resumes where it stopped, so the cost is linear. Lengths are checked before anything is stored.
+/// Instances share no state.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,29 +15,29 @@ namespace lockstep {
 
 struct RespLimits {
   std::size_t max_arguments = 64U << 10;
-  std::size_t max_command_bytes = 1U << 20;  ///< of one command on the wire
+  std::size_t max_command_bytes = 1U << 20;  ///< Encoded size of one command.
   std::size_t max_inline_bytes = 64U << 10;
 };
 
-/// How far an unfinished command has been read; all zero at a command's start.
+/// Progress within a partial command. Zero at the start of a command.
 struct RespScan {
-  std::size_t at = 0;              ///< bytes from the command's start
-  std::size_t arguments_left = 0;  ///< of its array
+  std::size_t at = 0;              ///< Offset from the start of the command.
+  std::size_t arguments_left = 0;
 };
 
 struct RespParsed {
   enum class Status : std::uint8_t { complete, incomplete, broken };
   Status status = Status::incomplete;
-  std::size_t bytes = 0;         ///< of the command, when complete
-  std::string_view complaint{};  ///< when broken: "Protocol error: ..."
+  std::size_t bytes = 0;         ///< Command size, if complete.
+  std::string_view error_text{};  ///< Error text, if parsing failed.
 };
 
 class RespParser {
  public:
   explicit RespParser(const RespLimits& limits) : limits_(limits) {}
 
-  /// Reads the command at the front of `bytes`, which begin at its start; `scan` is what the last call on it left. When
-  /// complete, arguments() holds it (nothing for an empty line or array) until the next call, as views of `bytes`.
+  /// Parses the command at the start of `bytes`, resuming from `scan`. On completion, arguments() holds views that are
+  /// valid until the next call. An empty line or array has no arguments.
   [[nodiscard]] RespParsed parse(std::string_view bytes, RespScan& scan);
   [[nodiscard]] const std::vector<std::string_view>& arguments() const { return arguments_; }
 
@@ -50,7 +49,7 @@ class RespParser {
 
   RespLimits limits_;
   std::vector<std::string_view> arguments_;
-  std::string unquoted_;  ///< what inline arguments with quotes are views of
+  std::string unquoted_;  ///< Storage for inline arguments.
 };
 
 }  // namespace lockstep

@@ -25,7 +25,7 @@ std::string array_of(const Words& words) {
 
 }  // namespace
 
-TEST_CASE("an array of bulk strings is its arguments, any bytes in them") {
+TEST_CASE("bulk string arguments are binary-safe") {
   RespParser parser({});
   RespScan scan;
   const Words words{"SET", "key", std::string("\0\r\n*1\r\n", 7), ""};
@@ -37,7 +37,7 @@ TEST_CASE("an array of bulk strings is its arguments, any bytes in them") {
   CHECK(words_of(parser) == words);
 }
 
-TEST_CASE("a command that arrives byte by byte is the same command") {
+TEST_CASE("a command can arrive one byte at a time") {
   RespParser parser({});
   for (const std::string& bytes :
        {array_of({"MSET", "a", "1", "b", std::string(100, 'x')}), std::string("PING  x\r\n")}) {
@@ -53,7 +53,7 @@ TEST_CASE("a command that arrives byte by byte is the same command") {
   }
 }
 
-TEST_CASE("an unfinished command is gone on with where it stopped") {
+TEST_CASE("the parser saves its position in a partial command") {
   RespParser parser({});
   RespScan scan;
   const std::string bytes = array_of({"SET", "k", "value"});
@@ -76,30 +76,30 @@ TEST_CASE("inline commands are split at spaces, with Redis' quoting") {
   CHECK(split("echo \"\\x41\\n\\\"\" 'it\\'s' \"\"\r\n") == Words{"echo", "A\n\"", "it's", ""});
 }
 
-TEST_CASE("what is not RESP is refused with Redis' complaint") {
+TEST_CASE("invalid RESP is rejected with Redis-compatible errors") {
   RespParser parser({.max_arguments = 4, .max_command_bytes = 100, .max_inline_bytes = 20});
-  const auto complaint_of = [&](std::string_view bytes) {
+  const auto error_of = [&](std::string_view bytes) {
     RespScan scan;
     const RespParsed parsed = parser.parse(bytes, scan);
     CHECK(parsed.status == Status::broken);
-    return std::string(parsed.complaint);
+    return std::string(parsed.error_text);
   };
-  CHECK(complaint_of("*x\r\n").find("invalid multibulk length") != std::string::npos);
-  CHECK(complaint_of("*5\r\n").find("invalid multibulk length") != std::string::npos);
-  CHECK(complaint_of("*99999999999999999999999\r\n").find("invalid multibulk length") != std::string::npos);
-  CHECK(complaint_of("*1" + std::string(40, '1')).find("invalid multibulk length") != std::string::npos);
-  CHECK(complaint_of("*1\r\n:1\r\n").find("expected '$'") != std::string::npos);
-  CHECK(complaint_of("*1\r\n$-1\r\n").find("invalid bulk length") != std::string::npos);
-  CHECK(complaint_of("*1\r\n$1x\r\n").find("invalid bulk length") != std::string::npos);
-  CHECK(complaint_of("*1\r\n$101\r\n").find("larger") != std::string::npos);
-  CHECK(complaint_of("*1\r\n$999999999999999999\r\n").find("larger") != std::string::npos);
-  CHECK(complaint_of("*1\r\n$1\r\nabc").find("CRLF") != std::string::npos);
-  CHECK(complaint_of(std::string(20, 'a')).find("too big inline") != std::string::npos);
-  CHECK(complaint_of("a \"b\r\n").find("unbalanced") != std::string::npos);
-  CHECK(complaint_of("a \"b\"c\r\n").find("unbalanced") != std::string::npos);
+  CHECK(error_of("*x\r\n").find("invalid multibulk length") != std::string::npos);
+  CHECK(error_of("*5\r\n").find("invalid multibulk length") != std::string::npos);
+  CHECK(error_of("*99999999999999999999999\r\n").find("invalid multibulk length") != std::string::npos);
+  CHECK(error_of("*1" + std::string(40, '1')).find("invalid multibulk length") != std::string::npos);
+  CHECK(error_of("*1\r\n:1\r\n").find("expected '$'") != std::string::npos);
+  CHECK(error_of("*1\r\n$-1\r\n").find("invalid bulk length") != std::string::npos);
+  CHECK(error_of("*1\r\n$1x\r\n").find("invalid bulk length") != std::string::npos);
+  CHECK(error_of("*1\r\n$101\r\n").find("larger") != std::string::npos);
+  CHECK(error_of("*1\r\n$999999999999999999\r\n").find("larger") != std::string::npos);
+  CHECK(error_of("*1\r\n$1\r\nabc").find("CRLF") != std::string::npos);
+  CHECK(error_of(std::string(20, 'a')).find("too big inline") != std::string::npos);
+  CHECK(error_of("a \"b\r\n").find("unbalanced") != std::string::npos);
+  CHECK(error_of("a \"b\"c\r\n").find("unbalanced") != std::string::npos);
 }
 
-TEST_CASE("an empty or negative array is passed over") {
+TEST_CASE("an empty or negative-length array is skipped") {
   RespParser parser({});
   RespScan scan;
   for (const std::string_view bytes : {"*0\r\n", "*-1\r\n"}) {
@@ -110,7 +110,7 @@ TEST_CASE("an empty or negative array is passed over") {
   }
 }
 
-TEST_CASE("any cut of any stream of commands gives the same commands") {
+TEST_CASE("a randomly split stream parses to the same commands") {
   std::mt19937_64 random(7);
   RespParser parser({});
   for (int round = 0; round != 200; ++round) {

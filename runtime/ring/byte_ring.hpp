@@ -1,22 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ByteRing: a bounded queue of frames of varying length from one thread to one other, written and read in place.
-/// Wait-free like SpscRing: no lock, no read-modify-write, no allocation after construction. Frames come out whole, in
-/// the order they went in, and each payload is contiguous and starts on a multiple of 16.
+/// Bounded, wait-free, single-producer single-consumer queue of variable-length frames, written and read in place.
+/// Payloads are contiguous and 16-byte aligned. Only the constructor allocates.
 ///
-///     +---------------+-----------------------+-----+   stride = 8 + bytes, rounded up to 16
-///     | bytes| stride | payload, 16-aligned   |  ?  |   the first header stands 8 bytes into the buffer's line, so
-///     +---------------+-----------------------+-----+   that payloads, not headers, fall on multiples of 16
-///     0               8                       8+bytes
+///     +-------+--------+---------+---------+   stride = 8 + bytes, rounded up to 16
+///     | bytes | stride | payload | padding |   The first header is at offset 8, which aligns the payloads.
+///     +-------+--------+---------+---------+
+///     0                8         8+bytes
 ///
-/// A frame that does not fit before the end of the buffer starts at its beginning, and a frame of padding fills the
-/// end. Claim of both is one step: either there is room for the two or nothing changes. So that a frame fits an empty
-/// ring wherever it starts, a stride is at most half the capacity.
+/// A frame that would cross the end of the buffer wraps to the start, after a padding frame. claim() reserves both or
+/// neither. A stride is at most half the capacity, so any frame fits in an empty ring.
 ///
-/// Exactly one thread at a time is the producer and one the consumer. Producer, each turn: claim and write, any number
-/// of times; then publish(). Consumer, each turn: peek, read, release(), any number of times; then flush().
-/// It does not block and does not wake anybody. It trusts both sides: lengths are not checked against corruption.
+/// The producer calls claim() for each frame, then publish(). The consumer calls peek() and release() for each frame,
+/// then flush(). The ring does not wake threads or validate headers.
 
 #include <algorithm>
 #include <bit>
@@ -39,10 +36,10 @@ class ByteRing {
   static constexpr std::size_t min_capacity_bytes = 32;
   static constexpr std::size_t max_capacity_bytes = std::size_t{1} << 31;
 
-  /// `capacity_bytes` is rounded up to a power of two; all memory is taken, and touched, here.
+  /// Rounds `capacity_bytes` up to a power of two, then allocates and prefaults the buffer.
   explicit ByteRing(std::size_t capacity_bytes)
       : storage_(allocate(std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)))) {
-    LOCKSTEP_ASSERT(capacity_bytes <= max_capacity_bytes, "a byte ring's frame header counts in 32 bits");
+    LOCKSTEP_ASSERT(capacity_bytes <= max_capacity_bytes, "byte ring capacity must not exceed 2 GiB");
     producer_.buffer = consumer_.buffer = storage_.get() + sizeof(Header);
     producer_.mask = consumer_.mask = std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)) - 1;
     producer_.limit = this->capacity_bytes();
@@ -52,16 +49,15 @@ class ByteRing {
 
   [[nodiscard]] std::size_t capacity_bytes() const { return producer_.mask + 1; }
 
-  /// The longest payload this ring takes; a longer one never fits.
+  /// Returns the maximum payload size.
   [[nodiscard]] std::size_t max_frame_bytes() const { return capacity_bytes() / 2 - sizeof(Header); }
 
   // Producer.
 
-  /// Room for one frame of exactly `bytes` (at least 1), 16-aligned, holding old bytes; to be written before publish().
-  /// Empty, with nothing changed, when it does not fit now or is longer than max_frame_bytes(). What was claimed before
-  /// is not published by that: a producer that waits for room must publish() first.
+  /// Reserves an uninitialised frame of `bytes` > 0 bytes, to be filled before publish(). Returns an empty span if the
+  /// ring is full or `bytes` exceeds max_frame_bytes(). Publish earlier claims before waiting for space.
   [[nodiscard]] std::span<std::byte> claim(std::size_t bytes) {
-    LOCKSTEP_ASSERT(bytes != 0, "a frame has at least one byte");
+    LOCKSTEP_ASSERT(bytes != 0, "a frame must not be empty");
     if (bytes > max_frame_bytes()) [[unlikely]]
       return {};
     const std::uint64_t stride = stride_of(bytes);
@@ -77,22 +73,21 @@ class ByteRing {
     return {payload, bytes};
   }
 
-  /// Makes all claimed frames visible; nothing when there are none.
+  /// Makes all claimed frames visible to the consumer.
   void publish() { producer_.publish_if_behind(tail_); }
 
-  /// Takes the lines where the next frame begins back from the consumer's core, which has read them a lap ago. Once a
-  /// turn, when nothing is left to claim.
+  /// Prefetches the next frame's cache lines for writing. Call once per poll iteration, after the last claim().
   void prefetch_next() const {
     prefetch_for_write(producer_.buffer + (producer_.next & producer_.mask));
     prefetch_for_write(producer_.buffer + ((producer_.next + cache_line_bytes) & producer_.mask));
   }
 
-  /// Bytes of claims, headers and padding that the consumer has not freed, as far as the producer knows.
+  /// Returns the producer's upper bound on the bytes in use, including headers and padding.
   [[nodiscard]] std::size_t used_bytes() const { return capacity_bytes() - producer_.available(); }
 
   // Consumer.
 
-  /// The oldest frame, the same one until release(); empty when there is none, and then all released room is free.
+  /// Returns the oldest frame without removing it. If the ring is empty, flushes and returns an empty span.
   [[nodiscard]] std::span<const std::byte> peek() {
     if (is_empty()) {
       flush();
@@ -100,23 +95,23 @@ class ByteRing {
     }
     Header header = header_at(consumer_.next);
     if (header.bytes == padding_mark) [[unlikely]] {
-      consumer_.next += header.stride;  // what it makes room for was published with it
+      consumer_.next += header.stride;  // Padding is always published with the next frame.
       header = header_at(consumer_.next);
     }
     return {consumer_.buffer + (consumer_.next & consumer_.mask) + sizeof(Header), header.bytes};
   }
 
-  /// Done with the frame that peek() returned; its room is free at the next flush() or empty peek().
+  /// Removes the peeked frame. Its space is freed by the next flush() or empty peek().
   void release() {
-    LOCKSTEP_ASSERT(consumer_.available() != 0, "release without a peeked frame");
+    LOCKSTEP_ASSERT(consumer_.available() != 0, "release() requires a peeked frame");
     consumer_.next += header_at(consumer_.next).stride;
   }
 
-  /// Gives the released room back to the producer; nothing when there is none.
+  /// Returns released space to the producer.
   void flush() { consumer_.publish_if_behind(head_); }
 
-  /// Whether peek() would find nothing. Before sleeping on the answer, set the sleep flag and put a seq_cst fence
-  /// between the two; the producer needs one between publishing and reading the flag.
+  /// Returns true if no frame is available. To sleep safely, set a sleep flag and issue a seq_cst fence before this
+  /// call. The producer needs a matching fence between publishing and reading the flag.
   [[nodiscard]] bool is_empty() {
     if (consumer_.available() != 0) return false;
     consumer_.load(tail_, 0);
@@ -125,8 +120,8 @@ class ByteRing {
 
  private:
   struct Header {
-    std::uint32_t bytes;   ///< of payload, or padding_mark
-    std::uint32_t stride;  ///< from this header to the next
+    std::uint32_t bytes;   ///< Payload size, or padding_mark.
+    std::uint32_t stride;  ///< Distance to the next header.
   };
   static_assert(sizeof(Header) == 8);
   static constexpr std::uint32_t padding_mark = UINT32_MAX;

@@ -32,16 +32,15 @@ bool holds(std::span<const std::byte> frame, std::uint64_t number, std::size_t b
   return true;
 }
 
-/// The length of frame `number`, which both sides can work out.
+/// Returns the deterministic length of frame `number`.
 std::size_t length_of(std::uint64_t number, std::size_t max_bytes) {
   return 1 + (number * 0xd1342543de82ef95U >> 33) % max_bytes;
 }
 
-/// Of frames that cross between threads. Their rings hold hundreds: where every hand-over waits for a time slice of
-/// whatever else the machine runs, a million frames must not take a hundred thousand hand-overs.
+/// Maximum frame size in threaded tests. Small frames reduce context switches, which are slow on a loaded host.
 constexpr std::size_t crossing_bytes = 240;
 
-/// Sends frames 0 … count - 1, publishing after a few each.
+/// Sends frames [0, count) in batches of up to eight.
 void produce_all(ByteRing& ring, std::uint64_t count) {
   for (std::uint64_t next = 0; next < count;) {
     for (int i = 0; i < 8 && next < count; ++i) {
@@ -72,13 +71,13 @@ bool consume_some(ByteRing& ring, std::uint64_t& expected) {
 
 }  // namespace
 
-TEST_CASE("random frames come out of tiny rings as out of a deque") {
+TEST_CASE("small byte rings match a deque under random operations") {
   for (std::size_t capacity = 32; capacity <= 1024; capacity *= 2) {
     CAPTURE(capacity);
     std::mt19937_64 random(capacity);
     ByteRing ring(capacity);
-    std::deque<std::uint64_t> claimed;    // not yet published
-    std::deque<std::uint64_t> published;  // not yet released
+    std::deque<std::uint64_t> claimed;    // Not yet published.
+    std::deque<std::uint64_t> published;  // Not yet released.
     std::uint64_t next = 0;
     for (int i = 0; i < 30'000; ++i) {
       switch (random() % 6) {
@@ -115,7 +114,7 @@ TEST_CASE("random frames come out of tiny rings as out of a deque") {
   }
 }
 
-TEST_CASE("the longest frame fits an empty ring wherever the last one ended, a longer one never") {
+TEST_CASE("a maximum-size frame fits an empty ring at any offset and a larger frame is rejected") {
   for (std::size_t capacity = 32; capacity <= 4096; capacity *= 2) {
     ByteRing ring(capacity);
     CHECK(ring.max_frame_bytes() == capacity / 2 - 8);
@@ -136,9 +135,8 @@ TEST_CASE("the longest frame fits an empty ring wherever the last one ended, a l
   }
 }
 
-// aeron_spsc_rb (1.47.3) published the padding here and handed out the record at the start of the buffer, on top of one
-// that had not been read.
-TEST_CASE("a frame that needs padding and finds no room at the start is refused and changes nothing") {
+// In this case, aeron_spsc_rb 1.47.3 published the padding and overwrote an unread record at the start of the buffer.
+TEST_CASE("a wrapping claim that does not fit leaves the ring unchanged") {
   ByteRing ring(256);
   const auto send = [&ring](std::size_t bytes, std::uint64_t number) {
     const auto frame = ring.claim(bytes);
@@ -151,11 +149,11 @@ TEST_CASE("a frame that needs padding and finds no room at the start is refused 
   REQUIRE(send(72, 1));  // [80, 160)
   REQUIRE(send(40, 2));  // [160, 208); 48 bytes are left at the end
   REQUIRE(holds(ring.peek(), 0, 72));
-  ring.release();  // its room is not given back yet
+  ring.release();  // The space is not freed until flush().
   CHECK_FALSE(send(72, 3));
   CHECK_FALSE(send(72, 3));
   REQUIRE(holds(ring.peek(), 1, 72));
-  ring.flush();  // room is now 48 at the end and 80 at the start
+  ring.flush();  // Free: 48 bytes at the end and 80 at the start.
   CHECK_FALSE(send(80, 3));
   REQUIRE(send(72, 3));
   CHECK_FALSE(send(1, 4));
@@ -167,7 +165,7 @@ TEST_CASE("a frame that needs padding and finds no room at the start is refused 
   CHECK(send(4, 5));
 }
 
-TEST_CASE("claimed frames stay unseen until published, all at once") {
+TEST_CASE("claimed frames are invisible until publish()") {
   ByteRing ring(1024);
   for (std::uint64_t i = 0; i < 3; ++i) fill(ring.claim(20), i);
   CHECK(ring.is_empty());
@@ -180,7 +178,7 @@ TEST_CASE("claimed frames stay unseen until published, all at once") {
   CHECK(ring.peek().empty());
 }
 
-TEST_CASE("released room comes back at a flush, or at the empty peek that ends a turn") {
+TEST_CASE("released space is freed by flush() or an empty peek()") {
   ByteRing ring(64);
   fill(ring.claim(24), 0);
   fill(ring.claim(24), 1);
@@ -197,7 +195,7 @@ TEST_CASE("released room comes back at a flush, or at the empty peek that ends a
   CHECK_FALSE(ring.claim(24).empty());
 }
 
-TEST_CASE("a million frames cross between two threads whole and in order") {
+TEST_CASE("a million frames pass between two threads intact and in order") {
   constexpr std::uint64_t count = 1'000'000;
   ByteRing ring(64 << 10);
   std::thread producer([&ring] { produce_all(ring, count); });
@@ -213,7 +211,7 @@ TEST_CASE("a million frames cross between two threads whole and in order") {
   CHECK(ring.is_empty());
 }
 
-TEST_CASE("eight producers with a byte ring each are all heard in their own order") {
+TEST_CASE("one consumer reads eight byte rings in per-producer order") {
   constexpr std::uint64_t count = 20'000;
   std::array<std::unique_ptr<ByteRing>, 8> rings;
   std::vector<std::thread> producers;

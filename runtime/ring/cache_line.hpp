@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The unit two cores pass memory back and forth in. Words written by different threads must lie on different lines.
-/// A constant rather than std::hardware_destructive_interference_size, whose value moves with -mtune and so would make
-/// layouts of one program disagree (g++ warns of it).
+/// Cache line size, for avoiding false sharing. std::hardware_destructive_interference_size is unsuitable because it
+/// varies with -mtune.
 
 #include <cstddef>
 

@@ -1,22 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SpscRing: a bounded queue of small fixed-size items from one thread to one other. Wait-free: plain loads and stores
-/// with acquire and release, no read-modify-write, no lock, no allocation after construction. Items come out in the
-/// order they went in, none twice, none lost. For frames of varying length see byte_ring.hpp.
+/// Bounded, wait-free, single-producer single-consumer queue of trivially copyable items. Only tests and benchmarks use
+/// this class. The runtime uses ByteRing.
 ///
-/// Exactly one thread at a time is the producer and one the consumer (they may be the same); handing a side over to
-/// another thread needs a happens-before edge of the caller's own.
+/// Only the constructor allocates, and the ring never wakes a thread. Moving either role to another thread requires
+/// external synchronization.
 ///
-/// Publishing is what costs (the line travels to the other core), so there are three ways to use it, fastest last:
+/// Publishing moves a cache line between cores, so batching is faster. From slowest to fastest:
 ///
-///     push / pop                     one item, visible at once
-///     push_lazy … publish            one item each, visible after lazy_items at most, or at publish();
-///     pop_lazy … flush               call those once a loop turn
-///     claim → write → commit         a run of slots in place, visible at commit()
-///     peek → read → release          a run of items in place, slots free at release()
-///
-/// It does not block, does not wake anybody, and does not call constructors or destructors: items are plain bytes.
+///     push, pop                      publish every item
+///     push_lazy, pop_lazy            publish every lazy_items items; call publish() or flush() for the rest
+///     claim/commit, peek/release     access a range of slots in place and publish once
 
 #include <algorithm>
 #include <bit>
@@ -36,10 +31,10 @@ template <class T>
   requires std::is_trivially_copyable_v<T> && std::is_default_constructible_v<T>
 class SpscRing {
  public:
-  /// A side that works lazily publishes by itself at each multiple of this, so that the other side has work meanwhile.
+  /// Lazy operations publish automatically at each multiple of this count.
   static constexpr std::size_t lazy_items = 64;
 
-  /// `capacity_items` is rounded up to a power of two; all memory is taken, and touched, here.
+  /// Rounds `capacity_items` up to a power of two, then allocates and prefaults the buffer.
   explicit SpscRing(std::size_t capacity_items) : storage_(allocate(std::bit_ceil(capacity_items))) {
     LOCKSTEP_ASSERT(capacity_items >= 1, "a ring needs at least one slot");
     producer_.buffer = consumer_.buffer = storage_.get();
@@ -53,7 +48,7 @@ class SpscRing {
 
   // Producer.
 
-  /// False when the ring is full. Publishes this item and all lazy ones before it.
+  /// Pushes an item and publishes all pending items. Returns false if the ring is full.
   [[nodiscard]] bool push(const T& item) {
     if (is_full()) return false;
     producer_.buffer[producer_.next++ & producer_.mask] = item;
@@ -61,7 +56,7 @@ class SpscRing {
     return true;
   }
 
-  /// False when the ring is full; then all earlier items have been published, so that the consumer can make room.
+  /// Pushes an item and defers publishing. If the ring is full, publishes pending items and returns false.
   [[nodiscard]] bool push_lazy(const T& item) {
     if (is_full()) {
       publish();
@@ -72,11 +67,11 @@ class SpscRing {
     return true;
   }
 
-  /// Makes what was pushed lazily visible; nothing when there is none.
+  /// Makes lazily pushed items visible to the consumer.
   void publish() { producer_.publish_if_behind(tail_); }
 
-  /// Up to `items` free slots that lie side by side; fewer at the end of the array or when nearly full, none when full.
-  /// The slots hold what was there a lap ago. A second claim without a commit gives the same slots again.
+  /// Returns up to `items` contiguous free slots with stale contents. Repeated calls return the same slots until
+  /// commit().
   [[nodiscard]] std::span<T> claim(std::size_t items) {
     if (producer_.available() < items) producer_.load(head_, capacity());
     return run(producer_, std::min<std::uint64_t>(items, producer_.available()));
@@ -84,14 +79,14 @@ class SpscRing {
 
   /// Publishes the first `items` slots of the last claim, which the caller has written.
   void commit(std::size_t items) {
-    LOCKSTEP_ASSERT(items <= producer_.available(), "commit of more slots than were claimed");
+    LOCKSTEP_ASSERT(items <= producer_.available(), "commit() must not exceed the claimed slots");
     producer_.next += items;
     producer_.publish(tail_);
   }
 
   // Consumer.
 
-  /// False when the ring is empty. Frees this slot and all that were lazily popped before it.
+  /// Pops an item and frees all popped slots. Returns false if the ring is empty.
   [[nodiscard]] bool pop(T& item) {
     if (is_empty()) return false;
     item = consumer_.buffer[consumer_.next++ & consumer_.mask];
@@ -99,7 +94,7 @@ class SpscRing {
     return true;
   }
 
-  /// False when the ring is empty; then all slots popped earlier have been freed.
+  /// Pops an item and defers freeing its slot. If the ring is empty, flushes and returns false.
   [[nodiscard]] bool pop_lazy(T& item) {
     if (is_empty()) {
       flush();
@@ -110,10 +105,10 @@ class SpscRing {
     return true;
   }
 
-  /// Frees the slots that were popped lazily; nothing when there are none.
+  /// Frees lazily popped slots.
   void flush() { consumer_.publish_if_behind(head_); }
 
-  /// Up to `items` items that lie side by side, oldest first; fewer at the end of the array, none when empty.
+  /// Returns up to `items` contiguous items, oldest first.
   [[nodiscard]] std::span<const T> peek(std::size_t items) {
     if (consumer_.available() < items) consumer_.load(tail_, 0);
     return run(consumer_, std::min<std::uint64_t>(items, consumer_.available()));
@@ -121,13 +116,13 @@ class SpscRing {
 
   /// Frees the first `items` slots of the last peek.
   void release(std::size_t items) {
-    LOCKSTEP_ASSERT(items <= consumer_.available(), "release of more items than were peeked");
+    LOCKSTEP_ASSERT(items <= consumer_.available(), "release() must not exceed the peeked items");
     consumer_.next += items;
     consumer_.publish(head_);
   }
 
-  /// Whether a pop would find nothing. Before sleeping on the answer, set the sleep flag and put a seq_cst fence
-  /// between the two; the producer needs one between publishing and reading the flag.
+  /// Returns true if no item is available. To sleep safely, set a sleep flag and issue a seq_cst fence before this
+  /// call. The producer needs a matching fence between publishing and reading the flag.
   [[nodiscard]] bool is_empty() {
     if (consumer_.available() != 0) return false;
     consumer_.load(tail_, 0);
@@ -154,7 +149,7 @@ class SpscRing {
     return producer_.available() == 0;
   }
 
-  /// The slots from `next` on, `items` of them or as many as come before the end of the array.
+  /// Returns up to `items` slots from `next`, stopping at the end of the array.
   [[nodiscard]] static std::span<T> run(const Side& side, std::uint64_t items) {
     const std::uint64_t start = side.next & side.mask;
     return {side.buffer + start, std::min(items, side.mask + 1 - start)};

@@ -17,29 +17,28 @@ namespace {
 
 using Ring = SpscRing<std::uint64_t>;
 
-/// A ring and what the producer and the consumer may know of it, in one thread: `sent` is what was pushed and not yet
-/// popped. Lazy work is made visible before each look from the other side.
+/// Compares a ring with a deque on one thread. Publishes lazy operations before switching sides.
 class Model {
  public:
   explicit Model(std::size_t capacity) : ring_(capacity) {}
 
   void produce(std::mt19937_64& random) {
     ring_.flush();
-    const std::size_t room = ring_.capacity() - sent_.size();
+    const std::size_t free_slots = ring_.capacity() - sent_.size();
     switch (random() % 3) {
       case 0:
-        CHECK(ring_.push(next_) == (room != 0));
-        if (room != 0) sent_.push_back(next_++);
+        CHECK(ring_.push(next_) == (free_slots != 0));
+        if (free_slots != 0) sent_.push_back(next_++);
         break;
       case 1:
-        CHECK(ring_.push_lazy(next_) == (room != 0));
-        if (room != 0) sent_.push_back(next_++);
+        CHECK(ring_.push_lazy(next_) == (free_slots != 0));
+        if (free_slots != 0) sent_.push_back(next_++);
         break;
       default: {
         const std::size_t wanted = random() % (ring_.capacity() + 2);
         const auto slots = ring_.claim(wanted);
-        CHECK(slots.size() <= std::min(wanted, room));
-        CHECK(slots.empty() == (std::min(wanted, room) == 0));
+        CHECK(slots.size() <= std::min(wanted, free_slots));
+        CHECK(slots.empty() == (std::min(wanted, free_slots) == 0));
         const std::size_t used = random() % (slots.size() + 1);
         for (std::size_t i = 0; i < used; ++i) sent_.push_back(slots[i] = next_++);
         ring_.commit(used);
@@ -87,7 +86,7 @@ class Model {
   std::uint64_t next_ = 1;
 };
 
-/// Sends 0 … count - 1 by a mix of the three ways; `yields` when the ring is full.
+/// Sends [0, count) using push, push_lazy and claim. Yields when the ring is full.
 void produce_all(Ring& ring, std::uint64_t count) {
   for (std::uint64_t next = 0; next < count;) {
     const std::uint64_t before = next;
@@ -101,7 +100,7 @@ void produce_all(Ring& ring, std::uint64_t count) {
   ring.publish();
 }
 
-/// One turn of a consumer that expects `expected`, `expected + 1`, …; returns whether all were right.
+/// Consumes one batch. Returns true if the items count up from `expected`.
 bool consume_some(Ring& ring, std::uint64_t& expected) {
   bool right = true;
   std::uint64_t item = 0;
@@ -116,7 +115,7 @@ bool consume_some(Ring& ring, std::uint64_t& expected) {
 
 }  // namespace
 
-TEST_CASE("random operations give what a deque gives, at every small capacity") {
+TEST_CASE("small rings match a deque under random operations") {
   for (std::size_t capacity = 1; capacity <= 8; ++capacity) {
     CAPTURE(capacity);
     std::mt19937_64 random(capacity);
@@ -133,7 +132,7 @@ TEST_CASE("a capacity is rounded up to a power of two and slots start on a cache
   CHECK(reinterpret_cast<std::uintptr_t>(ring.claim(1).data()) % 64 == 0);
 }
 
-TEST_CASE("a full ring refuses and an empty one gives nothing") {
+TEST_CASE("push fails on a full ring and pop fails on an empty ring") {
   Ring ring(4);
   std::uint64_t item = 77;
   CHECK_FALSE(ring.pop(item));
@@ -149,7 +148,7 @@ TEST_CASE("a full ring refuses and an empty one gives nothing") {
   CHECK(ring.is_empty());
 }
 
-TEST_CASE("a claim stops at the end of the array and goes on at its beginning") {
+TEST_CASE("a claim stops at the end of the array and the next claim wraps") {
   Ring ring(8);
   std::uint64_t item = 0;
   for (std::uint64_t i = 0; i < 6; ++i) CHECK((ring.push(i) && ring.pop(item)));
@@ -163,7 +162,7 @@ TEST_CASE("a claim stops at the end of the array and goes on at its beginning") 
   CHECK(ring.peek(8).size() == 2);
 }
 
-TEST_CASE("lazy pushes stay unseen until published, lazy pops keep their slots until flushed") {
+TEST_CASE("lazy pushes and pops take effect on publish() and flush()") {
   Ring ring(4);
   std::uint64_t item = 0;
   CHECK(ring.push_lazy(1));
@@ -177,7 +176,7 @@ TEST_CASE("lazy pushes stay unseen until published, lazy pops keep their slots u
   CHECK(ring.push(3));
 }
 
-TEST_CASE("a lazy side publishes by itself at its limit and at the full or empty edge, so neither side can starve") {
+TEST_CASE("lazy operations publish after lazy_items items and when the ring is full or empty") {
   Ring small(4);
   std::uint64_t item = 0;
   for (std::uint64_t i = 0; i < 4; ++i) CHECK(small.push_lazy(i));
@@ -195,9 +194,9 @@ TEST_CASE("a lazy side publishes by itself at its limit and at the full or empty
   CHECK_FALSE(large.is_empty());
 }
 
-TEST_CASE("a million items cross between two threads in order") {
+TEST_CASE("a million items pass between two threads in order") {
   constexpr std::uint64_t count = 1'000'000;
-  Ring ring(8192);  // few hand-overs, each of which may wait for a time slice
+  Ring ring(8192);  // A large ring reduces context switches.
   std::thread producer([&ring] { produce_all(ring, count); });
   std::uint64_t expected = 0;
   bool right = true;
@@ -211,7 +210,7 @@ TEST_CASE("a million items cross between two threads in order") {
   CHECK(ring.is_empty());
 }
 
-TEST_CASE("eight producers with a ring each are all heard in their own order") {
+TEST_CASE("one consumer reads eight rings in per-producer order") {
   constexpr std::uint64_t count = 100'000;
   std::array<std::unique_ptr<Ring>, 8> rings;
   std::vector<std::thread> producers;

@@ -15,15 +15,15 @@
 namespace lockstep {
 namespace {
 
-/// What the journal fills a payload's last block with (its reader verifies it).
+/// Pads the last block of a payload. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
-/// How long a snapshot waits for messages that take the history to its next checkpoint.
-constexpr std::int64_t snapshot_patience_ns = 1'000'000'000;
+/// Time that a requested snapshot waits for client traffic to reach the next checkpoint.
+constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
 
-/// What the clock gains on steady time from one turn to the next is no leap up to here.
-constexpr std::int64_t clock_leap_ns = 1'000'000'000;
+/// If real time gains more than this on steady time between polls, the clock has jumped.
+constexpr std::int64_t clock_jump_ns = 1'000'000'000;
 
-/// Frames taken from one ring before the others get their turn again.
+/// Maximum frames read from one ring before moving to the next.
 constexpr int frames_per_round = 64;
 
 }  // namespace
@@ -37,22 +37,22 @@ Sequencer::Sequencer(BatchPool& pool, const JournalPosition& end, const Options&
       time_ns_(end.time_ns),
       chain_(end.chain),
       sessions_(options.session_expiry_ns) {
-  LOCKSTEP_ASSERT(pool.sealed() == end.index, "the pool does not start where the history ends");
-  LOCKSTEP_ASSERT(options.seal_depth != 0, "nothing would ever be sealed");
+  LOCKSTEP_ASSERT(pool.sealed() == end.index, "batch pool must start at the end of the journal");
+  LOCKSTEP_ASSERT(options.seal_depth != 0, "seal_depth must be positive");
 }
 
 std::byte* Sequencer::claim(std::size_t payload_bytes) {
-  LOCKSTEP_ASSERT(payload_bytes <= max_payload_bytes(), "a record larger than a batch reached the sequencer");
+  LOCKSTEP_ASSERT(payload_bytes <= max_payload_bytes(), "record must fit a batch");
   const auto bytes = static_cast<std::uint32_t>(record_bytes(payload_bytes));
   if (base_ != nullptr && used_bytes_ + bytes > pool_.max_batch_bytes()) seal();
   if (base_ == nullptr && !open_batch()) return nullptr;
   claimed_bytes_ = static_cast<std::uint32_t>(payload_bytes);
-  std::memset(base_ + used_bytes_ + bytes - record_alignment, 0, record_alignment);  // the padding is in there
+  std::memset(base_ + used_bytes_ + bytes - record_alignment, 0, record_alignment);  // Zero the padding.
   return base_ + used_bytes_ + sizeof(RecordHeader);
 }
 
 void Sequencer::commit(const RecordHeader& header, std::int64_t arrival_ns) {
-  LOCKSTEP_ASSERT(claimed_bytes_ == header.length, "a record was committed that was not claimed");
+  LOCKSTEP_ASSERT(claimed_bytes_ == header.length, "commit() requires a claim() of the same length");
   time_ns_ = std::max(time_ns_, arrival_ns);
   auto* const record = reinterpret_cast<RecordHeader*>(base_ + used_bytes_);
   *record = header;
@@ -83,7 +83,7 @@ void Sequencer::note_session(const RecordHeader& record) {
   }
 }
 
-/// As long as the batch may be taken back the session may be, too.
+/// Remembers a closed session until its batch commits, so that truncation can restore the session.
 void Sequencer::note_close(std::uint64_t session) {
   const std::uint64_t committed = pool_.committed().read();
   if (!closed_.empty() && closed_.front().batch <= committed)
@@ -93,14 +93,14 @@ void Sequencer::note_close(std::uint64_t session) {
 }
 
 void Sequencer::append_genesis(std::span<const std::byte> payload, std::int64_t now_ns) {
-  LOCKSTEP_ASSERT(seq_ == 0 && index_ == 0, "genesis must be the first record of a history");
-  append_own(RecordKind::genesis, payload, now_ns);
+  LOCKSTEP_ASSERT(seq_ == 0 && index_ == 0, "genesis must be the first record of the journal");
+  append_control(RecordKind::genesis, payload, now_ns);
 }
 
-/// There is a slab.
-void Sequencer::append_own(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns) {
+/// Requires a free slab.
+void Sequencer::append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns) {
   std::byte* const at = claim(payload.size());
-  LOCKSTEP_ASSERT(at != nullptr, "there is no slab for a record of the node's own");
+  LOCKSTEP_ASSERT(at != nullptr, "a control record requires a free slab");
   if (!payload.empty()) std::memcpy(at, payload.data(), payload.size());
   RecordHeader header;
   header.kind = kind;
@@ -121,9 +121,9 @@ void Sequencer::seal_open() {
 
 bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload) {
   LOCKSTEP_ASSERT(index_ == 0 || (!stamping_ && base_ == nullptr),
-                  "a batch of the node's own would mix with what is being stamped");
+                  "a control batch must not be sealed while client records are being sequenced");
   if (!pool_.can_open(index_ + 1)) return false;
-  append_own(kind, payload, time_ns_);
+  append_control(kind, payload, time_ns_);
   seal();
   return true;
 }
@@ -131,7 +131,7 @@ bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload
 void Sequencer::follow() {
   const BatchHeader& batch = pool_.header(index_ + 1);
   LOCKSTEP_ASSERT(!stamping_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
-                  "a batch is followed that does not follow");
+                  "a replicated batch must extend the log while sequencing is disabled");
   RecordCursor records({pool_.payload(batch.index), batch.payload_bytes});
   while (const auto record = records.next()) note_session(*record->header);
   mark_for_snapshot(batch);
@@ -152,7 +152,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
   time_ns_ = end.time_ns;
   chain_ = end.chain;
   end_ = end;
-  // A snapshot that was to be taken of what is gone is still wanted.
+  // Request the snapshot again if its batch is truncated.
   for (std::uint64_t gone = end.index + 1; gone <= pool_.sealed(); ++gone)
     if (std::exchange(pool_.snapshot_wanted(gone), false))
       options_.snapshots->wanted.store(true, std::memory_order_relaxed);
@@ -160,7 +160,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
     if (each.batch > end.index) sessions_.touch(each.session, each.last_activity_ns);
     return each.batch > end.index;
   });
-  if (pool_.sealed() != end.index) pool_.take_back(end.index);
+  if (pool_.sealed() != end.index) pool_.truncate(end.index);
 }
 
 bool Sequencer::open_batch() {
@@ -192,17 +192,18 @@ void Sequencer::seal() {
 
 void Sequencer::mark_for_snapshot(const BatchHeader& batch) {
   const bool wanted = options_.snapshots != nullptr && takes_snapshot(batch);
-  // It is seldom another than a lap ago: not written, the line stays with the executors, too.
+  // The flag rarely changes. Skipping the store avoids invalidating the executors' cache line.
   if (bool& flag = pool_.snapshot_wanted(batch.index); flag != wanted) flag = wanted;
 }
 
-/// It alone decides at which checkpoint a snapshot is taken: the executors see it with the batch.
+/// Decides whether this batch triggers the requested snapshot. Deciding here makes all executors use the same
+/// checkpoint.
 bool Sequencer::takes_snapshot(const BatchHeader& batch) {
   SnapshotControl& control = *options_.snapshots;
   const std::uint64_t sealed = control.sealed_bytes.load(std::memory_order_relaxed);
   control.sealed_bytes.store(sealed + block_total_bytes(batch.payload_bytes), std::memory_order_relaxed);
   if (!is_checkpoint(batch.first_seq, batch.record_count, options_.checkpoint_interval)) return false;
-  // Pairs with the agent's release.
+  // Pairs with the release store in SnapshotAgent::begin().
   if (!control.wanted.load(std::memory_order_acquire)) return false;
   control.wanted.store(false, std::memory_order_relaxed);
   return true;
@@ -212,7 +213,7 @@ int Sequencer::do_work(const Now& now) {
   deadline_ns_ = INT64_MAX;
   if (!stamping_) return 0;
   watch_clock(now);
-  int done = merge_inbound() + close_silent(now);
+  int done = merge_inbound() + expire_sessions(now);
   if (record_count_ != 0) {
     if (index_ - pool_.committed().read() < options_.seal_depth) {
       seal();
@@ -221,14 +222,14 @@ int Sequencer::do_work(const Now& now) {
     return done;
   }
   done += stamp_tick(now);
-  return done + (done == 0 ? fill_up(now) : 0);
+  return done + (done == 0 ? pad_to_checkpoint(now) : 0);
 }
 
-/// A client cannot have asked a node that was down, did not lead, or slept; nor did it fall silent because the clock
-/// was set: each session has its whole time again.
+/// Restarts all session timeouts after startup, an election, a suspend or a forward clock jump. Such gaps do not mean
+/// that clients were idle.
 void Sequencer::watch_clock(const Now& now) {
   const std::int64_t lead_ns = now.real_ns - now.steady_ns;
-  if (lead_ns > clock_lead_ns_ + clock_leap_ns) sessions_.start(now.real_ns);
+  if (lead_ns > clock_lead_ns_ + clock_jump_ns) sessions_.start(now.real_ns);
   clock_lead_ns_ = lead_ns;
 }
 
@@ -239,7 +240,7 @@ int Sequencer::merge_inbound() {
     for (ByteRing* ring : inbound_)
       for (int i = 0; i != frames_per_round && take_frame(*ring); ++i) ++round;
     total += round;
-    // A batch is worth sealing before more is merged: the journal may be waiting.
+    // Seal before merging more, because the journal may be idle.
     if (record_count_ != 0 && index_ - pool_.committed().read() < options_.seal_depth) break;
   }
   for (ByteRing* ring : inbound_) ring->flush();
@@ -265,45 +266,45 @@ bool Sequencer::take_frame(ByteRing& ring) {
 
 std::int64_t Sequencer::earliest_due_ns() const {
   std::int64_t earliest = NextDue::nothing_due;
-  // Acquire pairs with the executor's store; its cursor was read before, so the value is of the last sealed batch.
+  // Pairs with the executor's release store. The cursor was read first, so the value reflects the last sealed batch.
   for (const NextDue* due : due_) earliest = std::min(earliest, due->time_ns.load(std::memory_order_acquire));
   return earliest;
 }
 
-int Sequencer::close_silent(const Now& now) {
+int Sequencer::expire_sessions(const Now& now) {
   int closed = 0;
-  while (const auto silent = sessions_.find_silent(now.real_ns)) {
+  while (const auto idle = sessions_.find_expired(now.real_ns)) {
     flatbuffers::FlatBufferBuilder fbb;
-    fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::expired, silent->last_activity_ns));
+    fbb.Finish(control::CreateSessionClose(fbb, control::CloseReason::expired, idle->last_activity_ns));
     const auto payload = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
     std::byte* const at = claim(payload.size());
-    if (at == nullptr) return closed;  // the turn that has a slab again
+    if (at == nullptr) return closed;  // Retry when a slab is free.
     std::memcpy(at, payload.data(), payload.size());
     RecordHeader header;
     header.kind = RecordKind::session_close;
     header.length = static_cast<std::uint32_t>(payload.size());
-    header.session = silent->session;
+    header.session = idle->session;
     header.check = record_check(header, payload);
     commit(header, now.real_ns);
     ++closed;
   }
-  want_call_at(sessions_.next_expiry_ns(), now);
+  schedule_wakeup(sessions_.next_expiry_ns(), now);
   return closed;
 }
 
-void Sequencer::want_call_at(std::int64_t real_ns, const Now& now) {
+void Sequencer::schedule_wakeup(std::int64_t real_ns, const Now& now) {
   if (real_ns == INT64_MAX) return;
   deadline_ns_ = std::min(deadline_ns_, now.steady_ns + (real_ns - now.real_ns));
 }
 
 int Sequencer::stamp_tick(const Now& now) {
-  // Until the last sealed batch is executed, what executors say is due may be what that batch is about to serve.
+  // Deadlines are stale until the last sealed batch has executed, because that batch may fire the timers.
   if (due_.empty() || pool_.executed_by_all() != index_) return 0;
   const std::int64_t due_ns = earliest_due_ns();
   if (due_ns == NextDue::nothing_due) return 0;
   const std::int64_t stamp_ns = std::max(time_ns_, now.real_ns);
   if (due_ns > stamp_ns) {
-    want_call_at(due_ns, now);
+    schedule_wakeup(due_ns, now);
     return 0;
   }
   if (base_ == nullptr && !open_batch()) return 0;
@@ -312,14 +313,14 @@ int Sequencer::stamp_tick(const Now& now) {
   return 1;
 }
 
-/// A snapshot is wanted and nobody sends anything: the history goes on to its next checkpoint, by records that carry
-/// nothing. One alone would be a leader's barrier.
-int Sequencer::fill_up(const Now& now) {
+/// Pads an idle journal to the next checkpoint with empty records, so that a requested snapshot can start. Writes at
+/// least two, because a single one would look like a new leader's barrier.
+int Sequencer::pad_to_checkpoint(const Now& now) {
   if (options_.snapshots == nullptr || !options_.snapshots->wanted.load(std::memory_order_relaxed)) {
     snapshot_due_ns_.reset();
     return 0;
   }
-  if (!snapshot_due_ns_) snapshot_due_ns_ = now.steady_ns + snapshot_patience_ns;
+  if (!snapshot_due_ns_) snapshot_due_ns_ = now.steady_ns + snapshot_idle_delay_ns;
   if (now.steady_ns < *snapshot_due_ns_) {
     deadline_ns_ = std::min(deadline_ns_, *snapshot_due_ns_);
     return 0;
@@ -328,7 +329,7 @@ int Sequencer::fill_up(const Now& now) {
   if (missing == 1) missing += options_.checkpoint_interval;
   if (missing > pool_.max_batch_bytes() / sizeof(RecordHeader) || pool_.executed_by_all() != index_) return 0;
   if (base_ == nullptr && !open_batch()) return 0;
-  for (; missing != 0; --missing) append_own(RecordKind::barrier, {}, now.real_ns);
+  for (; missing != 0; --missing) append_control(RecordKind::barrier, {}, now.real_ns);
   seal();
   return 1;
 }

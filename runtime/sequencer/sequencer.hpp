@@ -1,26 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Sequencer: the one place where order and time enter a history. It owns the sequence number and the stamped time,
-/// packs records into the open batch, laid out as the journal writes it, and seals batches.
+/// Assigns sequence numbers and timestamps to records ("stamping"), packs them in journal format and seals batches.
 ///
-/// Sealing is natural: a batch is sealed when it has records and fewer than `seal_depth` sealed batches await their
-/// commit, or when the next record does not fit. So an idle node seals at once, a busy one fills batches while the disk
-/// works, and no timer adds latency.
+/// A non-empty batch is sealed when fewer than `seal_depth` batches are uncommitted, or when the next record does not
+/// fit. An idle node therefore seals immediately, and a busy node fills batches during disk writes. No timer adds
+/// latency.
 ///
-/// Stamped time is max(arrival, the last stamp): it never runs back, not behind a recovered history either. A tick, a
-/// batch without records, is sealed when an executor has mail carried over or a timer due and everything sealed has
-/// been executed; otherwise an idle node stays silent. A durable session that has been silent for too long is closed by
-/// a record of the sequencer's own, and a snapshot that is wanted while nobody sends gets its checkpoint by such.
+/// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. A tick is an empty
+/// batch. It is sealed when all batches have executed and an executor has deferred messages or a due timer. The
+/// sequencer also writes records that expire idle sessions or pad the journal to a checkpoint for a snapshot.
 ///
-/// A single perimeter that runs on the sequencer's thread packs its records directly, through claim() and commit().
-/// Perimeters on other threads pass theirs over one ByteRing each (a RecordHeader and the payload per frame); rings are
-/// merged in the order they were added, frame by frame in rounds.
+/// A perimeter on the sequencer's thread calls claim() and commit() directly. Other perimeters each send frames (a
+/// RecordHeader and payload) over a ByteRing. The rings are merged round-robin.
 ///
-/// In a cluster it stands at the end of its node's log, whoever leads: it follows the batches that others sealed, goes
-/// back where some lost an election, and stamps only while its node leads and knows all that was acknowledged.
+/// In a cluster, the sequencer tracks the end of the local log in every role, including replicated batches and
+/// truncation. It stamps records only while the node is the leader and has all acknowledged batches.
 ///
-/// One thread. It does not check what it packs: that is the perimeter's work.
+/// Single-threaded. The perimeter validates records; the sequencer does not.
 
 #include <atomic>
 #include <cstdint>
@@ -38,61 +35,60 @@
 
 namespace lockstep {
 
-/// Kind of a frame in a perimeter's ring that was claimed and then refused; it is passed over.
+/// Marks a ring frame that failed verification after it was claimed. The sequencer skips it.
 inline constexpr RecordKind void_record{0};
 
 class Sequencer final : public Agent {
  public:
   struct Options {
-    std::uint32_t seal_depth = 2;   ///< sealed batches that may await their commit before records are held back to fill
-    std::uint32_t spare_slabs = 0;  ///< that what it stamps leaves free, for batches of a cluster's own
-    std::uint64_t schema_id = 0;    ///< of the application; part of every batch
-    std::int64_t session_expiry_ns = 0;        ///< as in genesis; 0: sessions do not expire
-    SnapshotControl* snapshots = nullptr;      ///< who asks for snapshots; null: nobody
-    std::uint64_t checkpoint_interval = 1024;  ///< of the history: snapshots are taken at checkpoints only
+    std::uint32_t seal_depth = 2;   ///< With this many uncommitted batches, only full batches are sealed.
+    std::uint32_t spare_slabs = 0;  ///< Slabs reserved for cluster control batches.
+    std::uint64_t schema_id = 0;    ///< Application schema id, written to every batch.
+    std::int64_t session_expiry_ns = 0;        ///< From genesis; 0 disables expiry.
+    SnapshotControl* snapshots = nullptr;      ///< Null disables snapshots.
+    std::uint64_t checkpoint_interval = 1024;  ///< From genesis.
   };
 
-  /// Goes on behind `end`; the pool's cursors must stand at end.index.
+  /// Continues the journal after `end`. The pool's cursors must equal end.index.
   Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options);
 
-  /// Records of a perimeter on another thread. Before the first do_work().
+  /// Registers the ring of a perimeter on another thread. Call before do_work().
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
-  /// One per executor. Before the first do_work().
+  /// Registers an executor's next deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
 
-  /// A session that the history knows, last heard of at `last_activity_ns`. Before the first do_work().
+  /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
 
-  /// Room in the open batch for a record's payload, on a multiple of 16; nullptr when every slab is in use, which is
-  /// back-pressure: nothing is lost, try again in a later turn. At most one claim is open; one that is not committed is
-  /// void at the next claim. `payload_bytes` is at most max_payload_bytes().
+  /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if no slab is free; retry on a later
+  /// poll. A new claim discards an uncommitted one. `payload_bytes` must not exceed max_payload_bytes().
   [[nodiscard]] std::byte* claim(std::size_t payload_bytes);
-  /// Stamps the claimed record: seq and timestamp are the sequencer's, everything else (check included) the header's.
+  /// Appends the claimed record with a new sequence number and timestamp. All other fields, including the checksum,
+  /// come from `header`.
   void commit(const RecordHeader& header, std::int64_t arrival_ns);
 
-  /// The first record of every history; only when the history is empty and nothing has been packed.
+  /// Appends the genesis record. The journal and the open batch must be empty.
   void append_genesis(std::span<const std::byte> payload, std::int64_t now_ns);
 
-  // In a cluster, for the replicator; on the sequencer's thread.
+  // Replicator interface. Sequencer thread only.
 
-  /// Whether it stamps; it does until told otherwise. When it no longer does, what is in the open batch is dropped: it
-  /// was stamped and never left this node.
+  /// Enables (the default) or disables the sequencing of new records. Disabling discards the open batch, which was
+  /// never replicated.
   void set_stamping(bool stamping);
-  /// Seals what has been stamped, however many batches await their commit.
+  /// Seals the open batch regardless of seal_depth.
   void seal_open();
-  /// A record of the node's own, at the last stamp, in a batch of its own; at the very start of a history, behind
-  /// genesis. False when no slab is free. Not while stamping.
+  /// Seals a control record in its own batch, using the last timestamp. In a new journal it shares the batch with
+  /// genesis; otherwise stamping must be disabled. Returns false if no slab is free.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// The next batch is one that another node sealed: it lies in the slab, header and padding included.
+  /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the next slab.
   void follow();
-  /// The batches behind `end` lost an election.
+  /// Truncates the uncommitted batches after `end`.
   void rewind_to(const JournalPosition& end);
-  /// Behind the last batch sealed or followed.
+  /// Returns the position after the last sealed or replicated batch.
   [[nodiscard]] const JournalPosition& end() const { return end_; }
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
-  /// Whether records wait in the open batch.
   [[nodiscard]] bool has_open_records() const { return record_count_ != 0; }
 
   [[nodiscard]] std::string_view name() const override { return "sequencer"; }
@@ -107,24 +103,24 @@ class Sequencer final : public Agent {
   void watch_clock(const Now& now);
   [[nodiscard]] bool open_batch();
   void seal();
-  void append_own(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
+  void append_control(RecordKind kind, std::span<const std::byte> payload, std::int64_t now_ns);
   void mark_for_snapshot(const BatchHeader& batch);
   [[nodiscard]] bool takes_snapshot(const BatchHeader& batch);
   int merge_inbound();
   [[nodiscard]] bool take_frame(ByteRing& ring);
   int stamp_tick(const Now& now);
-  int fill_up(const Now& now);
+  int pad_to_checkpoint(const Now& now);
   void note_session(const RecordHeader& header);
-  int close_silent(const Now& now);
-  void want_call_at(std::int64_t real_ns, const Now& now);
+  int expire_sessions(const Now& now);
+  void schedule_wakeup(std::int64_t real_ns, const Now& now);
   [[nodiscard]] std::int64_t earliest_due_ns() const;
 
   BatchPool& pool_;
   Options options_;
   bool stamping_ = true;
-  JournalPosition end_;  // behind the last sealed batch
+  JournalPosition end_;  // Position after the last sealed batch.
 
-  // The end of the history as packed so far; the open batch is index_ + 1.
+  // Current end of the journal. The open batch is index_ + 1.
   std::uint64_t index_;
   std::uint64_t seq_;
   std::int64_t time_ns_;
@@ -133,7 +129,7 @@ class Sequencer final : public Agent {
   // The open batch; base_ is null when there is none.
   std::byte* base_ = nullptr;
   std::uint32_t used_bytes_ = 0;
-  std::uint32_t claimed_bytes_ = nothing_claimed;  // of payload
+  std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size of the open claim.
   std::uint32_t record_count_ = 0;
   std::int64_t first_time_ns_ = 0;
 
@@ -145,9 +141,9 @@ class Sequencer final : public Agent {
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;
   };
-  std::vector<Closed> closed_;                    ///< by batches that may yet be taken back, ascending
-  std::optional<std::int64_t> snapshot_due_ns_;   ///< nobody having sent enough for one until then; by steady time
-  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< real time less steady time, while it stamps
+  std::vector<Closed> closed_;                    ///< Sessions closed by possibly uncommitted batches, in order.
+  std::optional<std::int64_t> snapshot_due_ns_;   ///< Steady time at which to pad to the next checkpoint.
+  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Real time minus steady time at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;
 };
 

@@ -28,7 +28,7 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
   return header;
 }
 
-/// A sequencer with a pool of four 4 KiB slabs, and the readers played by the test.
+/// A sequencer with four 4 KiB slabs. The test advances the reader cursors.
 struct Fixture {
   explicit Fixture(const JournalPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0)
       : pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = end.index}),
@@ -57,7 +57,7 @@ struct Fixture {
 
 }  // namespace
 
-TEST_CASE("an idle sequencer seals the first record at once, as a batch that stands every check") {
+TEST_CASE("an idle sequencer immediately seals one record into a valid batch") {
   Fixture fixture;
   REQUIRE(fixture.add("hello", 1000));
   CHECK(fixture.pool.sealed() == 0);
@@ -72,7 +72,7 @@ TEST_CASE("an idle sequencer seals the first record at once, as a batch that sta
   CHECK(batch.header->prev_chain.is_zero());
 }
 
-TEST_CASE("records that arrive while sealed batches await their commit are sealed together after it") {
+TEST_CASE("records are batched while an earlier batch is uncommitted") {
   Fixture fixture;
   REQUIRE(fixture.add("first", 1));
   fixture.work();
@@ -88,9 +88,9 @@ TEST_CASE("records that arrive while sealed batches await their commit are seale
   CHECK(fixture.header(2).prev_chain == fixture.header(1).chain);
 }
 
-TEST_CASE("a full batch is sealed without waiting, and a full pool refuses until every reader has passed a slab") {
+TEST_CASE("a full batch is sealed immediately and a slab is reused only after all readers release it") {
   Fixture fixture;
-  const std::string payload(1000, 'x');  // three records a batch
+  const std::string payload(1000, 'x');  // Three records fit a batch.
   int accepted = 0;
   while (fixture.add(payload, 5)) ++accepted;
   CHECK(accepted == 12);
@@ -99,7 +99,7 @@ TEST_CASE("a full batch is sealed without waiting, and a full pool refuses until
 
   fixture.pool.written().publish(1);
   fixture.pool.committed().publish(1);
-  CHECK_FALSE(fixture.add(payload, 6));  // the executor still reads batch 1
+  CHECK_FALSE(fixture.add(payload, 6));  // The executor has not released batch 1.
   fixture.pool.executed(0).publish(1);
   CHECK(fixture.add(payload, 6));
 }
@@ -115,7 +115,7 @@ TEST_CASE("the largest payload fills a batch alone") {
   CHECK(batch_defect(fixture.pool.view(2)) == std::nullopt);
 }
 
-TEST_CASE("a payload's last block is filled as the journal's reader expects") {
+TEST_CASE("the last payload block is padded with 0xA5") {
   Fixture fixture;
   REQUIRE(fixture.add("hello", 1));
   fixture.work();
@@ -124,7 +124,7 @@ TEST_CASE("a payload's last block is filled as the journal's reader expects") {
   for (std::size_t i = fixture.header(1).payload_bytes; i != padded.size(); ++i) REQUIRE(padded[i] == std::byte{0xA5});
 }
 
-TEST_CASE("stamped time never runs back, behind the recovered history neither") {
+TEST_CASE("timestamps are monotonic, including across recovery") {
   Fixture fixture({.index = 9, .seq = 70, .time_ns = 5000, .chain = {1, 2}}, 4);
   REQUIRE(fixture.add("a", 4000));
   REQUIRE(fixture.add("b", 6000));
@@ -138,7 +138,7 @@ TEST_CASE("stamped time never runs back, behind the recovered history neither") 
   CHECK(batch_defect(fixture.pool.view(10)) == std::nullopt);
 }
 
-TEST_CASE("genesis is the first record of batch 1, under the messages that came with it") {
+TEST_CASE("genesis precedes client records in batch 1") {
   Fixture fixture;
   fixture.sequencer.append_genesis(bytes_of("configuration"), 10);
   REQUIRE(fixture.add("hello", 11));
@@ -152,14 +152,14 @@ TEST_CASE("genesis is the first record of batch 1, under the messages that came 
   CHECK(records.next()->header->seq == 2);
 }
 
-TEST_CASE("an empty batch is stamped when a timer is due, once, and not before it is due") {
+TEST_CASE("one empty batch is sealed when a timer becomes due") {
   Fixture fixture({.index = 3, .seq = 5, .time_ns = 100, .chain = {}});
   NextDue due;
   fixture.sequencer.add_due(due);
   CHECK(fixture.work(200) == 0);
   due.time_ns.store(300);
   CHECK(fixture.work(200) == 0);
-  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // steady time is half of real time in this test
+  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // Steady time is half of real time in this test.
   CHECK(fixture.work(320) == 1);
   const BatchView tick = fixture.pool.view(4);
   CHECK(batch_defect(tick) == std::nullopt);
@@ -167,14 +167,14 @@ TEST_CASE("an empty batch is stamped when a timer is due, once, and not before i
   CHECK(tick.header->first_time_ns == 320);
   CHECK(tick.header->last_time_ns == 320);
   CHECK(tick.header->first_seq == 6);
-  CHECK(fixture.work(330) == 0);  // not executed yet, so what is due is not known
+  CHECK(fixture.work(330) == 0);  // The previous tick has not executed yet.
   due.time_ns.store(NextDue::nothing_due);
   fixture.finish(4);
   CHECK(fixture.work(340) == 0);
   CHECK(fixture.sequencer.deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("mail carried over asks for a tick at once, at a time that does not run back") {
+TEST_CASE("deferred messages trigger an immediate empty batch with a monotonic timestamp") {
   Fixture fixture({.index = 3, .seq = 5, .time_ns = 1000, .chain = {}});
   NextDue due;
   due.time_ns.store(NextDue::messages_deferred);
@@ -183,7 +183,7 @@ TEST_CASE("mail carried over asks for a tick at once, at a time that does not ru
   CHECK(fixture.header(4).first_time_ns == 1000);
 }
 
-TEST_CASE("records of several perimeters are merged into one order with one monotone time") {
+TEST_CASE("records from multiple perimeters are merged with monotonic timestamps") {
   Fixture fixture({}, 4);
   ByteRing left(4096);
   ByteRing right(4096);
@@ -236,11 +236,11 @@ TEST_CASE("a full pool leaves the records in the perimeters' rings") {
   CHECK(fixture.sequencer.last_seq() == 6);
 }
 
-TEST_CASE("a sequencer that does not stamp drops what was open, and lets nothing in") {
+TEST_CASE("disabling sequencing discards the open batch") {
   Fixture fixture;
   REQUIRE(fixture.add("sealed", 1000));
   fixture.work();
-  REQUIRE(fixture.add("open", 2000));  // one sealed batch awaits its commit already
+  REQUIRE(fixture.add("open", 2000));  // Stays open because batch 1 is uncommitted.
   fixture.work();
   fixture.sequencer.set_stamping(false);
   CHECK(fixture.pool.sealed() == 1);
@@ -252,10 +252,10 @@ TEST_CASE("a sequencer that does not stamp drops what was open, and lets nothing
   REQUIRE(fixture.add("next", 500));
   fixture.work();
   CHECK(fixture.header(2).first_seq == 2);
-  CHECK(fixture.header(2).first_time_ns == 1000);  // never behind what is in the history
+  CHECK(fixture.header(2).first_time_ns == 1000);  // Clamped to the last journaled timestamp.
 }
 
-TEST_CASE("a session has its whole time again once its node leads, and when the clock was set forward") {
+TEST_CASE("session timeouts restart after an election or a forward clock jump") {
   constexpr std::int64_t second_ns = 1'000'000'000;
   BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 0});
   Sequencer sequencer(pool, {}, {.session_expiry_ns = 60 * second_ns});
@@ -275,7 +275,7 @@ TEST_CASE("a session has its whole time again once its node leads, and when the 
   CHECK(closes_at(4060, 320));
 }
 
-TEST_CASE("a session is closed again when the batch that closed it lost an election") {
+TEST_CASE("a session expires again if its close record is truncated") {
   BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 0});
   Sequencer sequencer(pool, {}, {.session_expiry_ns = 60});
   sequencer.add_session(7, 1);
@@ -291,7 +291,7 @@ TEST_CASE("a session is closed again when the batch that closed it lost an elect
   CHECK(closes_at(1001));
 }
 
-TEST_CASE("a record of the node's own gets a batch of its own, at the last stamp") {
+TEST_CASE("a control record gets its own batch with the last timestamp") {
   Fixture fixture({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
   fixture.sequencer.set_stamping(false);
   REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
@@ -300,10 +300,10 @@ TEST_CASE("a record of the node's own gets a batch of its own, at the last stamp
   CHECK(batch_defect(fixture.pool.view(5)) == std::nullopt);
   CHECK(RecordCursor(fixture.pool.view(5).payload).next()->header->kind == RecordKind::barrier);
   for (int slabs = 0; slabs < 3; ++slabs) REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));  // all slabs are in use
+  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));  // All slabs are in use.
 }
 
-TEST_CASE("what is stamped leaves room for the barriers of those who lead next") {
+TEST_CASE("client records leave reserved slabs free for leader barriers") {
   Fixture fixture({}, 1, 2);
   while (fixture.add(std::string(1000, 'x'), 5)) {
   }
@@ -314,7 +314,7 @@ TEST_CASE("what is stamped leaves room for the barriers of those who lead next")
   CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
 }
 
-TEST_CASE("a sequencer follows what others sealed, and goes back where it lost an election") {
+TEST_CASE("a follower's sequencer appends replicated batches and continues after truncation") {
   Fixture leader;
   Fixture follower;
   follower.sequencer.set_stamping(false);
@@ -344,7 +344,7 @@ TEST_CASE("a sequencer follows what others sealed, and goes back where it lost a
   CHECK(follower.header(2).prev_chain == leader.header(1).chain);
 }
 
-TEST_CASE("a snapshot that is wanted of an idle history is had at a checkpoint made for it, after a second") {
+TEST_CASE("a snapshot request pads an idle journal to a checkpoint after one second") {
   constexpr std::uint64_t interval = 16;
   constexpr std::int64_t second_ns = 1'000'000'000;
   for (const std::uint64_t last_seq : {std::uint64_t{32}, std::uint64_t{35}, std::uint64_t{47}}) {
@@ -355,7 +355,7 @@ TEST_CASE("a snapshot that is wanted of an idle history is had at a checkpoint m
                         {.snapshots = &control, .checkpoint_interval = interval});
     const auto work = [&](std::int64_t steady_ns) { return sequencer.do_work({.real_ns = 9, .steady_ns = steady_ns}); };
     CHECK(work(0) == 0);
-    CHECK(work(5 * second_ns) == 0);  // nobody wants one
+    CHECK(work(5 * second_ns) == 0);  // No snapshot is requested yet.
     control.wanted = true;
     CHECK(work(6 * second_ns) == 0);
     CHECK(sequencer.deadline_ns() == 7 * second_ns);
@@ -365,7 +365,7 @@ TEST_CASE("a snapshot that is wanted of an idle history is had at a checkpoint m
     CHECK(pool.snapshot_wanted(6));
     const BatchView batch = pool.view(6);
     CHECK(batch_defect(batch) == std::nullopt);
-    CHECK(batch.header->record_count > 1);  // one would be a leader's barrier
+    CHECK(batch.header->record_count > 1);  // A single record would look like a leader's barrier.
     CHECK((last_seq + batch.header->record_count) % interval == 0);
     CHECK_FALSE(control.wanted);
     CHECK(work(20 * second_ns) == 0);

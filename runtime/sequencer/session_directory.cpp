@@ -8,54 +8,54 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t first_places = 64;
-constexpr std::uint64_t nobody = UINT64_MAX;
+constexpr std::size_t initial_slots = 64;
+constexpr std::uint64_t no_session = UINT64_MAX;
 
 }  // namespace
 
-SessionDirectory::SessionDirectory(std::int64_t expiry_ns) : expiry_ns_(expiry_ns), places_(first_places) {}
+SessionDirectory::SessionDirectory(std::int64_t expiry_ns) : expiry_ns_(expiry_ns), slots_(initial_slots) {}
 
 std::size_t SessionDirectory::home_of(std::uint64_t session) const {
-  return (session * 0x9E3779B97F4A7C15ULL >> 32U) & (places_.size() - 1);
+  return (session * 0x9E3779B97F4A7C15ULL >> 32U) & (slots_.size() - 1);
 }
 
-/// Where the session is, or the free place where it would go.
+/// Returns the session's slot, or the free slot where it would be inserted.
 std::size_t SessionDirectory::find(std::uint64_t session) const {
   std::size_t at = home_of(session);
-  while (places_[at].session != 0 && places_[at].session != session) at = (at + 1) & (places_.size() - 1);
+  while (slots_[at].session != 0 && slots_[at].session != session) at = (at + 1) & (slots_.size() - 1);
   return at;
 }
 
 void SessionDirectory::touch_slowly(std::uint64_t session, std::int64_t stamp_ns) {
   std::size_t at = find(session);
-  if (places_[at].session == 0) {
-    if (2 * (size_ + 1) > places_.size()) {
+  if (slots_[at].session == 0) {
+    if (2 * (size_ + 1) > slots_.size()) {
       grow();
       at = find(session);
     }
-    places_[at].session = session;
+    slots_[at].session = session;
     ++size_;
     push({due_ns(stamp_ns), session});
   }
-  places_[at].last_activity_ns = stamp_ns;
+  slots_[at].last_activity_ns = stamp_ns;
   last_session_ = session;
-  last_place_ = at;
+  last_slot_ = at;
 }
 
 std::optional<std::int64_t> SessionDirectory::remove(std::uint64_t session) {
   std::size_t gap = find(session);
-  if (places_[gap].session == 0) return std::nullopt;
-  const std::int64_t last_activity_ns = places_[gap].last_activity_ns;
-  const std::size_t mask = places_.size() - 1;
-  places_[gap] = {};
-  // Closes the gap: moves back each place that the gap parts from its home.
-  for (std::size_t at = (gap + 1) & mask; places_[at].session != 0; at = (at + 1) & mask) {
-    if (((at - home_of(places_[at].session)) & mask) < ((at - gap) & mask)) continue;
-    places_[gap] = std::exchange(places_[at], Place{});
+  if (slots_[gap].session == 0) return std::nullopt;
+  const std::int64_t last_activity_ns = slots_[gap].last_activity_ns;
+  const std::size_t mask = slots_.size() - 1;
+  slots_[gap] = {};
+  // Backward-shift deletion keeps probe sequences intact.
+  for (std::size_t at = (gap + 1) & mask; slots_[at].session != 0; at = (at + 1) & mask) {
+    if (((at - home_of(slots_[at].session)) & mask) < ((at - gap) & mask)) continue;
+    slots_[gap] = std::exchange(slots_[at], Slot{});
     gap = at;
   }
   --size_;
-  last_session_ = nobody;
+  last_session_ = no_session;
   return last_activity_ns;
 }
 
@@ -64,16 +64,16 @@ std::int64_t SessionDirectory::due_ns(std::int64_t last_activity_ns) const {
   return from_ns > INT64_MAX - expiry_ns_ ? INT64_MAX : from_ns + expiry_ns_;
 }
 
-std::optional<SessionDirectory::Silent> SessionDirectory::find_silent(std::int64_t now_ns) {
+std::optional<SessionDirectory::Expired> SessionDirectory::find_expired(std::int64_t now_ns) {
   while (!queue_.empty() && queue_.front().due_ns <= now_ns) {
     const std::uint64_t session = queue_.front().session;
-    const Place& place = places_[find(session)];
-    if (place.session == 0) {
+    const Slot& slot = slots_[find(session)];
+    if (slot.session == 0) {
       pop();
       continue;
     }
-    const std::int64_t due = due_ns(place.last_activity_ns);
-    if (due <= now_ns) return Silent{session, place.last_activity_ns};
+    const std::int64_t due = due_ns(slot.last_activity_ns);
+    if (due <= now_ns) return Expired{session, slot.last_activity_ns};
     pop();
     push({due, session});
   }
@@ -91,12 +91,12 @@ void SessionDirectory::pop() {
 }
 
 void SessionDirectory::grow() {
-  std::vector<Place> old(2 * places_.size());
-  old.swap(places_);
-  for (const Place& place : old) {
-    if (place.session != 0) places_[find(place.session)] = place;
+  std::vector<Slot> old(2 * slots_.size());
+  old.swap(slots_);
+  for (const Slot& slot : old) {
+    if (slot.session != 0) slots_[find(slot.session)] = slot;
   }
-  last_session_ = nobody;
+  last_session_ = no_session;
 }
 
 }  // namespace lockstep

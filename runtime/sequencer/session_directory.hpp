@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SessionDirectory: which durable sessions there are and when each was last heard of, as the sequencer stamped it: by
-/// this it closes those that have been silent for too long. It is soft: derived from what is stamped, made anew from
-/// the shards' tables when a node starts, and never part of a history; only the record that closes a session is.
+/// Tracks the last activity of each durable session so that the sequencer can expire idle ones. This is soft state,
+/// rebuilt from the session tables at startup. Only the resulting close records are journaled.
 ///
-/// After a start every session gets its whole time again, since a client cannot have asked a node that was down.
-/// One thread, the sequencer's.
+/// All timeouts restart at startup, because clients could not reach the node while it was down. Sequencer thread only.
 
 #include <cstddef>
 #include <cstdint>
@@ -17,39 +15,39 @@ namespace lockstep {
 
 class SessionDirectory {
  public:
-  /// `expiry_ns` 0: sessions never expire, and none are remembered.
+  /// An `expiry_ns` of 0 disables tracking and expiry.
   explicit SessionDirectory(std::int64_t expiry_ns);
 
-  /// A record of this session was stamped; it is added when it is not known.
+  /// Records activity, adding the session if it is new.
   void touch(std::uint64_t session, std::int64_t stamp_ns) {
     if (session == last_session_) {
-      places_[last_place_].last_activity_ns = stamp_ns;
+      slots_[last_slot_].last_activity_ns = stamp_ns;
       return;
     }
     if (expiry_ns_ != 0) touch_slowly(session, stamp_ns);
   }
-  /// When it was last heard of; nothing if it was not known.
+  /// Removes the session. Returns its last activity time, or nullopt if it is unknown.
   std::optional<std::int64_t> remove(std::uint64_t session);
 
-  /// No session that is known now expires before start_ns + expiry.
+  /// Restarts all timeouts at `start_ns`.
   void start(std::int64_t start_ns) { start_ns_ = start_ns; }
 
-  struct Silent {
+  struct Expired {
     std::uint64_t session = 0;
     std::int64_t last_activity_ns = 0;
   };
-  /// One that has been silent for too long at `now_ns`, the longest first; it stays until it is removed.
-  [[nodiscard]] std::optional<Silent> find_silent(std::int64_t now_ns);
-  /// Not later than the next expiry; INT64_MAX when there is no session. Cheap.
+  /// Returns the next session that has expired at `now_ns`, without removing it.
+  [[nodiscard]] std::optional<Expired> find_expired(std::int64_t now_ns);
+  /// Returns a lower bound on the next expiry time in O(1), or INT64_MAX if none is queued.
   [[nodiscard]] std::int64_t next_expiry_ns() const { return queue_.empty() ? INT64_MAX : queue_.front().due_ns; }
   [[nodiscard]] std::size_t size() const { return size_; }
 
  private:
-  struct Place {
-    std::uint64_t session = 0;  ///< 0: free
+  struct Slot {
+    std::uint64_t session = 0;  ///< 0 marks a free slot.
     std::int64_t last_activity_ns = 0;
   };
-  /// A session is queued once; its due time is looked at again when it comes up.
+  /// Each session has one heap entry. Its deadline is recomputed when the entry reaches the top.
   struct Due {
     std::int64_t due_ns = 0;
     std::uint64_t session = 0;
@@ -66,11 +64,11 @@ class SessionDirectory {
 
   std::int64_t expiry_ns_;
   std::int64_t start_ns_ = INT64_MIN;
-  std::vector<Place> places_;  // open addressing, a power of two
-  std::vector<Due> queue_;     // a heap, the earliest first
+  std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
+  std::vector<Due> queue_;     // Min-heap by deadline.
   std::size_t size_ = 0;
-  std::uint64_t last_session_ = UINT64_MAX;  // whom places_[last_place_] is of
-  std::size_t last_place_ = 0;
+  std::uint64_t last_session_ = UINT64_MAX;  // Caches the last lookup.
+  std::size_t last_slot_ = 0;
 };
 
 }  // namespace lockstep

@@ -9,38 +9,38 @@
 
 using lockstep::SessionDirectory;
 
-TEST_CASE("a session that is heard of in time does not expire, and one that is not does") {
+TEST_CASE("only idle sessions expire") {
   SessionDirectory directory(100);
   directory.touch(1, 10);
   directory.touch(2, 20);
   CHECK(directory.next_expiry_ns() == 110);
   directory.touch(1, 50);
-  CHECK_FALSE(directory.find_silent(119));
-  const auto silent = directory.find_silent(120);
-  REQUIRE(silent);
-  CHECK(silent->session == 2);
-  CHECK(silent->last_activity_ns == 20);
+  CHECK_FALSE(directory.find_expired(119));
+  const auto idle = directory.find_expired(120);
+  REQUIRE(idle);
+  CHECK(idle->session == 2);
+  CHECK(idle->last_activity_ns == 20);
   directory.remove(2);
-  CHECK_FALSE(directory.find_silent(149));
-  CHECK(directory.find_silent(150)->session == 1);
+  CHECK_FALSE(directory.find_expired(149));
+  CHECK(directory.find_expired(150)->session == 1);
 }
 
-TEST_CASE("after a start every session has its whole time again") {
+TEST_CASE("start() restarts all session timeouts") {
   SessionDirectory directory(100);
   directory.touch(1, 10);
   directory.start(1000);
-  CHECK_FALSE(directory.find_silent(1099));
-  CHECK(directory.find_silent(1100)->last_activity_ns == 10);
+  CHECK_FALSE(directory.find_expired(1099));
+  CHECK(directory.find_expired(1100)->last_activity_ns == 10);
 }
 
-TEST_CASE("without an expiry nothing is remembered") {
+TEST_CASE("sessions are not tracked if expiry is disabled") {
   SessionDirectory directory(0);
   directory.touch(1, 10);
   CHECK(directory.size() == 0);
   CHECK(directory.next_expiry_ns() == INT64_MAX);
 }
 
-TEST_CASE("sessions expire as a model says, whatever comes in between") {
+TEST_CASE("session expiry matches a model under random operations") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
@@ -57,12 +57,12 @@ TEST_CASE("sessions expire as a model says, whatever comes in between") {
         directory.touch(session, now);
         model[session] = now;
       }
-      while (const auto silent = directory.find_silent(now)) {
-        REQUIRE(model.contains(silent->session));
-        CHECK(model[silent->session] == silent->last_activity_ns);
-        CHECK(silent->last_activity_ns + 50 <= now);
-        directory.remove(silent->session);
-        model.erase(silent->session);
+      while (const auto idle = directory.find_expired(now)) {
+        REQUIRE(model.contains(idle->session));
+        CHECK(model[idle->session] == idle->last_activity_ns);
+        CHECK(idle->last_activity_ns + 50 <= now);
+        directory.remove(idle->session);
+        model.erase(idle->session);
       }
       CHECK(directory.size() == model.size());
       CHECK(std::ranges::all_of(model, [&](const auto& entry) { return entry.second + 50 > now; }));

@@ -37,11 +37,11 @@ int CheckpointAgent::do_work(const Now&) {
     if (log_failed_) continue;
     const bool is_durable = durable_ != nullptr && checkpoint->batch <= durable_->read();
     if (const auto written = log_.append(hash_entry(*checkpoint, HashKind::checkpoint, is_durable)); !written) {
-      // What it holds can be derived again from the journal, so the node goes on without it and says so. It never
-      // takes it up again: a checkpoint missing between others would look like one that was not taken.
+      // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
+      // would look like a checkpoint that was never taken.
       log_failed_ = true;
       log(LogLevel::error, "node",
-          "the hash log is no longer written, until the next start, which derives what is missing again: {}",
+          "cannot write the hash log; it is disabled until a restart rebuilds the missing entries: {}",
           written.error().message);
     }
   }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// CheckpointAgent: takes checkpoints off the board as the executors complete them, writes each to the hash log, and
-/// keeps the most recent ones for those who compare nodes. One thread; recent() and find() are for any.
+/// Appends completed checkpoints to the hash log and keeps the most recent ones for comparison between nodes.
+/// Single-threaded, except that recent() and find() are thread-safe.
 
 #include <deque>
 #include <functional>
@@ -20,45 +20,45 @@
 
 namespace lockstep {
 
-/// A checkpoint as the hash log keeps it, and back. `durable`: the journal is, on this disk, up to its batch.
+/// Converts a checkpoint to a hash log entry. `durable` means that its batch is durable in the local journal.
 [[nodiscard]] HashEntry hash_entry(const Checkpoint& checkpoint, HashKind kind, bool durable);
 [[nodiscard]] Checkpoint checkpoint_of(const HashEntry& entry);
-/// What a snapshot says of where it was taken.
+/// Returns the checkpoint at which a snapshot was taken.
 [[nodiscard]] Checkpoint checkpoint_of(const SnapshotHeader& header);
 
 class CheckpointAgent final : public Agent {
  public:
-  /// How many checkpoints recent() goes back.
+  /// Maximum size of recent().
   static constexpr std::size_t kept = 1024;
 
-  /// `durable`: the journal is, on this disk, up to where it stands; null when that is not to be vouched for. A batch
-  /// may be executed before: the disks of a cluster's other members commit it too.
+  /// `durable` is the last batch durable in the local journal, or null if there is no such guarantee. Execution can be
+  /// ahead of it, because other members can form the commit quorum.
   CheckpointAgent(CheckpointCollector& collector, HashLog& log, const Cursor* durable)
       : collector_(collector), log_(log), durable_(durable) {}
 
   [[nodiscard]] std::string_view name() const override { return "checkpoints"; }
   int do_work(const Now& now) override;
 
-  /// Called with each checkpoint as it is taken, on the agent's thread. Before the first do_work().
+  /// Sets a callback that runs on the agent's thread for each checkpoint. Call before do_work().
   void set_listener(std::function<void(const Checkpoint&)> listener) { listener_ = std::move(listener); }
 
-  /// Remembers one that was taken before the agent ran: while history was executed again.
+  /// Adds a checkpoint to recent(), for example one computed during recovery.
   void remember(const Checkpoint& checkpoint);
 
-  /// The log lacks checkpoints since an append failed: nothing may be appended behind the gap. Of the agent's thread.
+  /// Returns true after a failed append. Nothing may then be appended to the hash log. Agent thread only.
   [[nodiscard]] bool log_failed() const { return log_failed_; }
 
   [[nodiscard]] std::vector<Checkpoint> recent() const;
-  /// The checkpoint at the end of a batch, among the recent ones.
+  /// Returns the checkpoint after `batch`, if it is in recent().
   [[nodiscard]] std::optional<Checkpoint> find(std::uint64_t batch) const;
 
  private:
   CheckpointCollector& collector_;
   HashLog& log_;
-  const Cursor* durable_;                            // may be null
-  std::function<void(const Checkpoint&)> listener_;  // may be empty
+  const Cursor* durable_;                            // May be null.
+  std::function<void(const Checkpoint&)> listener_;  // May be empty.
   bool log_failed_ = false;
-  mutable std::mutex mutex_;  // taken once a checkpoint, and by readers
+  mutable std::mutex mutex_;  // Guards recent_.
   std::deque<Checkpoint> recent_;
 };
 

@@ -21,7 +21,7 @@ int JournalAgent::do_work(const Now& now) {
   return done + publish() + store_snapshots();
 }
 
-/// What the hard state is to say about a snapshot, then what its files may forget.
+/// Records a published snapshot in the hard state, then prunes the journal.
 int JournalAgent::store_snapshots() {
   if (snapshots_ == nullptr) return 0;
   const std::uint64_t published = snapshots_->published.read();
@@ -42,9 +42,9 @@ void JournalAgent::watch_space() {
   if (lacks == lacks_space()) return;
   lacks_space_.store(lacks, std::memory_order_relaxed);
   if (lacks)
-    log(LogLevel::error, "journal", "{}; clients are held back until there is space", writer_.out_of_space()->message);
+    log(LogLevel::error, "journal", "{}; clients are paused until disk space is available", writer_.out_of_space()->message);
   else
-    log(LogLevel::info, "journal", "there is space again");
+    log(LogLevel::info, "journal", "disk space is available again");
 }
 
 int JournalAgent::publish() {
@@ -56,7 +56,7 @@ int JournalAgent::publish() {
     pool_.committed().publish(committed);
     ++moved;
   }
-  if (pool_.written().read() < writer_.durable_index()) {  // the writer reads a slab until it is durable
+  if (pool_.written().read() < writer_.durable_index()) {  // The writer needs a slab until it is durable.
     pool_.written().publish(writer_.durable_index());
     ++moved;
   }

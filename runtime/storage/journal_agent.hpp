@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalAgent: carries sealed batches from the pool to the journal, and says when they are committed: durable,
-/// written, or sealed, as the node's durability has it. After a failed write or sync it stops for good: nothing is
-/// committed any more, and failure() tells the node why.
+/// Appends sealed batches to the journal and advances the commit cursor according to the Durability setting. After a
+/// failed write or sync, it permanently stops committing and failure() returns the cause.
 ///
-/// One thread, the one that owns the journal's Disk; failed() may be asked by any.
+/// Runs on the thread that owns the journal's Disk. failed() is thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -20,7 +19,7 @@ namespace lockstep {
 
 class JournalAgent final : public Agent {
  public:
-  /// The pool's cursors stand at the writer's last batch. Both outlive the agent.
+  /// The pool's cursors must equal the writer's last batch index. Both objects must outlive the agent.
   JournalAgent(JournalWriter& writer, BatchPool& pool, Durability durability, SnapshotControl* snapshots = nullptr)
       : writer_(writer),
         pool_(pool),
@@ -32,10 +31,10 @@ class JournalAgent final : public Agent {
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return writer_.deadline_ns(); }
 
-  /// There is no space for the next segment: clients are held back until there is.
+  /// Returns true while clients are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
-  /// Why; once failed() has been seen.
+  /// Valid only after failed() has returned true.
   [[nodiscard]] const Error& failure() const { return *writer_.failure(); }
 
  private:
@@ -47,10 +46,10 @@ class JournalAgent final : public Agent {
   BatchPool& pool_;
   Durability durability_;
   SnapshotControl* snapshots_;
-  std::uint64_t stored_ = 0;  // the snapshot that was last handed to the writer
+  std::uint64_t stored_ = 0;  // Index of the last snapshot passed to the writer.
   std::uint64_t appended_;
-  std::atomic<bool> lacks_space_{false};  // a sign for people, so relaxed
-  std::atomic<bool> failed_{false};  // release in do_work, acquire in failed(): who sees it sees the writer's failure
+  std::atomic<bool> lacks_space_{false};  // Relaxed: used only for status reporting.
+  std::atomic<bool> failed_{false};  // Release in do_work(), acquire in failed(); publishes the writer's error.
 };
 
 }  // namespace lockstep

@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-/// How soon to look again: with nothing to do, and while something is awaited from another thread.
+/// Poll intervals when idle and during a snapshot.
 constexpr std::int64_t idle_ns = 100'000'000;
 constexpr std::int64_t busy_ns = 1'000'000;
 
@@ -33,7 +33,7 @@ SnapshotAgent::SnapshotAgent(Disk& disk, Execution& execution, const CheckpointA
       next_at_bytes_(options_.every_bytes - std::min(options_.every_bytes, options_.journaled_bytes)),
       newest_index_(options_.newest_index),
       ended_(execution.executors()) {
-  LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "a genesis record too long for a snapshot");
+  LOCKSTEP_ASSERT(options_.genesis.size() <= snapshot_genesis_bytes, "genesis record must fit the snapshot header");
   metrics_.last_index.set(newest_index_);
   reply_.last_index = newest_index_;
 }
@@ -50,11 +50,11 @@ int SnapshotAgent::do_work(const Now& now) {
 
 Result<int> SnapshotAgent::work(const Now& now) {
   if (stage_ != Stage::idle && stage_ != Stage::draining && control_.abandoned.load(std::memory_order_relaxed))
-    return fail(ErrorCode::full, "more pages changed while it was taken than [snapshots] quota_bytes has room for");
+    return fail(ErrorCode::full, "pages modified during the snapshot exceeded [snapshots] quota_bytes; raise the quota");
   switch (stage_) {
     case Stage::idle:
       return is_due(now.steady_ns) ? begin(now.steady_ns) : 0;
-    case Stage::asked:
+    case Stage::requested:
     case Stage::taking:
       return take();
     case Stage::waiting:
@@ -70,50 +70,50 @@ Result<int> SnapshotAgent::work(const Now& now) {
 }
 
 bool SnapshotAgent::is_due(std::int64_t now_ns) const {
-  if (asked_.load(std::memory_order_relaxed) != replies_) return true;
+  if (requested_.load(std::memory_order_relaxed) != covered_requests_) return true;
   if (now_ns < not_before_ns_) return false;
   if (newest_index_ == 0 && control_.needed.load(std::memory_order_relaxed)) return true;
   return options_.every_bytes != 0 && control_.sealed_bytes.load(std::memory_order_relaxed) >= next_at_bytes_;
 }
 
 int SnapshotAgent::begin(std::int64_t now_ns) {
-  asked_at_ns_ = now_ns;
-  replies_ = asked_.load(std::memory_order_relaxed);
+  requested_at_ns_ = now_ns;
+  covered_requests_ = requested_.load(std::memory_order_relaxed);
   checkpoint_.reset();
   shard_ = 0;
   shard_begun_ = false;
   std::fill(ended_.begin(), ended_.end(), false);
   control_.abandoned.store(false, std::memory_order_relaxed);
-  control_.wanted.store(true, std::memory_order_release);  // pairs with the sequencer's acquire
-  stage_ = Stage::asked;
+  control_.wanted.store(true, std::memory_order_release);  // Pairs with the sequencer's acquire.
+  stage_ = Stage::requested;
   return 1;
 }
 
 Result<int> SnapshotAgent::take() {
-  // Whoever asks before its batch is chosen is answered by this one.
-  const std::uint64_t asked = asked_.load(std::memory_order_acquire);  // before `wanted` is read
-  if (stage_ == Stage::asked && control_.wanted.load(std::memory_order_relaxed)) replies_ = asked;
+  // This snapshot satisfies all requests made before its batch is chosen.
+  const std::uint64_t requested = requested_.load(std::memory_order_acquire);  // Must be read before `wanted`.
+  if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
   while (taken < frames_per_poll && shard_ < options_.shards) {
-    ByteRing& ring = execution_.swept(executor_of(shard_, execution_.executors()));
+    ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
     if (frame.empty()) break;
     LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }
-  for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.swept(i).flush();
-  // At once: the recent checkpoints are few.
+  for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.capture_ring(i).flush();
+  // Fetch the checkpoint early, before it is evicted from the recent list.
   if (stage_ == Stage::taking && !checkpoint_) checkpoint_ = checkpoints_.find(index_);
   if (shard_ == options_.shards) stage_ = Stage::waiting;
   return taken;
 }
 
-/// A frame that only says that a shard is over stays for the next one, or for the end.
+/// Processes one frame. The frame that follows a shard's last page stays in the ring, to be read again later.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at(bytes);
   switch (frame.kind) {
     case CaptureFrame::Kind::begin:
-      if (stage_ == Stage::asked) {
+      if (stage_ == Stage::requested) {
         index_ = frame.key;
         stage_ = Stage::taking;
         auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk_, options_.directory, index_));
@@ -142,15 +142,15 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
   return true;
 }
 
-/// The journal must be durable up to the snapshot, and its root known, before it counts.
+/// Seals the file once the state root is known and the journal is durable up to the snapshot.
 Result<int> SnapshotAgent::wait() {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
-    ByteRing& ring = execution_.swept(i);
-    // One that has no shards begins and ends at once.
+    ByteRing& ring = execution_.capture_ring(i);
+    // An executor without shards sends only `begin` and `end`.
     while (!ended_[i] && !ring.peek().empty()) {
       const CaptureFrame::Kind kind = frame_at(ring.peek()).kind;
       LOCKSTEP_ASSERT(kind == CaptureFrame::Kind::begin || kind == CaptureFrame::Kind::end,
-                      "a snapshot went on behind its last shard");
+                      "no snapshot data may follow the last shard");
       ring.release();
       ended_[i] = kind == CaptureFrame::Kind::end;
     }
@@ -161,7 +161,7 @@ Result<int> SnapshotAgent::wait() {
   if (!checkpoint_) {
     const auto recent = checkpoints_.recent();
     if (recent.empty() || recent.back().batch < index_) return 0;
-    return fail(ErrorCode::incomplete, "its checkpoint was forgotten before it was written");
+    return fail(ErrorCode::incomplete, "the checkpoint was evicted before the snapshot was written");
   }
   if (execution_.pool().written().read() < index_) return 0;
   SnapshotHeader header;
@@ -184,7 +184,7 @@ Result<int> SnapshotAgent::verify(std::int64_t real_ns) {
   LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
   const auto keep_from = first_batch_to_keep(disk_, options_.directory, options_.retention, real_ns);
-  if (!keep_from) log(LogLevel::warning, "snapshot", "the journal is not pruned: {}", keep_from.error().message);
+  if (!keep_from) log(LogLevel::warning, "snapshot", "cannot prune the journal: {}", keep_from.error().message);
   control_.mark = {.index = index_,
                    .term = 0,
                    .chain = checkpoint_->chain,
@@ -201,35 +201,35 @@ Result<int> SnapshotAgent::verify(std::int64_t real_ns) {
 
 int SnapshotAgent::store(std::int64_t now_ns) {
   if (control_.stored.read() != index_) return 0;
-  // What is older than the previous one is only kept as long as it was asked for.
+  // Always keep the previous snapshot. Older ones are subject to the `keep` option.
   const auto removed = remove_older_snapshots(disk_, options_.directory, options_.keep, newest_index_);
-  if (!removed) log(LogLevel::warning, "snapshot", "older ones stay: {}", removed.error().message);
+  if (!removed) log(LogLevel::warning, "snapshot", "cannot remove old snapshots: {}", removed.error().message);
   newest_index_ = index_;
   next_at_bytes_ = control_.sealed_bytes.load(std::memory_order_relaxed) + options_.every_bytes;
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
-  metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - asked_at_ns_));
-  log(LogLevel::info, "snapshot", "took one of batch {}, root {}, in {} ms", index_, checkpoint_->root.short_hex(),
-      (now_ns - asked_at_ns_) / 1'000'000);
+  metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));
+  log(LogLevel::info, "snapshot", "saved snapshot of batch {}, root {}, in {} ms", index_, checkpoint_->root.short_hex(),
+      (now_ns - requested_at_ns_) / 1'000'000);
   finish({});
   return 1;
 }
 
-void SnapshotAgent::abandon(const std::string& why) {
-  why_ = why;
+void SnapshotAgent::abandon(const std::string& reason) {
+  failure_reason_ = reason;
   metrics_.abandoned_total.add();
-  log(LogLevel::warning, "snapshot", "the one of batch {} is abandoned, the next attempt is in {} s: {}", index_,
-      options_.retry_ns / 1'000'000'000, why);
+  log(LogLevel::warning, "snapshot", "abandoned snapshot of batch {}, retrying in {} s: {}", index_,
+      options_.retry_ns / 1'000'000'000, reason);
   writer_.reset();
   control_.abandoned.store(true, std::memory_order_relaxed);
   stage_ = Stage::draining;
 }
 
-/// Until each executor has said that it is through, the rings are its.
+/// Discards the frames of an abandoned snapshot until every executor has sent `end`.
 int SnapshotAgent::drain(std::int64_t now_ns) {
   int drained = 0;
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
-    ByteRing& ring = execution_.swept(i);
+    ByteRing& ring = execution_.capture_ring(i);
     while (!ended_[i] && !ring.peek().empty()) {
       ended_[i] = frame_at(ring.peek()).kind == CaptureFrame::Kind::end;
       ring.release();
@@ -239,7 +239,7 @@ int SnapshotAgent::drain(std::int64_t now_ns) {
   }
   if (!std::ranges::all_of(ended_, [](bool ended) { return ended; })) return drained;
   not_before_ns_ = now_ns + options_.retry_ns;
-  finish(why_);
+  finish(failure_reason_);
   return drained + 1;
 }
 
@@ -247,7 +247,7 @@ void SnapshotAgent::finish(const std::string& failure) {
   control_.abandoned.store(false, std::memory_order_relaxed);
   stage_ = Stage::idle;
   const std::lock_guard lock(mutex_);
-  reply_ = {replies_, newest_index_, failure};
+  reply_ = {covered_requests_, newest_index_, failure};
 }
 
 SnapshotAgent::Reply SnapshotAgent::reply() const {

@@ -18,15 +18,14 @@ using namespace testing;
 
 const std::string directory = "data";
 
-/// Executors, and what takes snapshots of them, turned by the test; where a node has a sequencer and a journal, it
-/// flags and acknowledges itself.
+/// Executors and a SnapshotAgent, polled by the test. The fixture stands in for the sequencer and the journal.
 class Fixture {
  public:
   struct Layout {
     std::uint32_t executors = 1;
     std::size_t pages_per_poll = 64;
     std::uint64_t quota_bytes = 8U << 20U;
-    std::uint64_t from = 0;  ///< the batch whose snapshot is restored
+    std::uint64_t from = 0;  ///< Index of the snapshot to restore, or 0.
   };
 
   explicit Fixture(const Layout& layout, MemoryDisk& disk)
@@ -36,7 +35,7 @@ class Fixture {
                    {.executors = layout.executors,
                     .slabs = 8,
                     .max_batch_bytes = 64U << 10U,
-                    .sweep = {.quota_bytes = layout.quota_bytes,
+                    .capture = {.quota_bytes = layout.quota_bytes,
                               .ring_bytes = 512U << 10U,
                               .pages_per_poll = layout.pages_per_poll},
                     .last_index = layout.from}),
@@ -59,7 +58,7 @@ class Fixture {
   SnapshotControl& control() { return *execution_.snapshots(); }
 
   void run(const BatchView& batch) {
-    while (!pool().can_open(batch.header->index)) turn();
+    while (!pool().can_open(batch.header->index)) poll();
     last_ = *batch.header;
     std::memcpy(pool().payload(last_.index), batch.payload.data(), batch.payload.size());
     pool().header(last_.index) = last_;
@@ -69,11 +68,11 @@ class Fixture {
     pool().publish_sealed(last_.index);
     pool().written().publish(last_.index);
     pool().committed().publish(last_.index);
-    turn();
+    poll();
   }
 
-  /// One turn of everybody; true when something was done.
-  bool turn() {
+  /// Polls every agent once. Returns true if any did work.
+  bool poll() {
     now_.steady_ns += 1000;
     int done = checkpoints_.do_work(now_);
     for (std::uint32_t i = 0; i < layout_.executors; ++i) done += execution_.agent(i).do_work(now_);
@@ -86,18 +85,18 @@ class Fixture {
     return done > 0;
   }
   void settle() {
-    while (turn()) {
+    while (poll()) {
     }
   }
-  /// Asks for a snapshot at the next checkpoint; one under way is finished first.
-  void ask() {
+  /// Finishes any running snapshot, then requests another.
+  void request_snapshot() {
     settle();
-    agent_.ask();
-    turn();
+    agent_.request_snapshot();
+    poll();
     REQUIRE(control().wanted.load());
   }
 
-  /// Where the executors have come to.
+  /// Returns the checkpoint after the last batch.
   [[nodiscard]] Checkpoint end() { return execution_.end(last_); }
   [[nodiscard]] std::vector<Checkpoint> checkpoints() const { return checkpoints_.recent(); }
   [[nodiscard]] std::int64_t next_due_ns() const {
@@ -106,7 +105,7 @@ class Fixture {
       earliest = std::min(earliest, execution_.due(i).time_ns.load());
     return earliest;
   }
-  /// Every snapshot that was made, by its batch.
+  /// Returns the contents of all snapshots taken, by batch index.
   [[nodiscard]] const std::map<std::uint64_t, std::vector<std::byte>>& files() const { return files_; }
 
  private:
@@ -132,16 +131,16 @@ MemoryDisk data_directory() {
 
 constexpr std::size_t batches = 160;
 
-/// Runs the history, with a snapshot asked for before each batch in `asked`.
+/// Replays the journal from batch `from`, requesting a snapshot every `every` batches (0 for never).
 void run(Fixture& fixture, MemoryJournal& history, std::size_t from, std::size_t every) {
   for (std::size_t i = from; i < history.size(); ++i) {
-    if (every != 0 && i % every == every - 1) fixture.ask();
+    if (every != 0 && i % every == every - 1) fixture.request_snapshot();
     fixture.run(history.batch(i));
   }
   fixture.settle();
 }
 
-TEST_CASE("snapshots under load are equal byte for byte whatever the executors, and what follows them is as ever") {
+TEST_CASE("snapshots under load are identical for any executor count and restore correctly") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     Workload load(seed);
@@ -183,19 +182,19 @@ TEST_CASE("snapshots under load are equal byte for byte whatever the executors, 
   }
 }
 
-TEST_CASE("one snapshot answers all who asked for one before its batch was chosen, and nobody who asked later") {
+TEST_CASE("a snapshot satisfies only the requests made before its batch was chosen") {
   Workload load(7);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
   Fixture fixture({}, disk);
-  fixture.ask();
-  const std::uint64_t impatient = fixture.agent().ask();
-  fixture.turn();
+  fixture.request_snapshot();
+  const std::uint64_t early = fixture.agent().request_snapshot();
+  fixture.poll();
   std::size_t next = 0;
   while (fixture.control().wanted.load()) fixture.run(load.history().batch(next++));
-  const std::uint64_t late = fixture.agent().ask();
-  while (fixture.agent().reply().done < impatient) REQUIRE(fixture.turn());
-  CHECK(fixture.agent().reply().done == impatient);
+  const std::uint64_t late = fixture.agent().request_snapshot();
+  while (fixture.agent().reply().done < early) REQUIRE(fixture.poll());
+  CHECK(fixture.agent().reply().done == early);
   CHECK(fixture.files().size() == 1);
   while (next < load.history().size()) fixture.run(load.history().batch(next++));
   fixture.settle();
@@ -203,7 +202,7 @@ TEST_CASE("one snapshot answers all who asked for one before its batch was chose
   CHECK(fixture.files().size() == 2);
 }
 
-TEST_CASE("a node whose first snapshot another member needs takes that one unasked, and no other") {
+TEST_CASE("a node takes exactly one snapshot when a peer needs one and none exists") {
   Workload load(7);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
@@ -214,7 +213,7 @@ TEST_CASE("a node whose first snapshot another member needs takes that one unask
   CHECK(fixture.agent().reply().done == 0);
 }
 
-TEST_CASE("a snapshot for which the quota does not suffice is abandoned, and the next one is taken") {
+TEST_CASE("a snapshot that exceeds the quota is abandoned and a later one succeeds") {
   for (const std::uint32_t executors : {1U, 3U}) {
     CAPTURE(executors);
     Workload load(7);
@@ -228,8 +227,8 @@ TEST_CASE("a snapshot for which the quota does not suffice is abandoned, and the
     CHECK(fixture.agent().metrics().abandoned_total.value() > 3);
     CHECK(fixture.agent().reply().failure.find("quota_bytes") != std::string::npos);
     CHECK(fixture.end() == plain.end());
-    // Without load it suffices; the checkpoint comes with the batches of another round.
-    fixture.ask();
+    // The quota suffices without load. Run only enough batches to reach the next checkpoint.
+    fixture.request_snapshot();
     for (int i = 0; i < 20 && fixture.control().wanted.load(); ++i) fixture.run(load.random_batch());
     fixture.settle();
     CHECK(fixture.agent().reply().failure.empty());
@@ -238,7 +237,7 @@ TEST_CASE("a snapshot for which the quota does not suffice is abandoned, and the
   }
 }
 
-TEST_CASE("a disk that fails ends the snapshot and leaves the executors as they are") {
+TEST_CASE("a disk error abandons the snapshot without affecting execution") {
   Workload load(8);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk plain_disk = data_directory();
@@ -249,7 +248,7 @@ TEST_CASE("a disk that fails ends the snapshot and leaves the executors as they 
     MemoryDisk disk = data_directory();
     Fixture fixture({.executors = 2}, disk);
     for (std::size_t i = 0; i < 40; ++i) fixture.run(load.history().batch(i));
-    fixture.ask();
+    fixture.request_snapshot();
     disk.fail_at(at, MemoryDisk::Fault::error, ENOSPC);
     run(fixture, load.history(), 40, 0);
     const auto reply = fixture.agent().reply();

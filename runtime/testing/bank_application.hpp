@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A small application for the tests of the perimeter: what may enter, not what happens to it.
+/// A minimal application for perimeter tests, which depend only on its accepted message types.
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"

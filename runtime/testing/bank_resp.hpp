@@ -10,7 +10,7 @@
 
 namespace lockstep::testing {
 
-/// DEPOSIT account amount -> the amount as an integer; BIG n -> a message of n bytes and more.
+/// `DEPOSIT account amount` replies with the amount. `BIG n` sends a message of at least n bytes.
 inline void translate_bank(resp::Command& command) {
   if (command.name() == "DEPOSIT") {
     if (!command.has_arguments(2)) return;

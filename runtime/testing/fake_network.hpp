@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// FakeNetwork: a Network whose clients are the test. Bytes lie in a kernel that the test can look into: what a paused
-/// connection is sent stays there, and a client can stop reading. Everything happens at poll(), in the order it was
-/// asked for, so a run repeats exactly. One thread.
+/// An in-memory Network whose clients are driven by the test. It models socket buffers: input to a paused connection
+/// stays queued, and a client can stop reading. Events are delivered by poll() in deterministic order. Single-threaded.
 
 #include <algorithm>
 #include <cstdint>
@@ -22,7 +21,7 @@ namespace lockstep::testing {
 
 class FakeNetwork final : public io::Network {
  public:
-  // What the test does.
+  // Client side, called by the test.
 
   io::ConnectionId connect(std::uint32_t listener = 0) {
     std::uint32_t slot = 0;
@@ -36,11 +35,11 @@ class FakeNetwork final : public io::Network {
   void client_sends(io::ConnectionId id, std::string_view bytes) {
     if (Peer* const peer = find(id)) peer->to_node.append(bytes);
   }
-  /// Most bytes one `received` event brings.
+  /// Sets the maximum size of a `received` event.
   void set_chunk_bytes(std::size_t bytes) { chunk_bytes_ = bytes; }
-  /// All the client has read so far; taken out.
+  /// Returns and clears the bytes that the client has received.
   [[nodiscard]] std::string client_reads(io::ConnectionId id) { return std::exchange(to_client_[id], {}); }
-  /// A client that stops reading: sends to it do not complete.
+  /// While `reading` is false, sends to the client do not complete.
   void set_reading(io::ConnectionId id, bool reading) { find(id)->reading = reading; }
   void client_closes(io::ConnectionId id) {
     if (Peer* const peer = find(id)) peer->ended = true;
@@ -50,11 +49,11 @@ class FakeNetwork final : public io::Network {
   [[nodiscard]] bool is_listening() const { return listening_; }
   [[nodiscard]] std::size_t open_count() const { return peers_.size(); }
 
-  // Network.
+  // io::Network implementation.
 
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) override { return at; }
   [[nodiscard]] Result<io::ConnectionId> connect(const io::Endpoint& to) override {
-    return fail(ErrorCode::unsupported, "connect to " + to.text() + ": all there is is the test, which is a client");
+    return fail(ErrorCode::unsupported, "cannot connect to " + to.text() + ": FakeNetwork does not support outbound connections");
   }
   void stop_listening() override { listening_ = false; }
   [[nodiscard]] std::span<const io::NetworkEvent> poll() override {
@@ -66,8 +65,8 @@ class FakeNetwork final : public io::Network {
   }
   void send(io::ConnectionId id, std::span<const std::byte> bytes) override {
     Peer* const peer = find(id);
-    LOCKSTEP_ASSERT(peer != nullptr, "send on a connection that is dead");
-    LOCKSTEP_ASSERT(peer->sending.empty() && !bytes.empty(), "two sends in flight on one connection");
+    LOCKSTEP_ASSERT(peer != nullptr, "send requires an open connection");
+    LOCKSTEP_ASSERT(peer->sending.empty() && !bytes.empty(), "send requires data and no other send in flight");
     peer->sending = bytes;
   }
   void pause(io::ConnectionId id) override { live(id).paused = true; }
@@ -91,7 +90,7 @@ class FakeNetwork final : public io::Network {
   }
   [[nodiscard]] Peer& live(io::ConnectionId id) {
     Peer* const peer = find(id);
-    LOCKSTEP_ASSERT(peer != nullptr, "a call on a connection that is dead");
+    LOCKSTEP_ASSERT(peer != nullptr, "connection must be open");
     return *peer;
   }
   void add(io::NetworkEventKind kind, const Peer& peer, std::span<const std::byte> data = {}) {

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// NodeFixture: a perimeter with its sequencer and pool over some Network, and a journal and an executor played by the
-/// test: everything sealed is committed, sessions open, and every request and query is answered with its own payload,
-/// when the test says so. PerimeterFixture is one over a FakeNetwork.
+/// NodeFixture combines a real perimeter, sequencer and batch pool with a fake journal and executor. On demand, it
+/// commits sealed batches, opens sessions and echoes requests and queries. PerimeterFixture runs it on a FakeNetwork.
 
 #include <cstring>
 #include <map>
@@ -24,14 +23,14 @@ namespace lockstep::testing {
 
 inline constexpr std::uint32_t teller_type = name_id(Teller::name);
 
-/// A frame as a client sends it.
+/// Encodes a client frame.
 inline std::string frame(wire::FrameHeader header, std::string_view payload) {
   header.length = static_cast<std::uint32_t>(payload.size());
   std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
   return bytes.append(payload);
 }
 
-/// One that opens a session, unless it says otherwise.
+/// Encodes a hello frame, which by default opens a session.
 inline std::string hello_frame(const wire::Hello& hello = {.capabilities = wire::capability_sessions}) {
   wire::FrameHeader header;
   header.kind = wire::FrameKind::hello;
@@ -62,7 +61,7 @@ inline std::string deposit_frame(std::uint64_t request, std::uint64_t key = 1, s
   return message_frame<Deposit>(wire::FrameKind::request, request, key, payload_of<Deposit>(key, amount));
 }
 
-/// A frame as a client reads it.
+/// A frame received by a client.
 struct ReadFrame {
   wire::FrameHeader header;
   std::string payload;
@@ -78,11 +77,11 @@ inline std::vector<ReadFrame> frames_of(std::string_view bytes) {
   while (bytes.size() >= sizeof(wire::FrameHeader)) {
     ReadFrame& read = frames.emplace_back();
     std::memcpy(&read.header, bytes.data(), sizeof read.header);
-    LOCKSTEP_ASSERT(bytes.size() >= sizeof read.header + read.header.length, "the node sent half a frame");
+    LOCKSTEP_ASSERT(bytes.size() >= sizeof read.header + read.header.length, "the node sent a partial frame");
     read.payload = bytes.substr(sizeof read.header, read.header.length);
     bytes.remove_prefix(sizeof read.header + read.header.length);
   }
-  LOCKSTEP_ASSERT(bytes.empty(), "the node sent half a header");
+  LOCKSTEP_ASSERT(bytes.empty(), "the node sent a partial header");
   return frames;
 }
 
@@ -102,18 +101,18 @@ struct NodeFixture {
     perimeter.add_replies(replies);
   }
 
-  /// One turn of perimeter and sequencer.
-  int turn() {
+  /// Polls the perimeter and the sequencer once.
+  int poll() {
     const Now now{.real_ns = 1'000'000 + steady_ns, .steady_ns = steady_ns};
     return perimeter.do_work(now) + sequencer.do_work(now);
   }
-  void iterations(int count) {
-    for (int i = 0; i != count; ++i) turn();
+  void poll_times(int count) {
+    for (int i = 0; i != count; ++i) poll();
   }
 
-  /// Commits what is sealed and answers its records; returns how many requests there were.
+  /// Commits all sealed batches and replies to their records. Returns the number of requests.
   int execute() { return execute(pool.sealed()); }
-  /// As long as there are only records of sessions.
+  /// Like execute(), but stops before the first batch that contains a request.
   int execute_sessions() {
     std::uint64_t until = executed;
     while (until != pool.sealed() && !has_requests(pool.view(until + 1))) ++until;
@@ -123,7 +122,7 @@ struct NodeFixture {
     int requests = 0;
     for (std::uint64_t index = executed + 1; index <= until; ++index) {
       const BatchView batch = pool.view(index);
-      LOCKSTEP_ASSERT(batch_defect(batch) == std::nullopt, "a sealed batch is damaged");
+      LOCKSTEP_ASSERT(batch_defect(batch) == std::nullopt, "sealed batch must be valid");
       RecordCursor cursor(batch.payload);
       while (const auto record = cursor.next()) {
         if (record->header->kind == RecordKind::message) {
@@ -140,7 +139,7 @@ struct NodeFixture {
     pool.executed(0).publish(until);
     return requests;
   }
-  /// Answers the queries that wait; returns how many.
+  /// Echoes pending queries and returns their count.
   int execute_queries() {
     int count = 0;
     for (auto asked = queries.peek(); !asked.empty(); asked = queries.peek(), ++count) {
@@ -162,7 +161,7 @@ struct NodeFixture {
                 .detail = detail},
                payload);
   }
-  /// Opens, resumes or closes a session as executors do, but asks for no secret.
+  /// Opens, resumes or closes a session without checking its secret.
   void reply_to_session(const RecordHeader& record) {
     const std::uint64_t session = record.session != 0 ? record.session : record.seq;
     SessionEvent event = SessionEvent::closed;
@@ -182,7 +181,7 @@ struct NodeFixture {
   }
   void push_reply(const ReplyFrame& reply, std::span<const std::byte> payload) {
     const std::span<std::byte> to = replies.claim(sizeof reply + payload.size());
-    LOCKSTEP_ASSERT(!to.empty(), "the test's answers outgrew their ring");
+    LOCKSTEP_ASSERT(!to.empty(), "reply ring is full");
     std::memcpy(to.data(), &reply, sizeof reply);
     if (!payload.empty()) std::memcpy(to.data() + sizeof reply, payload.data(), payload.size());
     replies.publish();
@@ -193,13 +192,13 @@ struct NodeFixture {
   ByteRing replies;
   ByteRing queries;
   Perimeter perimeter;
-  /// Requests that were stamped; not the records of sessions.
+  /// Returns the number of sequenced requests, excluding session records.
   [[nodiscard]] std::uint64_t stamped() const {
     return sequencer.last_seq() - perimeter.metrics().session_records_total.value();
   }
   std::int64_t steady_ns = 0;
   std::uint64_t executed = 0;
-  std::map<std::uint64_t, std::uint64_t> routes;  ///< of the sessions that are open
+  std::map<std::uint64_t, std::uint64_t> routes;  ///< Maps each open session to its connection.
 
  private:
   static bool has_requests(const BatchView& batch) {
@@ -233,16 +232,16 @@ struct FakeNetworkHolder {
 struct PerimeterFixture : FakeNetworkHolder, NodeFixture {
   PerimeterFixture() : PerimeterFixture(Options{}) {}
   explicit PerimeterFixture(const Options& options) : NodeFixture(network, options) {
-    LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::native).has_value(), "a fake network can listen");
+    LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::native).has_value(), "listen must succeed on a fake network");
   }
 
-  /// A client that has said hello; what it read is taken.
-  io::ConnectionId handshake_done() {
+  /// Connects a client and completes its handshake. Stores the response in `handshake`.
+  io::ConnectionId connect_client() {
     const io::ConnectionId client = network.connect();
     network.client_sends(client, hello_frame());
-    iterations(2);
+    poll_times(2);
     execute();
-    iterations(2);
+    poll_times(2);
     handshake = frames_of(network.client_reads(client)).at(0);
     return client;
   }

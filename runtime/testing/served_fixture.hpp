@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ServedFixture: a NodeFixture that echoes, over real loopback sockets, on a thread of its own until it is destroyed.
-/// Of one that leads, queries never wait for other members.
+/// Runs an echoing NodeFixture on loopback sockets in a background thread. ReadIndex rounds complete immediately.
 
 #include <atomic>
 #include <chrono>
@@ -31,14 +30,14 @@ class ServedFixture {
     thread_.join();
   }
   [[nodiscard]] std::uint16_t port() const { return port_; }
-  /// How many there have been.
+  /// Returns the total number of accepted connections.
   [[nodiscard]] std::uint64_t connections() const { return fixture_.perimeter.metrics().connections_total.value(); }
 
-  /// Requests and queries are taken in but not answered while it is set; sessions are.
+  /// While set, requests and queries get no replies. Session records are still processed.
   void set_silent(bool silent) { silent_.store(silent, std::memory_order_relaxed); }
-  /// How much longer each turn takes: a node whose disks are slow, or that has many others to serve.
+  /// Adds a delay to each poll iteration to simulate a slow node.
   void set_pause(std::chrono::milliseconds pause) { pause_ms_.store(pause.count(), std::memory_order_relaxed); }
-  /// Stops as a node does; returns at once.
+  /// Starts a shutdown without waiting for it.
   void stop() {
     fixture_.perimeter.request_stop(0);
     reactor_->wake();
@@ -49,7 +48,7 @@ class ServedFixture {
     SystemClock clock;
     while (!end_.load(std::memory_order_relaxed)) {
       const Now now{.real_ns = clock.real_ns(), .steady_ns = clock.steady_ns()};
-      int done = reactor_->turn() + fixture_.perimeter.do_work(now) + fixture_.sequencer.do_work(now);
+      int done = reactor_->run_once() + fixture_.perimeter.do_work(now) + fixture_.sequencer.do_work(now);
       if (silent_.load(std::memory_order_relaxed))
         fixture_.execute_sessions();
       else

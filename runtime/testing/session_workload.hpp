@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SessionWorkload: random histories of clients with durable sessions who do all that lost answers and connections make
-/// a client do: they send requests again, in any order, late, over other connections, after their session is closed;
-/// they acknowledge, resume, say goodbye, expire. Equal seeds give equal histories. It remembers what it sent, so that
-/// a test can hold answers against it.
+/// Generates seeded random journals that exercise durable sessions. Clients retry out of order, on other connections
+/// and after close. They also acknowledge, resume, close and expire. All requests are recorded so that tests can check
+/// the replies.
 
 #include <cstdint>
 #include <map>
@@ -22,14 +21,14 @@ class SessionWorkload {
     std::uint64_t worker = 0;
     std::uint64_t a = 0;
     std::uint64_t b = 0;
-    int copies = 0;  ///< stamped
+    int copies = 0;  ///< Times the request was journaled.
   };
   struct Client {
     std::uint64_t session = 0;
     std::uint64_t route = 0;
     std::uint64_t ack_below = 1;
     std::map<std::uint64_t, Request> requests;
-    std::uint64_t secret_of = 0;  ///< the connection whose secret it has: its first
+    std::uint64_t secret_of = 0;  ///< The client's first route, from which its secret is derived.
     bool open = true;
   };
 
@@ -38,7 +37,7 @@ class SessionWorkload {
   [[nodiscard]] const MemoryJournal& history() { return load_.history(); }
   [[nodiscard]] const std::vector<Client>& clients() const { return clients_; }
 
-  /// A batch of it; a tick now and then.
+  /// Generates a random batch, which is occasionally empty.
   BatchView random_batch() {
     load_.advance(static_cast<std::int64_t>(load_.below(50)));
     if (load_.below(8) == 0) return load_.seal();
@@ -48,7 +47,7 @@ class SessionWorkload {
     }
     return load_.seal();
   }
-  /// Ticks, in which what was carried comes to its end.
+  /// Seals an empty batch so that deferred messages can run.
   BatchView tick() { return load_.seal(); }
 
  private:
@@ -70,7 +69,7 @@ class SessionWorkload {
         client.route = new_route();
         load_.open_session(secret(client.secret_of), client.route, client.session);
         return;
-      case 1:  // with a wrong secret: nothing happens
+      case 1:  // A resume with the wrong secret has no effect.
         load_.open_session(secret(client.secret_of) + 1, new_route(), client.session);
         return;
       case 2:
@@ -78,15 +77,15 @@ class SessionWorkload {
         load_.close_session(client.session, load_.below(2) == 0 ? client.route : 0);
         client.open = false;
         return;
-      case 3:  // a goodbye from where the session no longer is
+      case 3:  // A goodbye from a connection that does not own the session.
         load_.close_session(client.session, new_route());
         return;
       default:
-        return ask(client);
+        return submit(client);
     }
   }
 
-  void ask(Client& client) {
+  void submit(Client& client) {
     const std::uint64_t number = client.ack_below + load_.below(window);
     const auto [found, is_new] = client.requests.try_emplace(number);
     Request& request = found->second;

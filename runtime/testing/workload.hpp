@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A workload for tests of execution: actors that do on request whatever may go right or wrong in a handler, and random
-/// histories of such requests. Equal seeds give equal histories.
+/// Test actors that exercise each handler feature and failure mode, and a generator of seeded random journals for them.
 
 #include <chrono>
 #include <cstdint>
@@ -18,23 +17,23 @@
 namespace lockstep::testing {
 
 enum class Op : std::uint32_t {
-  reply,    ///< reply
-  pass,        ///< a chain of `a` messages, starting at worker `b`
-  spread,      ///< as pass, but every hop goes to two workers
-  fail,        ///< throw after changing state, sending, replying and setting a timer
-  alarm,       ///< set a timer in `a` ns
-  cancel,      ///< cancel it
-  draw,        ///< take a random number
-  exhaust,     ///< allocate until the arena is full
-  flood,       ///< send until a limit says no
-  swallow,     ///< flood, catch the trap and go on
-  reply_long,  ///< reply with a text of `a` bytes
-  undeclared,  ///< send what Sends does not list
-  ask_sink,    ///< through an actor of another type and back
-  remember,    ///< keep the text's bytes in the arena
-  silent,      ///< nothing at all
-  whisper,     ///< send to an actor that says nothing
-  fail_far,    ///< send to a worker that throws
+  reply,
+  pass,        ///< Send a chain of `a` messages, starting at worker `b`.
+  spread,      ///< Like pass, but each hop goes to two workers.
+  fail,        ///< Throw after changing state, sending, replying and setting a timer.
+  alarm,       ///< Set a timer that fires in `a` ns.
+  cancel,      ///< Cancel the timer.
+  draw,        ///< Draw a random number.
+  exhaust,     ///< Allocate until the arena is full.
+  flood,       ///< Send until an effect limit is exceeded.
+  swallow,     ///< Like flood, but catch the trap.
+  reply_long,  ///< Reply with `a` bytes of text.
+  undeclared,  ///< Send a message type that is not listed in Sends.
+  ask_sink,    ///< Send to a Sink, which forwards to a worker.
+  remember,    ///< Store the text in the arena.
+  silent,      ///< Emit no effects.
+  whisper,     ///< Send to an actor that does not reply.
+  fail_far,    ///< Send to a worker that throws.
   count,
 };
 
@@ -63,10 +62,10 @@ struct Worker {
   using Receives = lockstep::Receives<Do, Pass, Alarm, Look>;
   using Sends = lockstep::Sends<Pass>;
 
-  std::uint64_t digest = 0;  ///< of all that was handled, in order
+  std::uint64_t digest = 0;  ///< Running hash of all handled messages.
   std::uint64_t handled = 0;
   std::int64_t last_now_ns = 0;
-  std::uint64_t ran_back = 0;  ///< how often now() was less than before
+  std::uint64_t ran_back = 0;  ///< Number of times now() decreased.
   TimerId timer = TimerId::none;
   Link kept = {};
   std::uint32_t kept_bytes = 0;
@@ -76,7 +75,7 @@ struct Worker {
   void on(const Pass& m, Context& cx);
   void on(const Alarm& m, Context& cx) {
     see(cx, m.tag());
-    if (m.tag() == failing_alarm) throw std::runtime_error("as asked");
+    if (m.tag() == failing_alarm) throw std::runtime_error("injected failure");
   }
   void on(const Look& m, Query& query) const { query.reply<Done>(m.what(), handled, ran_back); }
 
@@ -115,7 +114,7 @@ inline void Worker::keep(std::string_view text) {
 
 inline void Worker::on(const Pass& m, Context& cx) {
   see(cx, m.b());
-  if (m.b() == failing_pass) throw std::runtime_error("as asked");
+  if (m.b() == failing_pass) throw std::runtime_error("injected failure");
   if (m.hops() == 0) return cx.reply<Done>(static_cast<std::uint32_t>(Op::pass), handled, digest);
   const std::uint64_t workers = m.a();
   cx.send<Pass>(ref<Worker>(cx.random_below(workers)), m.hops() - 1, workers, m.b() + 1);
@@ -136,7 +135,7 @@ inline void Worker::on(const Do& m, Context& cx) {
       cx.reply<Done>(m.op(), handled, digest);
       timer = cx.after<Alarm>(std::chrono::nanoseconds(1), m.a());
       keep("all this never was");
-      throw std::runtime_error("as asked");
+      throw std::runtime_error("injected failure");
     case Op::alarm:
       cx.cancel(timer);
       timer = cx.after<Alarm>(std::chrono::nanoseconds(static_cast<std::int64_t>(m.a())), m.b());
@@ -180,7 +179,7 @@ inline const Application& workload() {
   return application<Worker, Sink>();
 }
 
-/// Small limits, so that a test reaches them.
+/// Returns a genesis with limits small enough for tests to reach.
 inline Genesis workload_genesis() {
   return {.application = workload().digest(),
           .cluster_seed = 42,
@@ -203,7 +202,7 @@ class Workload {
 
   [[nodiscard]] MemoryJournal& history() { return history_; }
 
-  /// Of one of three ephemeral sessions.
+  /// Adds a request from one of three ephemeral sessions.
   void add(Op op, std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
     const std::uint64_t session = session_number(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3));
     add_request(session, ++request_, 0, op, worker, a, b, text);
@@ -220,14 +219,14 @@ class Workload {
   std::uint64_t open_session(std::uint64_t secret, std::uint64_t route, std::uint64_t resume = 0) {
     return history_.add_session_open(secret, route, time_ns_, resume);
   }
-  /// By a goodbye over `route`; 0: by expiry.
+  /// Closes the session with a goodbye from `route`, or by expiry if `route` is 0.
   void close_session(std::uint64_t session, std::uint64_t route) {
     history_.add_session_close(session, route, time_ns_);
   }
   BatchView seal() { return history_.seal(time_ns_); }
   void advance(std::int64_t by_ns) { time_ns_ += by_ns; }
 
-  /// A batch of random requests, a tick now and then.
+  /// Generates a batch of random requests, which is occasionally empty.
   BatchView random_batch() {
     advance(static_cast<std::int64_t>(below(50)));
     if (below(8) == 0) return seal();

@@ -29,7 +29,7 @@ void serve_cluster(BoundedHttpServer& http, ClusterHandler handler) {
               const std::map<std::string, std::string> parameters(request.params.begin(), request.params.end());
               if (parameters.size() != request.params.size()) {
                 response.status = 400;
-                response.set_content("a parameter is given twice\n", "text/plain");
+                response.set_content("duplicate parameter\n", "text/plain");
                 return;
               }
               response.set_content(handler(request.matches[1], parameters), "application/json");
@@ -44,20 +44,20 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const io::Endpoint& at, 
   std::unique_ptr<AdminServer> admin(new AdminServer);
   BoundedHttpServer& http = admin->server_->http;
   http.set_payload_max_length(4096);
-  // httplib's default adds SO_REUSEPORT, by which two nodes would silently share one admin address.
+  // Omit httplib's default SO_REUSEPORT, which would let two nodes silently share an admin address.
   http.set_socket_options([](socket_t socket) {
     const int yes = 1;
     setsockopt(socket, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes);
   });
-  // Ignored, a parameter would look like one that was heeded and found nothing; but a scraper may send whatever it
-  // sends to all.
+  // Reject unsupported parameters so that callers do not assume they took effect. /metrics is exempt because a scraper
+  // may send the same parameters to every target.
   http.set_pre_routing_handler([](const httplib::Request& request, httplib::Response& response) {
-    const bool takes_some =
+    const bool accepts_parameters =
         request.path == "/metrics" || (request.method == "POST" && request.path.starts_with("/cluster/"));
-    if (request.params.empty() || takes_some) return httplib::Server::HandlerResponse::Unhandled;
+    if (request.params.empty() || accepts_parameters) return httplib::Server::HandlerResponse::Unhandled;
     response.status = 400;
     response.set_content(
-        fmt::format("{} takes no parameter, and was given '{}'\n", request.path, request.params.begin()->first),
+        fmt::format("{} takes no parameters, but got '{}'\n", request.path, request.params.begin()->first),
         "text/plain");
     return httplib::Server::HandlerResponse::Handled;
   });
@@ -84,12 +84,11 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const io::Endpoint& at, 
     port = -1;
   }
   if (port < 0)
-    return fail(ErrorCode::busy, fmt::format("admin: cannot listen on {}: the address is in use or not this host's; "
-                                             "choose another with --admin HOST:PORT",
+    return fail(ErrorCode::busy, fmt::format("admin: cannot listen on {}: the address is in use or not local; choose another with --admin HOST:PORT",
                                              at.text()));
   admin->endpoint_ = {at.host, static_cast<std::uint16_t>(port)};
   admin->server_->thread = std::thread([&http] { http.listen_after_bind(); });
-  while (!http.is_running()) std::this_thread::yield();  // stop() is lost on a server that does not run yet
+  while (!http.is_running()) std::this_thread::yield();  // stop() has no effect until the server runs.
   return admin;
 }
 
@@ -101,7 +100,7 @@ AdminServer::~AdminServer() {
 namespace {
 
 template <class Ask>
-Result<std::string> ask_admin(const io::Endpoint& at, const std::string& path, int timeout_ms, Ask ask) {
+Result<std::string> admin_request(const io::Endpoint& at, const std::string& path, int timeout_ms, Ask ask) {
   httplib::Client client(at.host, at.port);
   client.set_connection_timeout(std::chrono::milliseconds(timeout_ms));
   client.set_read_timeout(std::chrono::milliseconds(timeout_ms));
@@ -110,25 +109,25 @@ Result<std::string> ask_admin(const io::Endpoint& at, const std::string& path, i
     return fail(ErrorCode::incomplete, fmt::format("{}: {}", at.text(), what));
   };
   if (reply.error() == httplib::Error::Connection || reply.error() == httplib::Error::ConnectionTimeout)
-    return reject("no connection; is a node running there, and is this its admin address?");
+    return reject("cannot connect; check that the node is running and that this is its admin address");
   if (!reply)
-    return reject(fmt::format("no page {} within {} ms ({}); is this its admin address?", path, timeout_ms,
+    return reject(fmt::format("no reply to {} within {} ms ({}); check that this is an admin address", path, timeout_ms,
                               httplib::to_string(reply.error())));
   if (reply->status == 404 && path.starts_with("/cluster"))
-    return reject("the node is no member of a cluster, or this is not its admin address");
+    return reject("the node is not a cluster member, or this is not its admin address");
   if (reply->status != 200)
-    return reject(fmt::format("{}: HTTP status {}; is this a lockstep admin address?", path, reply->status));
+    return reject(fmt::format("{}: HTTP status {}; check that this is a lockstep admin address", path, reply->status));
   return reply->body;
 }
 
 }  // namespace
 
 Result<std::string> admin_get(const io::Endpoint& at, const std::string& path, int timeout_ms) {
-  return ask_admin(at, path, timeout_ms, [&](httplib::Client& client) { return client.Get(path); });
+  return admin_request(at, path, timeout_ms, [&](httplib::Client& client) { return client.Get(path); });
 }
 
 Result<std::string> admin_post(const io::Endpoint& at, const std::string& path, int timeout_ms) {
-  return ask_admin(at, path, timeout_ms, [&](httplib::Client& client) { return client.Post(path); });
+  return admin_request(at, path, timeout_ms, [&](httplib::Client& client) { return client.Post(path); });
 }
 
 Result<io::Endpoint> parse_admin_address(const std::string& text) {

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// AdminServer: the node's one HTTP address for operators, on loopback: GET /metrics (Prometheus text),
-/// /status, /hash and /snapshot (JSON); a POST of /snapshot asks for a snapshot, and of /cluster/add and the like for
-/// another membership. It runs on threads of its own, off the message path, and only reads what the handlers hand out.
-/// Requests are bounded in size and time, one a connection, and silent connections do not keep others waiting; a
-/// parameter that a page does not take is 400 but for /metrics, anything else 404.
+/// The node's admin HTTP server, on loopback. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
+/// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership.
+///
+/// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
+/// Unsupported parameters return 400, except on /metrics.
 
 #include <functional>
 #include <map>
@@ -17,23 +17,22 @@
 
 namespace lockstep {
 
-/// What is wanted of the members ("add", ...; empty: what became of the last wish), and its parameters; see
-/// server/admin/membership_page.hpp.
+/// Handles a membership request such as "add". An empty verb queries the last request. See membership_page.hpp.
 using ClusterHandler =
     std::function<std::string(const std::string& verb, const std::map<std::string, std::string>& parameters)>;
 
-/// Called on the server's threads; each must be safe beside the running node.
+/// Called on the server's threads, concurrently with the running node.
 struct AdminHandlers {
   std::function<std::string()> metrics;
   std::function<std::string()> status;
   std::function<std::string()> hash;
-  std::function<std::string(bool ask)> snapshot;  ///< `ask`: for a snapshot, before answering
-  ClusterHandler cluster = {};                    ///< empty: the node is no member, and the page is not there
+  std::function<std::string(bool ask)> snapshot;  ///< If true, requests a snapshot first.
+  ClusterHandler cluster = {};                    ///< Empty disables /cluster.
 };
 
 class AdminServer {
  public:
-  /// Binds and starts to serve. Port 0 lets the kernel choose.
+  /// Binds and starts serving. Port 0 picks a free port.
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const io::Endpoint& at, AdminHandlers handlers);
   ~AdminServer();
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
@@ -45,13 +44,13 @@ class AdminServer {
   io::Endpoint endpoint_;
 };
 
-/// One GET of an admin address, body in the result; errors name the address. `timeout_ms` bounds connect and read each.
+/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and reading.
 [[nodiscard]] Result<std::string> admin_get(const io::Endpoint& at, const std::string& path, int timeout_ms);
 
-/// As admin_get, a POST without a body.
+/// Like admin_get(), but sends an empty POST.
 [[nodiscard]] Result<std::string> admin_post(const io::Endpoint& at, const std::string& path, int timeout_ms);
 
-/// As parse_endpoint; "http://" before it and a "/" behind it may be there.
+/// Like parse_endpoint(), but also accepts "http://HOST:PORT" with an optional trailing slash.
 [[nodiscard]] Result<io::Endpoint> parse_admin_address(const std::string& text);
 
 }  // namespace lockstep

@@ -16,17 +16,17 @@
 
 using namespace lockstep;
 
-TEST_CASE("the admin address serves its pages and nothing else") {
+TEST_CASE("the admin server rejects unknown paths and parameters") {
   auto server = AdminServer::start({}, {.metrics = [] { return std::string("m"); },
                                         .status = [] { return std::string("{}"); },
                                         .hash = [] { return std::string("[]"); },
-                                        .snapshot = [](bool ask) { return std::string(ask ? "asked" : "looked"); }});
+                                        .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
   REQUIRE(server.has_value());
   CHECK(admin_get((*server)->endpoint(), "/metrics", 2000).value() == "m");
   CHECK(admin_get((*server)->endpoint(), "/status", 2000).value() == "{}");
   CHECK(admin_get((*server)->endpoint(), "/hash", 2000).value() == "[]");
   CHECK(admin_get((*server)->endpoint(), "/snapshot", 2000).value() == "looked");
-  CHECK(admin_post((*server)->endpoint(), "/snapshot", 2000).value() == "asked");
+  CHECK(admin_post((*server)->endpoint(), "/snapshot", 2000).value() == "requested");
   const auto other = admin_get((*server)->endpoint(), "/etc/passwd", 2000);
   REQUIRE_FALSE(other.has_value());
   CHECK(other.error().message.find("404") != std::string::npos);
@@ -38,8 +38,8 @@ TEST_CASE("the admin address serves its pages and nothing else") {
 
 namespace {
 
-/// A connection that has sent `sent`, and keeps quiet.
-int quiet_client(const io::Endpoint& to, const std::string& sent) {
+/// Opens a connection, sends `sent` and leaves the connection idle.
+int idle_client(const io::Endpoint& to, const std::string& sent) {
   const int client = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in at{};
   at.sin_family = AF_INET;
@@ -52,7 +52,7 @@ int quiet_client(const io::Endpoint& to, const std::string& sent) {
 
 }  // namespace
 
-TEST_CASE("connections that keep quiet do not make others wait") {
+TEST_CASE("idle connections do not delay other requests") {
   const auto page = [] { return std::string("x"); };
   auto server = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
   REQUIRE(server.has_value());
@@ -61,39 +61,39 @@ TEST_CASE("connections that keep quiet do not make others wait") {
   SUBCASE("in the middle of a request") {
     sent = "GET /sta";
   }
-  SUBCASE("behind a whole one") {
+  SUBCASE("after a complete request") {
     sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
   }
   std::vector<int> quiet;
-  for (int i = 0; i < 20; ++i) quiet.push_back(quiet_client((*server)->endpoint(), sent));
+  for (int i = 0; i < 20; ++i) quiet.push_back(idle_client((*server)->endpoint(), sent));
   const auto begun = std::chrono::steady_clock::now();
   const auto reply = admin_get((*server)->endpoint(), "/status", 5000);
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // less than one of them is given
+  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // Below the connection timeout.
   CHECK(reply.value_or("") == "x");
   for (const int client : quiet) ::close(client);
 }
 
-TEST_CASE("an admin server ends at once, whoever keeps a connection to it and sends nothing") {
+TEST_CASE("idle connections do not delay shutdown") {
   const auto page = [] { return std::string("x"); };
   auto server = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
   REQUIRE(server.has_value());
   std::string sent;
-  SUBCASE("not even a request") {}
-  SUBCASE("but the half of a request") {
+  SUBCASE("without a request") {}
+  SUBCASE("in the middle of a request") {
     sent = "GET /sta";
   }
-  SUBCASE("behind a whole one") {
+  SUBCASE("after a complete request") {
     sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
   }
-  const int client = quiet_client((*server)->endpoint(), sent);
-  std::this_thread::sleep_for(std::chrono::milliseconds(50));  // it has been accepted, and is waited for
+  const int client = idle_client((*server)->endpoint(), sent);
+  std::this_thread::sleep_for(std::chrono::milliseconds(50));  // Let the server accept the connection.
   const auto begun = std::chrono::steady_clock::now();
   server->reset();
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));  // httplib's own: 1.5 to 5 s
+  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));  // Stock httplib takes 1.5 to 5 s.
   ::close(client);
 }
 
-TEST_CASE("an admin address in use is refused by name") {
+TEST_CASE("binding to an address in use fails and reports the address") {
   const auto page = [] { return std::string(); };
   const auto first = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
   REQUIRE(first.has_value());
@@ -103,14 +103,14 @@ TEST_CASE("an admin address in use is refused by name") {
   CHECK(second.error().message.find((*first)->endpoint().text()) != std::string::npos);
 }
 
-TEST_CASE("an address where nobody answers is incomplete, not equal to anything") {
-  const auto nobody = admin_get({"127.0.0.1", 1}, "/status", 500);
-  REQUIRE_FALSE(nobody.has_value());
-  CHECK(nobody.error().code == ErrorCode::incomplete);
-  CHECK(nobody.error().message.find("127.0.0.1:1") != std::string::npos);
+TEST_CASE("an unreachable admin address yields ErrorCode::incomplete") {
+  const auto unreachable_reply = admin_get({"127.0.0.1", 1}, "/status", 500);
+  REQUIRE_FALSE(unreachable_reply.has_value());
+  CHECK(unreachable_reply.error().code == ErrorCode::incomplete);
+  CHECK(unreachable_reply.error().message.find("127.0.0.1:1") != std::string::npos);
 }
 
-TEST_CASE("addresses are HOST:PORT, and a bad one is refused with what one looks like") {
+TEST_CASE("parse_endpoint accepts only HOST:PORT") {
   CHECK(parse_endpoint("127.0.0.1:7070")->port == 7070);
   CHECK(parse_endpoint(":0")->host == "127.0.0.1");
   CHECK(parse_endpoint("[::1]:80")->host == "::1");
@@ -123,7 +123,7 @@ TEST_CASE("addresses are HOST:PORT, and a bad one is refused with what one looks
   }
 }
 
-TEST_CASE("a port that is none is refused as one, and what is loopback is known") {
+TEST_CASE("out-of-range ports are rejected and loopback hosts are recognized") {
   CHECK(parse_endpoint("127.0.0.1:65535")->port == 65535);
   for (const char* bad : {"127.0.0.1:65536", "127.0.0.1:99999", ":99999999999999999999"}) {
     const auto rejected = parse_endpoint(bad);
@@ -135,7 +135,7 @@ TEST_CASE("a port that is none is refused as one, and what is loopback is known"
     CHECK_FALSE(is_loopback({there, 1}));
 }
 
-TEST_CASE("samples become Prometheus text") {
+TEST_CASE("samples are formatted as Prometheus text") {
   const std::string text =
       prometheus_text({{Sample::Kind::counter, "lockstep_records_total", "Records stamped.", 3, {}},
                        {Sample::Kind::gauge, "lockstep_agent_busy", "x", 1, {{"agent", "a"}}},

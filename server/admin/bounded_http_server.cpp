@@ -21,18 +21,18 @@ namespace {
 
 using SteadyClock = std::chrono::steady_clock;
 
-/// Of a connection, for its one request and the answer, however slowly they drip.
-constexpr auto exchange_time = std::chrono::seconds(2);
-/// Connections served at a time; each has a thread, so that those that send nothing hold nobody up.
-constexpr std::size_t most_threads = 64;
+/// Total time limit for a connection's request and response.
+constexpr auto connection_timeout = std::chrono::seconds(2);
+/// Each connection gets a thread, up to this limit, so that idle connections do not block others.
+constexpr std::size_t max_threads = 64;
 
-/// httplib's own pool starts all its threads at once; this one a thread when a connection finds none at rest.
+/// A thread pool that starts threads on demand. httplib's pool starts all threads up front.
 class GrowingPool final : public httplib::TaskQueue {
  public:
   void enqueue(std::function<void()> task) override {
     const std::lock_guard lock(mutex_);
     tasks_.push_back(std::move(task));
-    if (tasks_.size() > resting_ && threads_.size() < most_threads) threads_.emplace_back([this] { work(); });
+    if (tasks_.size() > idle_threads_ && threads_.size() < max_threads) threads_.emplace_back([this] { work(); });
     changed_.notify_one();
   }
   void shutdown() override {
@@ -48,9 +48,9 @@ class GrowingPool final : public httplib::TaskQueue {
   void work() {
     std::unique_lock lock(mutex_);
     for (;;) {
-      ++resting_;
+      ++idle_threads_;
       changed_.wait(lock, [this] { return stopping_ || !tasks_.empty(); });
-      --resting_;
+      --idle_threads_;
       if (tasks_.empty()) return;
       const std::function<void()> task = std::move(tasks_.front());
       tasks_.pop_front();
@@ -64,14 +64,14 @@ class GrowingPool final : public httplib::TaskQueue {
   std::condition_variable changed_;
   std::deque<std::function<void()>> tasks_;
   std::vector<std::thread> threads_;
-  std::size_t resting_ = 0;
+  std::size_t idle_threads_ = 0;
   bool stopping_ = false;
 };
 
-/// A connection's bytes, until a deadline or until somebody shuts the socket down.
-class Connected final : public httplib::Stream {
+/// A socket stream that fails after a deadline or a shutdown.
+class DeadlineStream final : public httplib::Stream {
  public:
-  Connected(socket_t socket, SteadyClock::time_point deadline) : socket_(socket), deadline_(deadline) {}
+  DeadlineStream(socket_t socket, SteadyClock::time_point deadline) : socket_(socket), deadline_(deadline) {}
 
   bool is_readable() const override { return wait_for(POLLIN); }
   bool is_writable() const override { return wait_for(POLLOUT); }
@@ -110,7 +110,7 @@ class Connected final : public httplib::Stream {
 }  // namespace
 
 BoundedHttpServer::BoundedHttpServer() {
-  new_task_queue = [] { return new GrowingPool; };  // httplib owns and deletes it
+  new_task_queue = [] { return new GrowingPool; };  // httplib takes ownership.
 }
 
 void BoundedHttpServer::stop_now() {
@@ -128,7 +128,7 @@ bool BoundedHttpServer::process_and_close_socket(socket_t socket) {
     if (stopping_) ::shutdown(socket, SHUT_RDWR);
     open_.insert(socket);
   }
-  Connected stream(socket, SteadyClock::now() + exchange_time);
+  DeadlineStream stream(socket, SteadyClock::now() + connection_timeout);
   bool closed = false;
   const bool good = stream.is_readable() && process_request(stream, true, closed, nullptr);
   const std::lock_guard lock(mutex_);

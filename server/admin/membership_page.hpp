@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The admin page by which members are changed: POST /cluster/add?node=4&address=HOST:PORT, /cluster/promote?node=4,
-/// /cluster/remove?node=2[&below_three=yes], /cluster/transfer[?to=3]; and GET /cluster, which says what became of the
-/// last change. A POST answers when the change is over, or says `waiting` after a while: /cluster is then to be asked.
+/// Admin endpoints for membership changes: POST /cluster/add?node=4&address=HOST:PORT, /cluster/promote?node=4,
+/// /cluster/remove?node=2[&below_three=yes] and /cluster/transfer[?to=3]. If a POST returns the outcome `waiting`, poll
+/// GET /cluster for the result.
 ///
 ///     {"schema":"lockstep.cluster.change/1","change":7,"outcome":"done","message":"...","leader":0,"batch":4711}
 ///
-/// Any thread; blocks for up to `membership_page_wait_ms`.
+/// Thread-safe. Blocks for up to `membership_page_wait_ms`.
 
 #include <map>
 #include <string>
@@ -16,16 +16,16 @@
 
 namespace lockstep::cluster {
 
-/// Less than the admin server gives an answer.
+/// Must be less than the admin server's connection timeout.
 inline constexpr int membership_page_wait_ms = 1'000;
 
 [[nodiscard]] std::string_view outcome_name(MembershipReply::Outcome outcome);
 
-/// Reads what is wanted. Refuses an unknown verb, a parameter that it does not have, and a value that cannot be meant.
+/// Parses a request. Rejects unknown verbs, unknown parameters and invalid values.
 [[nodiscard]] Result<MembershipRequest> read_membership_request(const std::string& verb,
                                                                 const std::map<std::string, std::string>& parameters);
 
-/// Asks the desk; an empty verb asks for what became of the last change.
+/// Submits a request and returns its outcome as JSON. An empty verb returns the outcome of the last request.
 [[nodiscard]] std::string membership_page(MembershipChanger& changer, const std::string& verb,
                                           const std::map<std::string, std::string>& parameters);
 

@@ -7,7 +7,7 @@ using namespace lockstep;
 using namespace lockstep::cluster;
 using Kind = MembershipRequest::Kind;
 
-TEST_CASE("what is wanted of the members is read from the page's parameters") {
+TEST_CASE("membership requests are parsed from URL parameters") {
   const auto add = read_membership_request("add", {{"node", "4"}, {"address", "10.0.0.4:7100"}});
   REQUIRE(add);
   CHECK(add->kind == Kind::add);
@@ -20,7 +20,7 @@ TEST_CASE("what is wanted of the members is read from the page's parameters") {
   CHECK(read_membership_request("transfer", {{"to", "3"}})->node == 3);
 }
 
-TEST_CASE("what cannot be meant is refused, and never taken for something else") {
+TEST_CASE("invalid membership requests are rejected") {
   CHECK_FALSE(read_membership_request("drop", {{"node", "4"}}));
   CHECK_FALSE(read_membership_request("remove", {}));
   for (const char* node : {"", "0", "64", "-1", "04", "4x"}) {
@@ -33,11 +33,11 @@ TEST_CASE("what cannot be meant is refused, and never taken for something else")
   CHECK_FALSE(read_membership_request("transfer", {{"node", "4"}}));
 }
 
-TEST_CASE("a wish that nobody works on is answered as waiting, and the page tells of it later") {
+TEST_CASE("a pending request is reported as waiting and blocks further changes") {
   MembershipChanger changer(1);
   CHECK(membership_page(changer, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
   CHECK(membership_page(changer, "promote", {{"node", "0"}}).find(R"("outcome":"rejected")") != std::string::npos);
   CHECK(membership_page(changer, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
   CHECK(membership_page(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
-  CHECK(membership_page(changer, "remove", {{"node", "4"}}).find("another change is under way") != std::string::npos);
+  CHECK(membership_page(changer, "remove", {{"node", "4"}}).find("change is in progress") != std::string::npos);
 }

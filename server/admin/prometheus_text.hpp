@@ -8,7 +8,7 @@
 
 namespace lockstep {
 
-/// The samples in Prometheus' text format (version 0.0.4). Samples of one name must stand together.
+/// Formats samples as Prometheus text (version 0.0.4). Samples with the same name must be adjacent.
 [[nodiscard]] std::string prometheus_text(const std::vector<Sample>& samples);
 
 }  // namespace lockstep

@@ -2,8 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # usage: expect_error.sh FILE REGEX COMPILER [ARG...]
 #
-# Compiles FILE twice: as it is, which must succeed, so that the second failure has no other cause; and with -DFAIL,
-# which must fail with a message that matches REGEX (grep -E): the rule and the remedy, as a user would read them.
+# Checks that FILE compiles normally, and that with -DFAIL it fails with an error matching REGEX (grep -E).
 set -u
 file=$1 regex=$2
 shift 2
@@ -17,7 +16,7 @@ if output=$("$@" -DFAIL "$file" 2>&1); then
   exit 1
 fi
 if ! printf '%s\n' "$output" | grep -Eq -- "$regex"; then
-  printf '%s\nFAILED: no line of the error matches: %s\n' "$output" "$regex"
+  printf '%s\nFAILED: the compiler output does not match: %s\n' "$output" "$regex"
   exit 1
 fi
 printf '%s\n' "$output" | grep -E -- "$regex"

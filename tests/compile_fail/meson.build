@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-# What must not compile, and what the user is told then. Each file compiles as it is; with -DFAIL it must be refused by
-# a message that matches. A case is: file's name, what the message must say (rule, then remedy), arguments of its own.
+# Checks the SDK's compile-time errors. Each file must compile normally and fail with -DFAIL.
+# A case is: file name, regex for the expected error, extra compiler arguments.
 expect_error = find_program('expect_error.sh')
 compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
   '-I' + meson.project_source_root(), '-I' + meson.project_source_root() / 'actors']
@@ -8,28 +8,28 @@ compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
 with_messages = ['-I' + meson.project_build_root() / 'actors']
 
 compile_fail_cases = [
-  ['padding', 'padding bytes, which would poison the state hash; reorder or widen its fields', []],
-  ['padding_in_element', 'padding bytes, which would poison the state hash; reorder or widen its fields', []],
+  ['padding', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],
+  ['padding_in_element', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],
   ['float', 'float or double, whose results differ .* use lockstep::Fixed', []],
   ['float_in_container', 'float or double, whose results differ .* use lockstep::Fixed', []],
   ['long_double', 'long double, .* use lockstep::Fixed', []],
   ['plain_char', 'plain char .* use std::int8_t or std::uint8_t', []],
-  ['pointer', 'holds a pointer, .* a key, an index or a lockstep::Pool handle', []],
-  ['pointer_on_stack', 'holds a pointer, .* a key, an index or a lockstep::Pool handle', []],
-  ['reference', 'holds a reference, .* a key, an index or a lockstep::Pool handle', []],
+  ['pointer', 'contains a pointer, .* a key, an index or a lockstep::Pool handle', []],
+  ['pointer_on_stack', 'contains a pointer, .* a key, an index or a lockstep::Pool handle', []],
+  ['reference', 'contains a reference, .* a key, an index or a lockstep::Pool handle', []],
   ['virtual', 'virtual functions, .* use an enum field and a switch', []],
   ['std_container', 'std container, .* use lockstep::Vector, String, Map', []],
   ['opaque_class', 'class with constructors or private fields, .* make it a plain aggregate', []],
   ['base_class', 'base class, .* make the base a field', []],
-  ['union', 'holds a union, .* use an enum and separate fields', []],
+  ['union', 'contains a union, .* use an enum and separate fields', []],
   ['too_many_fields', 'more than 32 fields .* group them into nested structs', []],
   ['missing_handler', 'Receives has no handler; add `void on.const Message&', with_messages],
-  ['query_and_handler', 'both a handler and a query handler; .* give the query a message of its own', with_messages],
+  ['query_and_handler', 'both a handler and a query handler; .* use a separate message type for the query', with_messages],
   ['wrong_argument', 'arguments do not match .* pass one value per field, in schema order', with_messages],
   ['not_received', 'target actor does not list this message in Receives; add it there', with_messages],
-  ['not_a_message', 'Receives or Sends is no message; list tables or structs that flatc generated', with_messages],
+  ['not_a_message', 'Receives or Sends is not a message; list tables or structs that flatc generated', with_messages],
   ['duplicate_message', 'listed twice, or the names .* list each once, or rename', with_messages],
-  ['duplicate_actor', 'two actor types have the same name, .* rename one of them', with_messages],
+  ['duplicate_actor', 'two actor types have the same name or name hash; rename one of them', with_messages],
   ['no_name', 'actor type has no name; add `static constexpr auto name', with_messages],
 ]
 

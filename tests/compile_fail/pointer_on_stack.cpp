@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <lockstep/vector.hpp>
 
-// A container that is no actor's state lies in the arena all the same.
+// A local container also allocates in the arena, so the element rules apply to it.
 void handler() {
   lockstep::Vector<std::uint64_t> ids;
 #ifdef FAIL

@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# One journal, captured from a live node, replayed by builds of different compilers and optimisation levels on 1, 2 and 4
-# executors, on threads of their own and all on one thread: roots, chain and effects must be the same.
-# usage: compilers.sh BUILD-OF-THE-NODE BUILD-WITH-REPLAY_PROBE...
+# Captures a journal from a live node and replays it with different compilers, optimisation levels, executor counts
+# and thread layouts. The state, chain and effects hashes must match.
+# usage: compilers.sh NODE_BUILD PROBE_BUILD...
 set -euo pipefail
 source "$(dirname "$0")/../end_to_end/support.sh"
-[[ $# -ge 2 ]] || die "usage: compilers.sh BUILD-OF-THE-NODE BUILD..."
+[[ $# -ge 2 ]] || die "usage: compilers.sh NODE_BUILD BUILD..."
 
 bank=$1/examples/bank/bank; shift
 start_node capture "$bank" --data "$work/data"
 node=$node_pid
 "$bank" bench --connect "$(address capture listen)" --requests 60000 >/dev/null
 stop_node "$node"
-"$bank" replay verify --data "$work/data" >/dev/null || die "the capturing build does not replay its own journal"
+"$bank" replay verify --data "$work/data" >/dev/null || die "the capturing build cannot replay its own journal"
 
 expected=
 for build in "$@"; do
@@ -20,7 +20,7 @@ for build in "$@"; do
     for layout in one dedicated; do
       bits=$("$build/tests/determinism/replay_probe" "$work/data" "$executors" "$layout")
       expected=${expected:-$bits}
-      [[ $bits == "$expected" ]] || die "$build, $executors executors, $layout: $bits, not $expected"
+      [[ $bits == "$expected" ]] || die "$build, $executors executors, $layout: got $bits, expected $expected"
     done
   done
 done

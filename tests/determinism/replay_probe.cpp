@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Replays a bank's journal and prints what it comes to, with as little of lockstep around the executors as can be:
-/// what tests/determinism/compilers.sh builds with each compiler and optimisation level.
+/// Replays a bank journal and prints the final hashes. compilers.sh compares the output across compilers and
+/// optimisation levels.
 ///
 ///     replay_probe DIR EXECUTORS one|dedicated      prints: batches seq root effects chain
 
@@ -26,7 +26,7 @@ Result<ReplayResult> replay(const char* directory, std::uint32_t executors, bool
   const Application& actors = application<bank::Branch>();
   if (genesis->application != actors.digest())
     return fail(ErrorCode::incompatible,
-                "this compiler lays the actors out otherwise than the one that wrote the journal");
+                "actor layout differs from the build that wrote the journal");
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
   Execution execution(actors, *genesis, {.executors = executors, .max_batch_bytes = 1U << 20});
   SystemClock clock;

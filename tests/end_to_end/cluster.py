@@ -55,7 +55,7 @@ class Cluster:
         members = " ".join(f"{i + 1}={address}" for i, address in enumerate(self.peers))
         with open(self.config(i), "w") as file:
             file.write(f'[cluster]\nnode = {i + 1}\nname = "test"\nmembers = "{members}"\n'
-                       f'key_file = "{self.work}/key"\nbegin = true\n{settings}')
+                       f'key_file = "{self.work}/key"\nbootstrap = true\n{settings}')
 
     def configure_joining(self, i, node, address):
         """From its next start on, what is in member i's place is node `node`, which waits to be added."""
@@ -64,7 +64,7 @@ class Cluster:
         members = text.split('members = "')[1].split('"')[0]
         text = text.replace(members, f"{members} {node}={address}").replace("node = 1\n", f"node = {node}\n")
         with open(self.config(i), "w") as file:
-            file.write(text.replace("begin = true", "join = true"))
+            file.write(text.replace("bootstrap = true", "join = true"))
 
     def config(self, i):
         return f"{self.work}/{i + 1}.toml"
@@ -111,7 +111,7 @@ class Cluster:
         deadline = time.monotonic() + 30
         while time.monotonic() < deadline:
             for i in range(3):
-                if self.nodes[i] is not None and self.status(i)["stamps"]:
+                if self.nodes[i] is not None and self.status(i)["accepts_requests"]:
                     return i
             time.sleep(0.01)
         raise AssertionError("nobody leads:\n" + self.logs())

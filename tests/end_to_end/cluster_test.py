@@ -32,7 +32,7 @@ def check_status(cluster):
         if time.monotonic() > deadline or all(row["lag"] == 0 for row in status["members"]):
             break
         time.sleep(0.05)
-    assert status["well"] and status["voters"] == status["answering"] == 3, status
+    assert status["healthy"] and status["voters"] == status["reachable"] == 3, status
     assert [row["node"] for row in status["members"]] == [1, 2, 3], status
     assert status["leader"] == cluster.leader() + 1 and status["equal_up_to"] > 0, status
     assert all(row["lag"] == 0 for row in status["members"]), status

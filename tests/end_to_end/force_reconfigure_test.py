@@ -40,7 +40,7 @@ with tempfile.TemporaryDirectory() as work:
         for i in (1, 2):
             shutil.rmtree(cluster.data(i))
         rescued = json.loads(run(tool, "cluster", "force-reconfigure", "--data", cluster.data(0), "--json"))
-        assert rescued["node"] == 1 and rescued["left_out"] == [2, 3], rescued
+        assert rescued["node"] == 1 and rescued["removed"] == [2, 3], rescued
         cluster.start(0)
         assert cluster.leader() == 0
         run(tool, "cluster", "status", "--admin", cluster.admin(0))

@@ -175,8 +175,8 @@ def damaged_headers(work):
                 time.sleep(0.01)
             node.kill()
     last = info(data)["last_batch"]
-    segments = [segment for segment in info(data)["segments"] if not segment["spare"]]
-    spares = [segment for segment in info(data)["segments"] if segment["spare"]]
+    segments = [segment for segment in info(data)["segments"] if not segment["preallocated"]]
+    spares = [segment for segment in info(data)["segments"] if segment["preallocated"]]
     assert len(segments) == 2 and spares, info(data)
 
     for segment in segments:

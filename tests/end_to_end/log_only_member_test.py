@@ -125,7 +125,7 @@ def check_halted(cluster):
     dead = cluster.kill_leader()
     assert cluster.add(1, 40) == 80 + crash_value  # with the halted one's votes
     assert cluster.total(odd) <= 40  # as before that message
-    assert cluster.mend()["died_at_seq"] > 40
+    assert cluster.mend()["crashed_at_seq"] > 40
     assert not cluster.says(odd, "halted")
     cluster.start(dead)
     cluster.finish(120 + crash_value)

@@ -86,7 +86,7 @@ with tempfile.TemporaryDirectory() as work:
             row.get("lag") == 0 and row["applied_batch"] == row["last_batch"]
             for row in cluster.status_of_all()["members"]), patience_s=60)
         status = cluster.status_of_all()
-        assert status["well"] and [row["node"] for row in status["members"]] == [1, 2, 4], status
+        assert status["healthy"] and [row["node"] for row in status["members"]] == [1, 2, 4], status
         assert status["voters"] == 3 and status["equal_up_to"] > 0, status
         for i in (0, 1, 3):
             cluster.nodes[i].stop()

@@ -37,7 +37,7 @@ def template(folder):
     data = folder + "/data"
     with Node(folder + "/shelf", data) as node:
         said = run(folder + "/shelf_client", str(node.port("listen")))
-        assert said == "add 5: 5 there\ntake 2: 3 there\ntake 9: refused, 3 there\nhow many: 3 there\n", said
+        assert said == "add 5: 5 in stock\ntake 2: 3 in stock\ntake 9: rejected, 3 in stock\nhow many: 3 in stock\n", said
         node.stop()
     run(folder + "/shelf", "replay", "verify", "--data", data, "--executors", "4")
     dump = run(folder + "/shelf", "journal", "dump", data, "1..end")

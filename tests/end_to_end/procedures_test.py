@@ -115,7 +115,7 @@ def write_file(cluster, i, node, members, empty):
         text = re.sub("node = .*", f"node = {node}", file.read())
     text = re.sub("members = .*", f'members = "{members}"', text)
     with open(cluster.config(i), "w") as file:
-        file.write(text.replace("begin = true\n", empty))
+        file.write(text.replace("bootstrap = true\n", empty))
 
 
 def restore(cluster, copy, node, i):

@@ -18,7 +18,7 @@ requests = 6000
 def builds(cluster):
     admins = [cluster.admin(i) for i in range(3)]
     status = json.loads(run(tool, "cluster", "status", "--json", "--admin", *admins))
-    assert status["well"], status
+    assert status["healthy"], status
     return [row["build"] for row in status["members"]]
 
 

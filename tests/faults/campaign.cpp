@@ -21,15 +21,10 @@ std::int64_t steady_ns() {
       .count();
 }
 
-[[noreturn]] void end_with_usage(const std::string& name, const char* promise, int code) {
+[[noreturn]] void exit_with_usage(const std::string& name, const char* description, int code) {
   fmt::print(code == 0 ? stdout : stderr,
-             "usage: {} [--short | --long] [--seed N] [--case N | --part I/N]\n\n{}\n\n"
-             "  --short   a part of the cases (as without an option)\n"
-             "  --long    all of them\n"
-             "  --seed N  what is drawn at random is drawn from N (1)\n"
-             "  --case N  only that case\n"
-             "  --part I/N  only every Nth case, from the Ith (1/2 and 2/2 are two processes' shares of all)\n",
-             name, promise);
+             "usage: {} [--short | --long] [--seed N] [--case N | --part I/N]\n\n{}\n\n  --short     Run a sample of the cases (default).\n  --long      Run all cases.\n  --seed N    Set the random seed (default 1).\n  --case N    Run only case N.\n  --part I/N  Run every Nth case, starting with the Ith, to split the work across N processes.\n",
+             name, description);
   std::exit(code);  // NOLINT(concurrency-mt-unsafe): one thread
 }
 
@@ -42,12 +37,12 @@ std::optional<std::uint64_t> number_of(std::string_view text) {
 
 }  // namespace
 
-Campaign::Campaign(const char* promise, int argc, char** argv)
+Campaign::Campaign(const char* description, int argc, char** argv)
     : program_(argv[0]), started_ns_(steady_ns()), on_terminal_(::isatty(STDERR_FILENO) == 1) {
   name_ = program_.substr(program_.rfind('/') + 1);
   for (int i = 1; i < argc; ++i) {
     const std::string_view argument = argv[i];
-    if (argument == "--help" || argument == "-h") end_with_usage(name_, promise, 0);
+    if (argument == "--help" || argument == "-h") exit_with_usage(name_, description, 0);
     if (argument == "--short" || argument == "--long") {
       long_ = argument == "--long";
       continue;
@@ -57,7 +52,7 @@ Campaign::Campaign(const char* promise, int argc, char** argv)
       const std::size_t slash = given.find('/');
       const auto part = number_of(given.substr(0, slash));
       const auto parts = number_of(slash == std::string_view::npos ? "" : given.substr(slash + 1));
-      if (!part || !parts || *part == 0 || *part > *parts) end_with_usage(name_, promise, 2);
+      if (!part || !parts || *part == 0 || *part > *parts) exit_with_usage(name_, description, 2);
       part_ = *part - 1;
       parts_ = *parts;
       ++i;
@@ -66,12 +61,12 @@ Campaign::Campaign(const char* promise, int argc, char** argv)
     const auto value = number_of(given);
     if (value && argument == "--seed") seed_ = *value;
     if (value && argument == "--case") only_ = value;
-    if (!value || (argument != "--seed" && argument != "--case")) end_with_usage(name_, promise, 2);
+    if (!value || (argument != "--seed" && argument != "--case")) exit_with_usage(name_, description, 2);
     ++i;
   }
 }
 
-void Campaign::take(std::uint64_t number, const Result<std::string>& outcome) {
+void Campaign::record_outcome(std::uint64_t number, const Result<std::string>& outcome) {
   show_progress(number);
   if (outcome) {
     ++verdicts_[*outcome];
@@ -92,16 +87,16 @@ void Campaign::show_progress(std::uint64_t number) {
 
 int Campaign::finish() {
   if (on_terminal_ && expected_ != 0) fmt::print(stderr, "\r\033[K");
-  std::uint64_t kept = 0;
+  std::uint64_t passed = 0;
   std::string tally;
   for (const auto& [verdict, count] : verdicts_) {
-    kept += count;
+    passed += count;
     tally += fmt::format("{}{} {}", tally.empty() ? "" : ", ", count, verdict);
   }
   if (failed_ > failures_shown) fmt::print(stderr, "{}: {} more failures\n", name_, failed_ - failures_shown);
-  fmt::print("{}: {} cases passed, {} failed, {:.1f} s, seed {}{}{}\n", name_, kept, failed_,
+  fmt::print("{}: {} cases passed, {} failed, {:.1f} s, seed {}{}{}\n", name_, passed, failed_,
              static_cast<double>(steady_ns() - started_ns_) / 1e9, seed_, tally.empty() ? "" : ": ", tally);
-  return failed_ == 0 && kept > 0 ? 0 : 1;
+  return failed_ == 0 && passed > 0 ? 0 : 1;
 }
 
 }  // namespace lockstep::faults

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Campaign: a long row of numbered cases, each a function of the seed and its number alone, so that any one of them
-/// can be repeated by itself. It reads the command line, shows progress on a terminal, counts verdicts, and prints for
-/// each failed case the one command that repeats it. One thread.
+/// Campaign runs a series of numbered fault-injection cases. Each case depends only on the seed and its number.
+/// Campaign parses the command line, shows progress, counts outcomes and prints a command that reproduces each failure.
+/// Single-threaded.
 
 #include <cstdint>
 #include <map>
@@ -17,34 +17,31 @@ namespace lockstep::faults {
 
 class Campaign {
  public:
-  /// Reads --short (as without), --long, --seed N, --case N and --part I/N; ends the process after --help and after
-  /// anything else.
-  /// `promise` says in one sentence what each case must keep.
-  Campaign(const char* promise, int argc, char** argv);
+  /// Parses the command line. Exits on --help or an invalid argument. `description` appears in the help text.
+  Campaign(const char* description, int argc, char** argv);
 
   [[nodiscard]] bool is_long() const { return long_; }
   [[nodiscard]] std::uint64_t seed() const { return seed_; }
-  /// The number of the case that comes next.
   [[nodiscard]] std::uint64_t next_case() const { return next_; }
-  /// A generator for a case.
+  /// Returns the random generator for case `number`.
   [[nodiscard]] std::mt19937_64 random_of(std::uint64_t number) const { return std::mt19937_64(seed_ + number); }
-  /// Says how many cases there will be, for the progress.
+  /// Sets the total number of cases for the progress display.
   void expect(std::uint64_t cases) { expected_ = cases; }
 
-  /// Runs the next case, unless another one is asked for. `run` returns a Result of the verdict's name, or an Error
-  /// that says which promise was broken.
+  /// Runs the next case unless --case or --part excludes it. `run` returns the name of the outcome, or an Error
+  /// describing the violated invariant.
   template <class Run>
   void run(Run&& run) {
     const std::uint64_t number = next_++;
     if (only_ ? *only_ != number : number % parts_ != part_) return;
-    take(number, run());
+    record_outcome(number, run());
   }
 
-  /// Prints what came out; the exit code.
+  /// Prints the summary and returns the exit code.
   [[nodiscard]] int finish();
 
  private:
-  void take(std::uint64_t number, const Result<std::string>& outcome);
+  void record_outcome(std::uint64_t number, const Result<std::string>& outcome);
   void show_progress(std::uint64_t number);
 
   std::string program_;
@@ -52,7 +49,7 @@ class Campaign {
   std::uint64_t seed_ = 1;
   bool long_ = false;
   std::optional<std::uint64_t> only_;
-  std::uint64_t part_ = 0;  ///< of `parts_`: this process runs each case whose number leaves it as remainder
+  std::uint64_t part_ = 0;  ///< This process runs the cases with number % parts_ == part_.
   std::uint64_t parts_ = 1;
   std::uint64_t next_ = 0;
   std::uint64_t expected_ = 0;

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Crash steps: each procedure of a journal (tests/faults/scenarios.hpp) is ended at each of its disk operations: by a
-/// power cut, by an error, a short write, or a full disk. After a power cut the start that follows is cut at each of
-/// its operations too, and the one after that.
+/// Interrupts each journal procedure (scenarios.hpp) at every disk operation with a power cut, an I/O error, a short
+/// write or a full disk. After a power cut, the next two recoveries are interrupted as well.
 
 #include <fmt/format.h>
 
@@ -18,16 +17,16 @@ using namespace lockstep;
 using namespace lockstep::faults;
 
 constexpr std::uint64_t disk_seed = 11;
-constexpr std::uint64_t start_operations = 24;  ///< the most a start of these journals takes, about
+constexpr std::uint64_t start_operations = 24;  ///< Approximate maximum of disk operations per recovery.
 
-/// How a procedure is ended, and what is left of it.
-struct End {
+/// A fault that interrupts a procedure.
+struct Interruption {
   const char* name;
   DiskFault fault;
   int error;
-  bool power_goes;  ///< also when the fault is no power cut
+  bool loses_power;  ///< Unsynced data may be lost after the fault.
 };
-constexpr End ends[] = {
+constexpr Interruption interruptions[] = {
     {"a power cut", DiskFault::power_cut, EIO, true},
     {"an error", DiskFault::error, EIO, false},
     {"an error, then a power cut", DiskFault::error, EIO, true},
@@ -36,69 +35,69 @@ constexpr End ends[] = {
     {"a full disk, then a power cut", DiskFault::error, ENOSPC, true},
 };
 
-/// Runs a scenario up to its end at operation `nth`; 0 for no fault.
-std::unique_ptr<Situation> run_until(const Scenario& scenario, const End& end, std::uint64_t nth) {
-  auto at = std::make_unique<Situation>(disk_seed);
-  if (!scenario.prepare(*at)) return nullptr;
-  if (nth != 0) at->disk.fail_at(nth, end.fault, end.error);
-  scenario.act(*at);
-  if (at->run) at->owed.acknowledged = std::max(at->owed.acknowledged, at->run->writer().durable_index());
-  return at;
+/// Runs a scenario with a fault at operation `nth`, or without a fault if `nth` is 0.
+std::unique_ptr<ScenarioState> run_until(const Scenario& scenario, const Interruption& end, std::uint64_t nth) {
+  auto context = std::make_unique<ScenarioState>(disk_seed);
+  if (!scenario.prepare(*context)) return nullptr;
+  if (nth != 0) context->disk.fail_at(nth, end.fault, end.error);
+  scenario.act(*context);
+  if (context->run) context->expected.acknowledged = std::max(context->expected.acknowledged, context->run->writer().durable_index());
+  return context;
 }
 
-/// What the process, or the power, left behind; the process ends with it.
-MemoryDisk left_by(Situation& at, const End& end, std::uint64_t seed) {
-  MemoryDisk left = end.power_goes ? at.disk.after_power_cut(seed) : at.disk.copy();
-  at.run.reset();
+/// Stops the simulated process and returns the resulting disk state.
+MemoryDisk disk_after(ScenarioState& context, const Interruption& end, std::uint64_t seed) {
+  MemoryDisk left = end.loses_power ? context.disk.after_power_cut(seed) : context.disk.copy();
+  context.run.reset();
   return left;
 }
 
-std::unexpected<Error> with_place(const Scenario& scenario, const End& end, std::uint64_t nth, const Error& error) {
+std::unexpected<Error> with_context(const Scenario& scenario, const Interruption& end, std::uint64_t nth, const Error& error) {
   return fail(error.code,
-              fmt::format("{}, ended by {} at operation {}: {}", scenario.name, end.name, nth, error.message));
+              fmt::format("{}, interrupted by {} at operation {}: {}", scenario.name, end.name, nth, error.message));
 }
 
-/// Operations the scenario takes when nothing happens.
+/// Returns the number of disk operations in a fault-free run.
 std::uint64_t operations_of(const Scenario& scenario) {
-  Situation at(disk_seed);
-  if (!scenario.prepare(at)) return 0;
-  const std::uint64_t before = at.disk.operations();
-  scenario.act(at);
-  return at.disk.operations() - before;
+  ScenarioState context(disk_seed);
+  if (!scenario.prepare(context)) return 0;
+  const std::uint64_t before = context.disk.operations();
+  scenario.act(context);
+  return context.disk.operations() - before;
 }
 
-void end_at_each_operation(Campaign& campaign, const Scenario& scenario, const End& end, std::uint64_t operations) {
-  const std::uint64_t outcomes = !end.power_goes ? 1 : campaign.is_long() ? 64 : 4;
+void interrupt_each_operation(Campaign& campaign, const Scenario& scenario, const Interruption& end, std::uint64_t operations) {
+  const std::uint64_t outcomes = !end.loses_power ? 1 : campaign.is_long() ? 64 : 4;
   for (std::uint64_t nth = 1; nth <= operations; ++nth)
     for (std::uint64_t outcome = 0; outcome < outcomes; ++outcome)
       campaign.run([&]() -> Result<std::string> {
-        const auto at = run_until(scenario, end, nth);
-        if (!at) return fail(ErrorCode::io, "the preparation failed");
-        MemoryDisk left = left_by(*at, end, campaign.random_of(campaign.next_case())());
-        auto verdict = scenario.check(*at, left);
-        if (!verdict) return with_place(scenario, end, nth, verdict.error());
+        const auto context = run_until(scenario, end, nth);
+        if (!context) return fail(ErrorCode::io, "test setup failed");
+        MemoryDisk left = disk_after(*context, end, campaign.random_of(campaign.next_case())());
+        auto verdict = scenario.check(*context, left);
+        if (!verdict) return with_context(scenario, end, nth, verdict.error());
         return verdict;
       });
 }
 
-/// The start after the cut is cut, and so is the one after it.
-void cut_the_starts_too(Campaign& campaign, const Scenario& scenario, std::uint64_t operations) {
+/// Cuts the power during the scenario and again during each of the next two recoveries.
+void interrupt_recoveries(Campaign& campaign, const Scenario& scenario, std::uint64_t operations) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 11;
   for (std::uint64_t nth = 1; nth <= operations; ++nth)
     for (std::uint64_t start = 1 + (nth + campaign.seed()) % stride; start <= start_operations; start += stride)
       campaign.run([&]() -> Result<std::string> {
         std::mt19937_64 random = campaign.random_of(campaign.next_case());
-        const auto at = run_until(scenario, ends[0], nth);
-        if (!at) return fail(ErrorCode::io, "the preparation failed");
-        MemoryDisk left = left_by(*at, ends[0], random());
+        const auto context = run_until(scenario, interruptions[0], nth);
+        if (!context) return fail(ErrorCode::io, "test setup failed");
+        MemoryDisk left = disk_after(*context, interruptions[0], random());
         for (const std::uint64_t cut : {start, 1 + random() % start_operations}) {
           left.fail_at(cut, DiskFault::power_cut, EIO);
           static_cast<void>(
-              recover(left, {.directory = data_directory, .accept_tail = at->owed.accept_tail, .seed = cut}));
+              recover(left, {.directory = data_directory, .accept_tail = context->expected.accept_tail, .seed = cut}));
           left = left.after_power_cut(random());
         }
-        auto verdict = scenario.check(*at, left);
-        if (!verdict) return with_place(scenario, ends[0], nth, verdict.error());
+        auto verdict = scenario.check(*context, left);
+        if (!verdict) return with_context(scenario, interruptions[0], nth, verdict.error());
         return verdict;
       });
 }
@@ -107,18 +106,17 @@ void cut_the_starts_too(Campaign& campaign, const Scenario& scenario, std::uint6
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Ends each procedure of a journal at each of its disk operations, by a power cut, an error, a short write or a\n"
-      "full disk, and cuts the starts that follow as well. What was acknowledged must be there, without an operator.",
+      "Interrupts each journal procedure at every disk operation with a power cut, I/O error, short write or full disk,\nand also interrupts recovery. All acknowledged batches must be recovered automatically.",
       argc, argv);
   for (const auto scenarios : {journal_scenarios(), snapshot_scenarios()})
     for (const Scenario& scenario : scenarios) {
       const std::uint64_t operations = operations_of(scenario);
       if (operations == 0) {
-        fmt::print(stderr, "{}: the preparation failed, or there was nothing to do\n", scenario.name);
+        fmt::print(stderr, "{}: test setup failed, or the scenario performed no disk operations\n", scenario.name);
         return 1;
       }
-      for (const End& end : ends) end_at_each_operation(campaign, scenario, end, operations);
-      cut_the_starts_too(campaign, scenario, operations);
+      for (const Interruption& end : interruptions) interrupt_each_operation(campaign, scenario, end, operations);
+      interrupt_recoveries(campaign, scenario, operations);
     }
   return campaign.finish();
 }

@@ -32,136 +32,136 @@ const char* name_of_code(ErrorCode code) {
   }
 }
 
-/// The worst that was found, as a name.
+/// Returns the name of the most severe finding.
 std::string verdict_of(const std::vector<Finding>& findings, bool accepted) {
   TailClass worst = TailClass::clean;
   for (const Finding& finding : findings) worst = std::max(worst, finding.tail);
   return std::string(name_of(worst)) + (worst == TailClass::ambiguous && accepted ? ", accepted" : "");
 }
 
-/// What a refusal advises: a repair makes the journal whole, with all that is owed, or says what is missing and leaves
-/// it refused; by the operator's word on top of that, a journal that misses nothing starts.
-Result<std::string> check_remedy(MemoryDisk& disk, const Owed& owed) {
+/// Checks the repair that a failed recovery recommends. It must restore all acknowledged batches, or recovery must keep
+/// failing. If only the tail is ambiguous, a repair with accept_tail must let recovery succeed.
+Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected) {
   const auto report = repair_journal(disk, data_directory, false);
-  if (!report) return std::string();  // no hard state, or another program's files
+  if (!report) return std::string();  // The hard state is missing or the files are incompatible.
   const auto again = repair_journal(disk, data_directory, false);
-  if (!again || !again->done.empty()) return broken("a second repair has something to do");
+  if (!again || !again->done.empty()) return violation("repair is not idempotent");
   const auto info = inspect_journal(disk, data_directory, InspectDepth::records);
   const bool valid = info && info->valid();
   if (valid) {
     const auto started = recover(disk, {.directory = data_directory, .seed = 93});
-    if (!started) return broken("a repaired journal is refused: " + started.error().message);
-    if (started->position.index < owed.acknowledged)
-      return broken(fmt::format("a repaired journal ends with batch {}, and nothing said", started->position.index));
-    LOCKSTEP_TRY(read_all(disk, owed));
+    if (!started) return violation("recovery failed after repair: " + started.error().message);
+    if (started->position.index < expected.acknowledged)
+      return violation(fmt::format("repair silently lost acknowledged batches after batch {}", started->position.index));
+    LOCKSTEP_TRY(read_all(disk, expected));
     return std::string(", repaired");
   }
   if (const auto started = recover(disk, {.directory = data_directory, .seed = 93}); started)
-    return broken("a journal starts that repair and inspection call damaged");
+    return violation("recovery accepted a journal that inspection reports as corrupt");
   if (!report->left.empty()) return std::string();
   const auto accepted = repair_journal(disk, data_directory, true);
-  const bool of_content = info && std::ranges::all_of(info->findings, [](const Finding& finding) {
+  const bool is_content_defect = info && std::ranges::all_of(info->findings, [](const Finding& finding) {
                             return finding.tail == TailClass::torn || finding.tail == TailClass::ambiguous;
                           });
-  if (!of_content) return std::string();
-  if (!accepted) return broken("a tail that repair calls ambiguous cannot be cut: " + accepted.error().message);
+  if (!is_content_defect) return std::string();
+  if (!accepted) return violation("repair cannot truncate an ambiguous tail: " + accepted.error().message);
   if (const auto started = recover(disk, {.directory = data_directory, .seed = 92}); !started)
-    return broken("a journal whose tail was cut is refused: " + started.error().message);
-  return std::string(", cut by the operator's word");
+    return violation("recovery failed after the tail was truncated: " + started.error().message);
+  return std::string(", truncated with accept_tail");
 }
 
-Result<std::string> check_rejection(MemoryDisk& disk, const Owed& owed, const Error& rejection,
+Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expected, const Error& rejection,
                                     const std::vector<Finding>& findings, const MemoryDisk& before) {
-  if (!owed.may_reject) return broken("a restart after a mere crash was refused: " + rejection.message);
+  if (!expected.may_reject) return violation("recovery failed after a crash without corruption: " + rejection.message);
   if (rejection.message.find(data_directory) == std::string::npos)
-    return broken("a refusal does not say which file: " + rejection.message);
-  if (!disk.has_files_of(before)) return broken("a refused start has changed files: " + rejection.message);
-  std::string verdict = fmt::format("refused: {}", name_of_code(rejection.code));
-  if (!owed.thorough) return verdict;
-  const bool of_content = rejection.code == ErrorCode::corrupt || rejection.code == ErrorCode::ambiguous;
-  if (of_content && !findings.empty()) {
+    return violation("recovery error does not name a file: " + rejection.message);
+  if (!disk.has_files_of(before)) return violation("failed recovery modified files: " + rejection.message);
+  std::string verdict = fmt::format("rejected: {}", name_of_code(rejection.code));
+  if (!expected.thorough) return verdict;
+  const bool is_content_defect = rejection.code == ErrorCode::corrupt || rejection.code == ErrorCode::ambiguous;
+  if (is_content_defect && !findings.empty()) {
     const auto info = inspect_journal(disk, data_directory, InspectDepth::blocks);
     if (info && info->valid())
-      return broken("an inspection finds a journal sound that is refused: " + rejection.message);
+      return violation("inspection reports a valid journal, but recovery failed: " + rejection.message);
   }
-  const auto again = recover(disk, {.directory = data_directory, .accept_tail = owed.accept_tail, .seed = 96});
+  const auto again = recover(disk, {.directory = data_directory, .accept_tail = expected.accept_tail, .seed = 96});
   if (again || again.error().message != rejection.message)
-    return broken("a second start is not refused like the first");
-  const auto remedy = check_remedy(disk, owed);
+    return violation("second recovery did not fail with the same error");
+  const auto remedy = check_repair(disk, expected);
   if (!remedy) return remedy;
   return verdict + *remedy;
 }
 
-/// The history a restart accepted, so that what follows is appended to that.
-Result<void> check_going_on(MemoryDisk& disk, Owed owed, std::uint64_t recovered) {
+/// Checks that the recovered journal accepts new batches and keeps them across another restart.
+Result<void> check_further_appends(MemoryDisk& disk, Expectations expected, std::uint64_t recovered) {
   {
-    auto run = JournalRun::start(disk, data_directory, owed.history, 95);
-    if (!run) return broken("the third start failed: " + run.error().message);
-    if (owed.history.size() != recovered) return broken("the third start recovered another history");
+    auto run = JournalRun::start(disk, data_directory, expected.history, 95);
+    if (!run) return violation("third recovery failed: " + run.error().message);
+    if (expected.history.size() != recovered) return violation("third recovery ended at a different index");
     for (int i = 0; i < appended_afterwards; ++i)
-      if (!(*run)->append_random()) return broken("a recovered journal takes no batch");
-    if (!(*run)->settle()) return broken("a recovered journal cannot write: " + (*run)->writer().failure()->message);
+      if (!(*run)->append_random()) return violation("cannot append to the recovered journal");
+    if (!(*run)->settle()) return violation("write to the recovered journal failed: " + (*run)->writer().failure()->message);
   }
   const auto again = recover(disk, {.directory = data_directory, .seed = 94});
-  if (!again) return broken("a journal that went on is refused: " + again.error().message);
-  if (again->position.index != recovered + appended_afterwards) return broken("what was appended afterwards is gone");
-  const auto read = LOCKSTEP_TRY(read_all(disk, owed));
-  if (read != recovered + appended_afterwards) return broken("a reader ends elsewhere than the recovery");
+  if (!again) return violation("recovery failed after further appends: " + again.error().message);
+  if (again->position.index != recovered + appended_afterwards) return violation("batches appended after recovery were lost");
+  const auto read = LOCKSTEP_TRY(read_all(disk, expected));
+  if (read != recovered + appended_afterwards) return violation("reader and recovery disagree on the last index");
   return {};
 }
 
 }  // namespace
 
-std::unexpected<Error> broken(std::string what) {
+std::unexpected<Error> violation(std::string what) {
   return fail(ErrorCode::diverged, std::move(what));
 }
 
-Result<std::uint64_t> read_all(MemoryDisk& disk, const Owed& owed) {
+Result<std::uint64_t> read_all(MemoryDisk& disk, const Expectations& expected) {
   auto reader = JournalReader::open(disk, data_directory, 0);
-  if (!reader) return broken("a reader cannot open what was recovered: " + reader.error().message);
+  if (!reader) return violation("cannot open the recovered journal: " + reader.error().message);
   std::uint64_t last = reader->position().index;
-  if (last + 1 > owed.first_index)
-    return broken(fmt::format("the journal begins at batch {}, and {} is owed", last + 1, owed.first_index));
+  if (last + 1 > expected.first_index)
+    return violation(fmt::format("journal starts at batch {}, but batch {} must be retained", last + 1, expected.first_index));
   for (;;) {
     const auto batch = reader->next();
-    if (!batch) return broken("a reader fails on what was recovered: " + batch.error().message);
+    if (!batch) return violation("cannot read the recovered journal: " + batch.error().message);
     if (!*batch) return last;
     if ((*batch)->header->index != ++last)
-      return broken(fmt::format("a reader gives a wrong batch after {}", last - 1));
-    const std::uint64_t appended = owed.history.size();
+      return violation(fmt::format("reader returned a wrong batch after batch {}", last - 1));
+    const std::uint64_t appended = expected.history.size();
     const bool known = last <= appended
-                           ? std::memcmp((*batch)->header, &owed.history[last - 1], sizeof(BatchHeader)) == 0
-                           : last <= appended + owed.unknown_batches;
-    if (!known || batch_defect(**batch)) return broken(fmt::format("batch {} was read, and not so appended", last));
+                           ? std::memcmp((*batch)->header, &expected.history[last - 1], sizeof(BatchHeader)) == 0
+                           : last <= appended + expected.unknown_batches;
+    if (!known || batch_defect(**batch)) return violation(fmt::format("batch {} differs from the appended batch", last));
   }
 }
 
-Result<std::string> check_restart(MemoryDisk& disk, const Owed& owed) {
+Result<std::string> check_restart(MemoryDisk& disk, const Expectations& expected) {
   const MemoryDisk before = disk.copy();
   std::vector<Finding> findings;
   JournalPosition position;
   {
     const auto recovered =
-        recover(disk, {.directory = data_directory, .accept_tail = owed.accept_tail, .seed = 99}, &findings);
-    if (!recovered) return check_rejection(disk, owed, recovered.error(), findings, before);
+        recover(disk, {.directory = data_directory, .accept_tail = expected.accept_tail, .seed = 99}, &findings);
+    if (!recovered) return check_rejection(disk, expected, recovered.error(), findings, before);
     position = recovered->position;
   }
-  if (position.index < owed.acknowledged)
-    return broken(
-        fmt::format("{} batches were acknowledged, {} recovered, and nothing said", owed.acknowledged, position.index));
-  if (position.index > owed.history.size() + owed.unknown_batches)
-    return broken(fmt::format("{} batches were appended, {} recovered", owed.history.size(), position.index));
-  const auto read = LOCKSTEP_TRY(read_all(disk, owed));
+  if (position.index < expected.acknowledged)
+    return violation(
+        fmt::format("silent data loss: {} batches acknowledged, {} recovered", expected.acknowledged, position.index));
+  if (position.index > expected.history.size() + expected.unknown_batches)
+    return violation(fmt::format("{} batches were appended, {} recovered", expected.history.size(), position.index));
+  const auto read = LOCKSTEP_TRY(read_all(disk, expected));
   if (read != position.index)
-    return broken(fmt::format("{} batches recovered, a reader gives {}", position.index, read));
+    return violation(fmt::format("{} batches were recovered, but the reader returned {}", position.index, read));
   std::vector<Finding> second_findings;
   {
     const auto second = recover(disk, {.directory = data_directory, .seed = 98}, &second_findings);
-    if (!second) return broken("the second start was refused: " + second.error().message);
-    if (second->position != position) return broken("the second start recovered another history than the first");
+    if (!second) return violation("second recovery failed: " + second.error().message);
+    if (second->position != position) return violation("second recovery ended at a different position");
   }
-  if (owed.thorough) LOCKSTEP_TRY(check_going_on(disk, owed, position.index));
-  return verdict_of(findings, owed.accept_tail);
+  if (expected.thorough) LOCKSTEP_TRY(check_further_appends(disk, expected, position.index));
+  return verdict_of(findings, expected.accept_tail);
 }
 
 }  // namespace lockstep::faults

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Random faults: lives of processes on one directory, each with faults drawn for it: errors, short writes, a full
-/// disk, writes lost or misdirected, bits that rot, sectors that cannot be read, power cuts and kills, over a disk that
-/// completes in any order and at times not at all. A case is one directory's fate over several lives.
+/// Each case runs several successive processes on one directory with random faults: I/O errors, short, lost or
+/// misdirected writes, a full disk, bit rot, unreadable sectors, power cuts and kills. The disk also reorders and
+/// stalls completions.
 ///
-/// Crashes and errors that the disk reports lose nothing. What the disk does behind everybody's back may end in a
-/// refusal; what it does to the last K batches before a MARK vouches for them may look like a torn tail.
+/// Crashes and reported errors must lose no acknowledged batch. Silent faults may make recovery fail. Before a MARK is
+/// written, a silent fault in the last max_inflight batches may look like a torn tail.
 
 #include <fmt/format.h>
 
@@ -22,35 +22,35 @@ namespace {
 using namespace lockstep;
 using namespace lockstep::faults;
 
-constexpr int lives = 6;
+constexpr int runs_per_case = 6;
 
-class Fate {
+class RandomCase {
  public:
-  explicit Fate(std::uint64_t seed) : random_(seed), disk_(seed), honest_(chance(2)) {}
+  explicit RandomCase(std::uint64_t seed) : random_(seed), disk_(seed), reports_all_faults_(chance(2)) {}
 
   Result<std::string> run();
 
  private:
   [[nodiscard]] bool chance(std::uint64_t one_in) { return random_() % one_in == 0; }
   void plan_faults();
-  void live(JournalRun& run);
-  void end_life(std::unique_ptr<JournalRun> run);
-  void rot();
+  void run_workload(JournalRun& run);
+  void stop_process(std::unique_ptr<JournalRun> run);
+  void flip_random_bit();
   [[nodiscard]] Result<std::string> restart_unreadable();
 
   std::mt19937_64 random_;
   MemoryDisk disk_;
-  bool honest_;  ///< the disk does nothing that it does not report
-  Owed owed_;
-  std::uint64_t vouched_ = 0;  ///< acknowledged, and nothing the disk does behind our back goes unnoticed
-  bool lied_ = false;          ///< the disk did something behind our back in this life or after it
+  bool reports_all_faults_;  ///< No silent faults are injected.
+  Expectations expected_;
+  std::uint64_t provably_durable_ = 0;  ///< Silent faults up to this index must be detected.
+  bool silent_fault_ = false;          ///< A silent fault was injected during or after this run.
 };
 
-void Fate::plan_faults() {
+void RandomCase::plan_faults() {
   disk_.shuffle_completions();
-  lied_ = false;
+  silent_fault_ = false;
   const auto at = [&] { return 1 + random_() % 60; };
-  switch (random_() % (honest_ ? 6 : 8)) {
+  switch (random_() % (reports_all_faults_ ? 6 : 8)) {
     case 0:
       return disk_.fail_at(at(), DiskFault::error, EIO);
     case 1:
@@ -62,19 +62,19 @@ void Fate::plan_faults() {
     case 4:
       return disk_.set_free_bytes(random_() % (4 * min_segment_bytes));
     case 6:
-      lied_ = true;
+      silent_fault_ = true;
       return disk_.fail_at(at(), DiskFault::lost_write, 0);
     case 7:
-      lied_ = true;
+      silent_fault_ = true;
       return disk_.fail_at(at(), DiskFault::misdirected_write, 0);
     default:
       return;
   }
 }
 
-void Fate::live(JournalRun& run) {
+void RandomCase::run_workload(JournalRun& run) {
   const int iterations = static_cast<int>(random_() % 60);
-  for (int turn = 0; turn < iterations && !run.writer().failure(); ++turn) {
+  for (int iteration = 0; iteration < iterations && !run.writer().failure(); ++iteration) {
     disk_.complete_only(chance(6) ? random_() % 3 : UINT64_MAX);
     if (!chance(3) && run.writer().can_append()) run.append_random();
     if (chance(12)) run.advance(2'000'000);
@@ -85,13 +85,13 @@ void Fate::live(JournalRun& run) {
   if (chance(4)) static_cast<void>(run.writer().close());
 }
 
-void Fate::end_life(std::unique_ptr<JournalRun> run) {
+void RandomCase::stop_process(std::unique_ptr<JournalRun> run) {
   const std::uint64_t durable = run->writer().durable_index();
-  owed_.acknowledged = std::max(owed_.acknowledged, durable);
-  // The last block that is there states what was durable when it was submitted, no more than K blocks before.
-  vouched_ = durable - std::min<std::uint64_t>(durable, small_journal.max_inflight);
-  const bool power_goes = disk_.faults().dead() || chance(2);
-  if (!power_goes) {
+  expected_.acknowledged = std::max(expected_.acknowledged, durable);
+  // The last block records the durable position at its submission, which lags by at most max_inflight blocks.
+  provably_durable_ = durable - std::min<std::uint64_t>(durable, small_journal.max_inflight);
+  const bool loses_power = disk_.faults().dead() || chance(2);
+  if (!loses_power) {
     run.reset();
     disk_ = disk_.copy();
     return;
@@ -101,67 +101,67 @@ void Fate::end_life(std::unique_ptr<JournalRun> run) {
   disk_ = std::move(left);
 }
 
-void Fate::rot() {
+void RandomCase::flip_random_bit() {
   const auto names = disk_.list(data_directory);
   if (!names || names->empty()) return;
   const std::string path = data_directory + "/" + (*names)[random_() % names->size()];
   const std::size_t bytes = disk_.bytes(path).size();
   if (bytes == 0) return;
   disk_.flip_bit(path, random_() % (bytes * 8));
-  lied_ = true;
+  silent_fault_ = true;
 }
 
-/// A sector that cannot be read: refused or passed, and nothing is changed for it to be read again later.
-Result<std::string> Fate::restart_unreadable() {
+/// Checks recovery with a read error. It must either keep the provably durable batches or fail without changing files.
+Result<std::string> RandomCase::restart_unreadable() {
   const auto names = disk_.list(data_directory);
   if (!names || names->empty()) return "nothing to read";
-  MemoryDisk worn = disk_.copy();
+  MemoryDisk faulty = disk_.copy();
   const std::string path = data_directory + "/" + (*names)[random_() % names->size()];
-  const std::size_t bytes = worn.bytes(path).size();
+  const std::size_t bytes = faulty.bytes(path).size();
   if (chance(2)) {
-    worn.faults().at_read(1 + random_() % 20);
+    faulty.faults().at_read(1 + random_() % 20);
   } else if (bytes > 0) {
-    worn.make_unreadable(path, random_() % bytes);
+    faulty.make_unreadable(path, random_() % bytes);
   }
-  const auto recovered = recover(worn, {.directory = data_directory, .seed = 1 + random_() % 1000});
+  const auto recovered = recover(faulty, {.directory = data_directory, .seed = 1 + random_() % 1000});
   if (!recovered) {
-    if (!worn.has_files_of(disk_)) return fail(ErrorCode::diverged, "a start refused for a read error changed files");
+    if (!faulty.has_files_of(disk_)) return fail(ErrorCode::diverged, "recovery modified files before failing on a read error");
     return "rejected";
   }
-  if (recovered->position.index < vouched_)
+  if (recovered->position.index < provably_durable_)
     return fail(ErrorCode::diverged,
-                fmt::format("a read error hid batches: {} of {} recovered", recovered->position.index, vouched_));
+                fmt::format("a read error hid batches: {} of {} recovered", recovered->position.index, provably_durable_));
   return "read";
 }
 
-Result<std::string> Fate::run() {
+Result<std::string> RandomCase::run() {
   std::string verdict = "untouched";
-  for (int life = 0; life < lives; ++life) {
+  for (int run_number = 0; run_number < runs_per_case; ++run_number) {
     plan_faults();
-    auto run = JournalRun::start(disk_, data_directory, owed_.history, random_());
+    auto run = JournalRun::start(disk_, data_directory, expected_.history, random_());
     if (run) {
-      live(**run);
-      end_life(std::move(*run));
+      run_workload(**run);
+      stop_process(std::move(*run));
     } else if (disk_.faults().dead()) {
       disk_ = disk_.after_power_cut(random_());
     } else {
       disk_ = disk_.copy();
     }
-    if (!honest_ && chance(5)) rot();
-    if (!lied_) LOCKSTEP_TRY(restart_unreadable());
-    Owed owed = owed_;
-    owed.acknowledged = lied_ ? std::min(vouched_, owed_.acknowledged) : owed_.acknowledged;
-    owed.may_reject = lied_;
-    // Looked at in a copy: the next life is to meet what this one left.
-    MemoryDisk looked_at = disk_.copy();
-    auto outcome = check_restart(looked_at, owed);
-    if (!outcome) return fail(outcome.error().code, fmt::format("life {}: {}", life + 1, outcome.error().message));
+    if (!reports_all_faults_ && chance(5)) flip_random_bit();
+    if (!silent_fault_) LOCKSTEP_TRY(restart_unreadable());
+    Expectations expected = expected_;
+    expected.acknowledged = silent_fault_ ? std::min(provably_durable_, expected_.acknowledged) : expected_.acknowledged;
+    expected.may_reject = silent_fault_;
+    // Check a copy, so that the next process sees the unrecovered disk.
+    MemoryDisk scratch = disk_.copy();
+    auto outcome = check_restart(scratch, expected);
+    if (!outcome) return fail(outcome.error().code, fmt::format("run {}: {}", run_number + 1, outcome.error().message));
     verdict = *outcome;
     if (verdict.starts_with("rejected")) return verdict;
-    if (lied_) {
-      // What was lost unseen is no longer owed; and it is found by now or never.
-      const auto kept = recover(looked_at = disk_.copy(), {.directory = data_directory, .seed = 77});
-      if (kept) owed_.acknowledged = std::min(owed_.acknowledged, kept->position.index);
+    if (silent_fault_) {
+      // Stop expecting batches whose loss was undetectable. Later recoveries cannot detect it either.
+      const auto kept = recover(scratch = disk_.copy(), {.directory = data_directory, .seed = 77});
+      if (kept) expected_.acknowledged = std::min(expected_.acknowledged, kept->position.index);
     }
   }
   return verdict;
@@ -171,12 +171,10 @@ Result<std::string> Fate::run() {
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Lets processes live and die on one directory, on a disk that fails, lies, rots and fills as drawn. Nothing "
-      "that\n"
-      "was acknowledged may be lost unseen, and after mere crashes and reported errors no start may be refused.",
+      "Restarts a journal repeatedly on a disk with random reported and silent faults. Acknowledged batches must not\nbe lost silently, and recovery must succeed after crashes and reported errors.",
       argc, argv);
-  const std::uint64_t fates = campaign.is_long() ? 60'000 : 1'500;
-  campaign.expect(fates);
-  for (std::uint64_t i = 0; i < fates; ++i) campaign.run([&] { return Fate(campaign.seed() * 1'000'003 + i).run(); });
+  const std::uint64_t cases = campaign.is_long() ? 60'000 : 1'500;
+  campaign.expect(cases);
+  for (std::uint64_t i = 0; i < cases; ++i) campaign.run([&] { return RandomCase(campaign.seed() * 1'000'003 + i).run(); });
   return campaign.finish();
 }

@@ -26,149 +26,149 @@ std::vector<std::byte> bytes_of(const MemoryDisk& disk, const std::string& path)
   return {bytes.begin(), bytes.end()};
 }
 
-Result<std::string> check_invariants(const Situation& at, MemoryDisk& left) {
-  return check_restart(left, at.owed);
+Result<std::string> check_invariants(const ScenarioState& context, MemoryDisk& left) {
+  return check_restart(left, context.expected);
 }
 
-// A directory becomes a journal.
+// Journal creation.
 
-bool prepare_nothing(Situation&) {
+bool prepare_nothing(ScenarioState&) {
   return true;
 }
 
-void start_only(Situation& at) {
-  at.start(2);
+void start_only(ScenarioState& context) {
+  context.start(2);
 }
 
-// Segments are made, filled, sealed and followed by the next; the hard state with each.
+// Segment preallocation and rollover, including the hard state updates.
 
-bool prepare_start(Situation& at) {
-  return at.start(2);
+bool prepare_start(ScenarioState& context) {
+  return context.start(2);
 }
 
-void make_segments_and_roll(Situation& at) {
-  at.append(26);
-  at.run->advance(10'000'000);
-  at.poll_for_a_while();
+void make_segments_and_roll(ScenarioState& context) {
+  context.append(26);
+  context.run->advance(10'000'000);
+  context.run_background_work();
 }
 
-bool prepare_batches(Situation& at) {
-  return at.start(2) && at.append(12);
+bool prepare_batches(ScenarioState& context) {
+  return context.start(2) && context.append(12);
 }
 
-void close(Situation& at) {
-  static_cast<void>(at.run->writer().close());
+void close(ScenarioState& context) {
+  static_cast<void>(context.run->writer().close());
 }
 
-// A start: over a clean end with spares, over a torn tail, over an ambiguous one.
+// Recovery with a clean, torn or ambiguous tail.
 
-bool prepare_killed(Situation& at) {
-  if (!prepare_batches(at)) return false;
-  at.run.reset();
+bool prepare_killed(ScenarioState& context) {
+  if (!prepare_batches(context)) return false;
+  context.run.reset();
   return true;
 }
 
-bool prepare_torn(Situation& at) {
-  if (!prepare_batches(at)) return false;
-  at.disk.complete_only(0);
-  for (int i = 0; i < 4; ++i) at.run->append(at.run->maker().make({5000}));
-  MemoryDisk cut = at.disk.after_power_cut(7);
-  at.disk.complete_only(UINT64_MAX);
-  at.run.reset();
-  at.disk = std::move(cut);
+bool prepare_torn(ScenarioState& context) {
+  if (!prepare_batches(context)) return false;
+  context.disk.complete_only(0);
+  for (int i = 0; i < 4; ++i) context.run->append(context.run->maker().make({5000}));
+  MemoryDisk cut = context.disk.after_power_cut(7);
+  context.disk.complete_only(UINT64_MAX);
+  context.run.reset();
+  context.disk = std::move(cut);
   return true;
 }
 
-void start_and_append(Situation& at) {
-  if (at.start(3)) at.append(4);
+void start_and_append(ScenarioState& context) {
+  if (context.start(3)) context.append(4);
 }
 
-bool prepare_ambiguous(Situation& at) {
-  if (!prepare_killed(at)) return false;
-  const auto info = inspect_journal(at.disk, data_directory, InspectDepth::blocks);
+bool prepare_ambiguous(ScenarioState& context) {
+  if (!prepare_killed(context)) return false;
+  const auto info = inspect_journal(context.disk, data_directory, InspectDepth::blocks);
   if (!info) return false;
-  const auto used = std::ranges::find_if(info->segments, [](const SegmentInfo& s) { return !s.sealed && !s.spare; });
+  const auto used = std::ranges::find_if(info->segments, [](const SegmentInfo& s) { return !s.sealed && !s.preallocated; });
   if (used == info->segments.end()) return false;
   const std::string path = data_directory + "/" + used->file;
   for (int sector = 0; sector < 2; ++sector)
-    at.disk.overwrite(path, used->used_bytes + static_cast<std::uint64_t>(sector) * disk_block_bytes,
+    context.disk.overwrite(path, used->used_bytes + static_cast<std::uint64_t>(sector) * disk_block_bytes,
                       std::vector<std::byte>(disk_block_bytes, static_cast<std::byte>(0x70 + sector)));
-  at.corrupt = bytes_of(at.disk, path);
-  at.owed.accept_tail = true;
+  context.corrupt = bytes_of(context.disk, path);
+  context.expected.accept_tail = true;
   return true;
 }
 
-void accept_tail(Situation& at) {
-  static_cast<void>(recover(at.disk, {.directory = data_directory, .accept_tail = true, .seed = 5}));
+void accept_tail(ScenarioState& context) {
+  static_cast<void>(recover(context.disk, {.directory = data_directory, .accept_tail = true, .seed = 5}));
 }
 
-/// Whatever happened, what was cut is there as it was.
-Result<std::string> check_copy_kept(const Situation& at, MemoryDisk& left) {
-  auto verdict = check_restart(left, at.owed);
+/// Checks the invariants, and that a complete *.bad copy of the corrupt file exists.
+Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& left) {
+  auto verdict = check_restart(left, context.expected);
   if (!verdict) return verdict;
   const auto names = left.list(data_directory);
   const bool kept = std::ranges::any_of(*names, [&](const std::string& name) {
-    return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == at.corrupt;
+    return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == context.corrupt;
   });
-  if (!kept) return broken("the damaged tail was cut, and no whole copy of it is left");
+  if (!kept) return violation("no complete .bad copy of the corrupt segment was kept");
   return verdict;
 }
 
-// Repair of what can be derived: two SEALs.
+// Local repair of two corrupt SEAL blocks.
 
-bool prepare_corrupt(Situation& at) {
-  if (!at.start(2) || !at.append(26)) return false;
-  at.run.reset();
-  if (!at.start(3) || !at.append(4)) return false;
-  at.run.reset();
-  const auto info = inspect_journal(at.disk, data_directory, InspectDepth::blocks);
+bool prepare_corrupt(ScenarioState& context) {
+  if (!context.start(2) || !context.append(26)) return false;
+  context.run.reset();
+  if (!context.start(3) || !context.append(4)) return false;
+  context.run.reset();
+  const auto info = inspect_journal(context.disk, data_directory, InspectDepth::blocks);
   if (!info || info->segments.size() < 4) return false;
   for (const std::size_t segment : {0U, 2U}) {
     const std::uint64_t seal = info->segments[segment].used_bytes - seal_block_bytes;
-    at.disk.flip_bit(path_of(info->segments[segment].segment_id), (seal + 300) * 8);
+    context.disk.flip_bit(path_of(info->segments[segment].segment_id), (seal + 300) * 8);
   }
-  at.corrupt = bytes_of(at.disk, path_of(1));
+  context.corrupt = bytes_of(context.disk, path_of(1));
   return true;
 }
 
-void repair(Situation& at) {
-  static_cast<void>(repair_journal(at.disk, data_directory, false));
+void repair(ScenarioState& context) {
+  static_cast<void>(repair_journal(context.disk, data_directory, false));
 }
 
-Result<std::string> check_repaired(const Situation& at, MemoryDisk& left) {
+Result<std::string> check_repaired(const ScenarioState& context, MemoryDisk& left) {
   const auto report = repair_journal(left, data_directory, false);
-  if (!report) return broken("a repair after a crash of one failed: " + report.error().message);
-  if (!report->left.empty()) return broken("a repair after a crash of one leaves holes");
+  if (!report) return violation("cannot resume an interrupted repair: " + report.error().message);
+  if (!report->left.empty()) return violation("resumed repair left gaps");
   const auto again = repair_journal(left, data_directory, false);
-  if (!again || !again->done.empty() || !again->left.empty()) return broken("a repaired journal is repaired again");
-  return check_copy_kept(at, left);
+  if (!again || !again->done.empty() || !again->left.empty()) return violation("repair is not idempotent");
+  return check_copy_kept(context, left);
 }
 
-// Repair of what is missing: batches that another directory still has.
+// Repair of missing batches from a peer's copy.
 
 const std::string other_copy = "peer";
 
-bool prepare_gap(Situation& at) {
-  if (!at.start(2) || !at.append(26)) return false;
-  at.run.reset();
-  const auto names = at.disk.list(data_directory);
-  if (!names || !at.disk.make_directory(other_copy)) return false;
+bool prepare_gap(ScenarioState& context) {
+  if (!context.start(2) || !context.append(26)) return false;
+  context.run.reset();
+  const auto names = context.disk.list(data_directory);
+  if (!names || !context.disk.make_directory(other_copy)) return false;
   for (const std::string& name : *names)
-    at.disk.put(other_copy + "/" + name, bytes_of(at.disk, data_directory + "/" + name));
+    context.disk.put(other_copy + "/" + name, bytes_of(context.disk, data_directory + "/" + name));
   const std::string path = path_of(1);
-  const std::uint64_t half = at.disk.bytes(path).size() / 2 / disk_block_bytes * disk_block_bytes;
-  at.disk.overwrite(path, half, std::vector<std::byte>(2 * disk_block_bytes, std::byte{0x33}));
-  at.corrupt = bytes_of(at.disk, path);
+  const std::uint64_t half = context.disk.bytes(path).size() / 2 / disk_block_bytes * disk_block_bytes;
+  context.disk.overwrite(path, half, std::vector<std::byte>(2 * disk_block_bytes, std::byte{0x33}));
+  context.corrupt = bytes_of(context.disk, path);
   return true;
 }
 
-/// The batches of a hole, of the other copy.
+/// Reads the gap's batches from the peer's copy.
 Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, other_copy, gap.before.index + 1));
   std::vector<OwnedBatch> batches;
   while (gap.lacks_batches() && reader.position().index < gap.last_index) {
     const auto batch = LOCKSTEP_TRY(reader.next());
-    if (!batch) return broken("the other copy lacks a batch");
+    if (!batch) return violation("a batch is missing from the peer's copy");
     OwnedBatch owned{*batch->header, AlignedBuffer(batch->payload.size())};
     std::ranges::copy(batch->payload, owned.buffer.span().begin());
     batches.push_back(std::move(owned));
@@ -176,7 +176,7 @@ Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
   return batches;
 }
 
-/// How many holes were filled.
+/// Fills all gaps and returns their count.
 Result<int> fill_gaps(Disk& disk) {
   for (int filled = 0;; ++filled) {
     const auto gaps = LOCKSTEP_TRY(find_gaps(disk, data_directory));
@@ -188,70 +188,70 @@ Result<int> fill_gaps(Disk& disk) {
   }
 }
 
-void fill(Situation& at) {
-  static_cast<void>(fill_gaps(at.disk));
+void fill(ScenarioState& context) {
+  static_cast<void>(fill_gaps(context.disk));
 }
 
-Result<std::string> check_filled(const Situation& at, MemoryDisk& left) {
+Result<std::string> check_filled(const ScenarioState& context, MemoryDisk& left) {
   const auto filled = fill_gaps(left);
-  if (!filled) return broken("a hole cannot be filled after a crash: " + filled.error().message);
-  return check_copy_kept(at, left);
+  if (!filled) return violation("cannot fill a gap after a crash: " + filled.error().message);
+  return check_copy_kept(context, left);
 }
 
-// Pruning, behind two snapshots.
+// Pruning after two snapshots.
 
-bool prepare_long(Situation& at) {
-  return at.start(2) && at.append(40);
+bool prepare_long(ScenarioState& context) {
+  return context.start(2) && context.append(40);
 }
 
-void prune(Situation& at) {
+void prune(ScenarioState& context) {
   SnapshotMark mark;
   mark.index = 38;
-  mark.chain = at.owed.history[mark.index - 1].chain;
+  mark.chain = context.expected.history[mark.index - 1].chain;
   mark.previous_index = 30;
-  at.owed.first_index = mark.previous_index + 1;
-  at.run->writer().store_snapshots(mark);
-  at.run->writer().prune(mark.previous_index + 1);
-  at.poll_for_a_while();
+  context.expected.first_index = mark.previous_index + 1;
+  context.run->writer().store_snapshots(mark);
+  context.run->writer().prune(mark.previous_index + 1);
+  context.run_background_work();
 }
 
-// The hard state alone: a vote.
+// Storing a vote in the hard state.
 
-void vote(Situation& at) {
-  auto file = HardStateFile::open(at.disk, data_directory);
+void vote(ScenarioState& context) {
+  auto file = HardStateFile::open(context.disk, data_directory);
   if (!file) return;
   HardState next = file->value();
   next.term = 7;
   next.voted_for = 3;
-  at.done = file->store(next).has_value();
+  context.done = file->store(next).has_value();
 }
 
-Result<std::string> check_vote(const Situation& at, MemoryDisk& left) {
-  // A start takes the copy that lags along; so what counts is what stands after it, and after another.
-  auto verdict = check_restart(left, at.owed);
+Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
+  // Recovery updates the stale copy of the hard state, so check the vote after recovery.
+  auto verdict = check_restart(left, context.expected);
   if (!verdict) return verdict;
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(left, data_directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(left, data_directory));
   const bool voted = state.term == 7 && state.voted_for == 3;
   const bool untouched = state.term == 0 && state.voted_for == 0;
-  if (at.done && !voted) return broken("a vote is forgotten");
-  if (!voted && !untouched) return broken("half a vote is there");
+  if (context.done && !voted) return violation("a stored vote was lost");
+  if (!voted && !untouched) return violation("term and vote were not stored atomically");
   return verdict;
 }
 
-// An operator's skip, appended to a journal at rest.
+// Appending a skip record to a stopped journal.
 
-void skip(Situation& at) {
-  static_cast<void>(append_skip(at.disk, data_directory, 1, 1, 1'000'000, small_journal));
+void skip(ScenarioState& context) {
+  static_cast<void>(append_skip(context.disk, data_directory, 1, 1, 1'000'000, small_journal));
 }
 
-/// The skip may be there: a batch of which nobody was told.
-Result<std::string> check_skip(const Situation& at, MemoryDisk& left) {
-  Owed owed = at.owed;
-  owed.unknown_batches = 1;
-  return check_restart(left, owed);
+/// Checks the invariants, allowing one extra batch for the skip record.
+Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
+  Expectations expected = context.expected;
+  expected.unknown_batches = 1;
+  return check_restart(left, expected);
 }
 
-// The hash log: entries of a history that was cut are replaced by those of the one that followed it.
+// Replacing hash log entries after the journal was truncated.
 
 constexpr std::uint64_t kept_entries = 20;
 constexpr std::uint64_t stale_entries = 40;
@@ -269,71 +269,71 @@ Result<HashLog> open_hash_log(MemoryDisk& disk, std::uint64_t last_index) {
   return HashLog::open(disk, data_directory, ClusterId{1, 2}, 0, last_index);
 }
 
-bool prepare_hash_log(Situation& at) {
-  if (!at.disk.make_directory(data_directory)) return false;
-  auto log = open_hash_log(at.disk, 0);
+bool prepare_hash_log(ScenarioState& context) {
+  if (!context.disk.make_directory(data_directory)) return false;
+  auto log = open_hash_log(context.disk, 0);
   for (std::uint64_t i = 1; i <= stale_entries; ++i)
     if (!log || !log->append(entry_of(i, i > kept_entries))) return false;
-  at.entries = at.entries_synced = kept_entries;
+  context.entries = context.entries_synced = kept_entries;
   return log->sync().has_value();
 }
 
-void follow_hash_log(Situation& at) {
-  auto log = open_hash_log(at.disk, kept_entries);
+void follow_hash_log(ScenarioState& context) {
+  auto log = open_hash_log(context.disk, kept_entries);
   if (!log) return;
   for (std::uint64_t i = kept_entries + 1; i <= new_entries; ++i) {
     if (!log->append(entry_of(i, false))) return;
-    at.entries = i;
+    context.entries = i;
     if (i % 10 != 0) continue;
     if (!log->sync()) return;
-    at.entries_synced = i;
+    context.entries_synced = i;
   }
 }
 
-Result<std::string> check_hash_log(const Situation& at, MemoryDisk& left) {
-  auto log = open_hash_log(left, at.entries);
-  if (!log) return broken("the hash log is refused: " + log.error().message);
-  if (log->last_index() < at.entries_synced) return broken("synced entries of the hash log are gone");
-  // What is executed again must agree with what stands there.
-  for (std::uint64_t i = 1; i <= at.entries; ++i)
+Result<std::string> check_hash_log(const ScenarioState& context, MemoryDisk& left) {
+  auto log = open_hash_log(left, context.entries);
+  if (!log) return violation("cannot open the hash log: " + log.error().message);
+  if (log->last_index() < context.entries_synced) return violation("synced hash log entries were lost");
+  // Replayed entries must match the stored ones.
+  for (std::uint64_t i = 1; i <= context.entries; ++i)
     if (auto appended = log->append(entry_of(i, false)); !appended)
-      return broken(fmt::format("entry {}: {}", i, appended.error().message));
+      return violation(fmt::format("entry {}: {}", i, appended.error().message));
   const auto content = read_hash_log(left, data_directory);
-  if (!content || content->entries.size() != at.entries) return broken("the hash log does not hold what it should");
-  return "in order";
+  if (!content || content->entries.size() != context.entries) return violation("hash log is unreadable or has the wrong number of entries");
+  return "consistent";
 }
 
 constexpr Scenario table[] = {
-    {"a new journal", prepare_nothing, start_only, check_invariants},
-    {"segments made, filled and sealed", prepare_start, make_segments_and_roll, check_invariants},
+    {"journal creation", prepare_nothing, start_only, check_invariants},
+    {"segment rollover", prepare_start, make_segments_and_roll, check_invariants},
     {"closing", prepare_batches, close, check_invariants},
-    {"a start over spare segments", prepare_killed, start_and_append, check_invariants},
-    {"a start over a torn tail", prepare_torn, start_and_append, check_invariants},
-    {"an ambiguous tail accepted", prepare_ambiguous, accept_tail, check_copy_kept},
-    {"a repair", prepare_corrupt, repair, check_repaired},
-    {"a repair with another copy's batches", prepare_gap, fill, check_filled},
+    {"recovery with preallocated segments", prepare_killed, start_and_append, check_invariants},
+    {"recovery with a torn tail", prepare_torn, start_and_append, check_invariants},
+    {"truncating an ambiguous tail", prepare_ambiguous, accept_tail, check_copy_kept},
+    {"local repair", prepare_corrupt, repair, check_repaired},
+    {"repair from a peer", prepare_gap, fill, check_filled},
     {"pruning", prepare_long, prune, check_invariants},
-    {"a vote", prepare_killed, vote, check_vote},
-    {"a skip", prepare_killed, skip, check_skip},
-    {"the hash log", prepare_hash_log, follow_hash_log, check_hash_log},
+    {"storing a vote", prepare_killed, vote, check_vote},
+    {"appending a skip record", prepare_killed, skip, check_skip},
+    {"rewriting the hash log", prepare_hash_log, follow_hash_log, check_hash_log},
 };
 
 }  // namespace
 
-bool Situation::start(std::uint64_t seed) {
-  auto started = JournalRun::start(disk, data_directory, owed.history, seed);
+bool ScenarioState::start(std::uint64_t seed) {
+  auto started = JournalRun::start(disk, data_directory, expected.history, seed);
   if (started) run = std::move(*started);
   return started.has_value();
 }
 
-bool Situation::append(int batches) {
+bool ScenarioState::append(int batches) {
   bool kept = true;
   for (int i = 0; kept && i < batches; ++i) kept = run->append_random() && run->settle();
-  owed.acknowledged = std::max(owed.acknowledged, run->writer().durable_index());
+  expected.acknowledged = std::max(expected.acknowledged, run->writer().durable_index());
   return kept;
 }
 
-void Situation::poll_for_a_while() {
+void ScenarioState::run_background_work() {
   for (int i = 0; i < 20; ++i) run->poll();
 }
 

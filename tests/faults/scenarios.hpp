@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The procedures of a journal whose every step a campaign crashes: a table of what to prepare, what to do with a fault
-/// lying in wait, and what must hold afterwards. A new procedure is one more row.
+/// The journal procedures that crash_steps interrupts. Each scenario is a table row with a setup, an action that runs
+/// under fault injection, and a check.
 
 #include <memory>
 #include <span>
@@ -13,38 +13,38 @@
 
 namespace lockstep::faults {
 
-struct Situation {
-  explicit Situation(std::uint64_t seed) : disk(seed) {}
+struct ScenarioState {
+  explicit ScenarioState(std::uint64_t seed) : disk(seed) {}
 
   MemoryDisk disk;
-  Owed owed;
-  std::unique_ptr<JournalRun> run;  ///< of the process that is about to be hit
-  std::vector<std::byte> corrupt;   ///< a file as it was before it was cut or repaired
-  std::uint64_t snapshot = 0;       ///< the batch of the newest one that its maker was told of
-  bool done = false;                ///< whoever asked was told that all is done
-  std::uint64_t entries = 0;        ///< of the hash log, appended
+  Expectations expected;
+  std::unique_ptr<JournalRun> run;  ///< The process under test.
+  std::vector<std::byte> corrupt;   ///< File content before truncation or repair.
+  std::uint64_t snapshot = 0;       ///< Index of the newest snapshot reported as stored.
+  bool done = false;                ///< The action reported success.
+  std::uint64_t entries = 0;        ///< Number of hash log entries appended.
   std::uint64_t entries_synced = 0;
 
-  /// Starts a process on the directory.
+  /// Recovers the directory and opens a writer.
   bool start(std::uint64_t seed);
-  /// Appends batches until they are durable, or the process is hit; false then.
+  /// Appends batches and waits until they are durable. Returns false on failure.
   bool append(int batches);
-  /// Polls until nothing more is to be done.
-  void poll_for_a_while();
+  /// Polls long enough for background work to finish.
+  void run_background_work();
 };
 
 struct Scenario {
   const char* name;
-  bool (*prepare)(Situation&);
-  /// Runs until it is done or the fault has ended it.
-  void (*act)(Situation&);
-  /// What must hold on a disk that was left behind.
-  Result<std::string> (*check)(const Situation&, MemoryDisk& left);
+  bool (*prepare)(ScenarioState&);
+  /// Runs the procedure until it completes or the fault stops it.
+  void (*act)(ScenarioState&);
+  /// Checks the disk state after the fault.
+  Result<std::string> (*check)(const ScenarioState&, MemoryDisk& left);
 };
 
-/// Of the journal, its hard state and the hash log beside it.
+/// Returns the scenarios for the journal, hard state and hash log.
 [[nodiscard]] std::span<const Scenario> journal_scenarios();
-/// Of snapshots, and of directories that are made of others.
+/// Returns the scenarios for snapshots, restores and slices.
 [[nodiscard]] std::span<const Scenario> snapshot_scenarios();
 
 }  // namespace lockstep::faults

@@ -1,23 +1,23 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 # usage: tests/faults/torture.sh [--short] [--seed N] BUILD
-# Runs every campaign that BUILD has built under tests/faults, and ends with "N passed, N failed" over all cases. A failed
-# case prints the command that repeats it. The long form tries all that can be counted, in as many processes as there are
-# CPUs, and takes some minutes on many, an hour on two; the short form a part, and two minutes.
+# Runs all fault campaigns in BUILD/tests/faults and prints "N passed, N failed". Each failure prints a command that
+# reproduces it. By default all cases run, with one process per CPU (about an hour on two CPUs).
+# --short runs a sample in about two minutes.
 set -euo pipefail
 
 form=--long seed=1 build=
 while [[ $# -gt 0 ]]; do
   case $1 in
     --short) form=--short ;;
-    --seed) seed=${2:?--seed wants a number}; shift ;;
+    --seed) seed=${2:?--seed requires a number}; shift ;;
     -h | --help) sed -n '3,6s/^# \{0,1\}//p' "$0"; exit ;;
     -*) echo "torture.sh: unknown option $1" >&2; exit 2 ;;
     *) build=$1 ;;
   esac
   shift
 done
-[[ -d $build/tests/faults ]] || { echo "torture.sh: '$build' is no build directory of lockstep" >&2; exit 2; }
+[[ -d $build/tests/faults ]] || { echo "torture.sh: '$build' is not a lockstep build directory" >&2; exit 2; }
 
 parts=1
 [[ $form == --short ]] || parts=$(nproc)
@@ -26,16 +26,16 @@ processes=()
 trap 'kill "${processes[@]}" 2>/dev/null || true; rm -rf "$results"' EXIT
 
 passed=0 failed=0
-# count NAME FILE STATUS: adds up what one process of a campaign found.
+# count NAME FILE STATUS: adds one campaign process's results to the totals.
 count() {
   local line; line=$(<"$2")
   echo "$line"
   if [[ $line =~ ([0-9]+)\ cases\ passed,\ ([0-9]+)\ failed ]]; then
     passed=$((passed + BASH_REMATCH[1])) failed=$((failed + BASH_REMATCH[2]))
-    # A campaign that failed without a failed case has no cases, or did not come to its end.
+    # A non-zero status without a failed case means that the campaign ran no cases or aborted.
     [[ $3 -eq 0 || ${BASH_REMATCH[2]} -gt 0 ]] || failed=$((failed + 1))
   else
-    echo "$1: ended with status $3 and without a result" >&2
+    echo "$1: exited with status $3 without printing a result" >&2
     failed=$((failed + 1))
   fi
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# What torture.sh makes of campaigns that pass, that fail, and that end without a result; the campaigns are stand-ins.
+# Tests torture.sh with stub campaigns that pass, fail or exit without a result.
 # usage: torture_test.sh
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
@@ -8,7 +8,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/tests/faults"
 
-# campaign NAME WORDS STATUS: what it prints, and how it ends.
+# campaign NAME OUTPUT STATUS: creates a stub that prints OUTPUT and exits with STATUS.
 campaign() {
   printf '#!/bin/sh\necho "%s: %s"\nexit %d\n' "$1" "$2" "$3" >"$work/tests/faults/$1"
   chmod +x "$work/tests/faults/$1"
@@ -18,7 +18,7 @@ expect() {
   local wanted=$1 line=$2 status=0 out; shift 2
   out=$("$here/torture.sh" "$@" 2>&1) || status=$?
   [[ $status -eq $wanted && ${out##*$'\n'} == "$line" ]] ||
-    { printf 'torture.sh %s: status %d, not %d, and\n%s\nwhere the last line should be: %s\n' "$*" "$status" "$wanted" "$out" "$line"; exit 1; }
+    { printf 'torture.sh %s: status %d, expected %d; output:\n%s\nexpected last line: %s\n' "$*" "$status" "$wanted" "$out" "$line"; exit 1; }
 }
 
 for name in crash_states crash_steps corruption random_faults; do campaign $name '10 cases passed, 0 failed' 0; done
@@ -28,4 +28,4 @@ campaign corruption '9 cases passed, 1 failed' 1
 expect 1 '39 passed, 1 failed' --short "$work"
 campaign corruption 'killed' 137
 expect 1 '30 passed, 1 failed' --short "$work"
-expect 2 "torture.sh: '$work/none' is no build directory of lockstep" --short "$work/none"
+expect 2 "torture.sh: '$work/none' is not a lockstep build directory" --short "$work/none"

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// What is read back from a disk: a batch's records behind a header that vouches for them, a genesis record, and a
-/// whole directory whose segment, hard state and hash log are the input. The first byte chooses.
+/// Fuzzes the on-disk parsers. The first byte selects the target: batch records with a valid header, a genesis record,
+/// or a data directory (segment, hard state and hash log).
 
 #include <cstddef>
 #include <cstdint>
@@ -34,7 +34,7 @@ void read_records(std::span<const std::byte> payload) {
   RecordCursor records(payload);
   std::size_t bytes = 0;
   while (const auto record = records.next()) bytes += sizeof(RecordHeader) + record->payload.size();
-  if (bytes > payload.size()) std::abort();  // it read what is not there
+  if (bytes > payload.size()) std::abort();  // The cursor read past the payload.
 }
 
 void read_directory(std::span<const std::byte> bytes) {
@@ -53,7 +53,7 @@ void read_directory(std::span<const std::byte> bytes) {
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* data, std::size_t size) {
   if (size == 0) return 0;
-  // As in a batch: on a multiple of 16.
+  // Batch payloads are 16-byte aligned.
   std::vector<std::max_align_t> aligned((size + sizeof(std::max_align_t) - 1) / sizeof(std::max_align_t));
   std::memcpy(aligned.data(), data + 1, size - 1);
   const std::span bytes(reinterpret_cast<const std::byte*>(aligned.data()), size - 1);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// RESP commands under libFuzzer (https://llvm.org/docs/LibFuzzer.html).
+// libFuzzer target for RESP commands.
 #include "tests/fuzz/hostile.hpp"
 
 extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
@@ -7,7 +7,7 @@ extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t siz
   return 0;
 }
 
-/// One node lives through all inputs, so memory that grows over one of them is no leak; the suite looks for those.
+/// Disables leak detection because the node persists across inputs. The test suite checks for leaks.
 extern "C" const char* __asan_default_options() {
   return "detect_leaks=0";
 }

@@ -13,12 +13,13 @@
 namespace lockstep::testing {
 namespace {
 
-/// One node for all inputs, with a well-behaved client of either kind. Small limits, so that they are met often.
+/// A node shared by all inputs, with one well-behaved client per protocol. Limits are small so that inputs reach them
+/// often.
 class Victim {
  public:
   Victim() : fixture_(options()) {
-    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(), "a fake network can listen");
-    native_ = fixture_.handshake_done();
+    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(), "listen() must succeed on a fake network");
+    native_ = fixture_.connect_client();
     resp_ = fixture_.network.connect(1);
   }
 
@@ -32,11 +33,11 @@ class Victim {
     if (codec == CodecKind::native)
       (void)frames_of(read);
     else
-      LOCKSTEP_ASSERT(read.empty() || read.ends_with("\r\n"), "a RESP answer is cut");
+      LOCKSTEP_ASSERT(read.empty() || read.ends_with("\r\n"), "RESP output must end with CRLF");
     network.set_chunk_bytes(SIZE_MAX);
     network.client_closes(attacker);
     settle();
-    LOCKSTEP_ASSERT(network.open_count() == 2, "an attacker's connection was not given up");
+    LOCKSTEP_ASSERT(network.open_count() == 2, "the attacker's connection must be closed");
     check_others();
   }
 
@@ -52,11 +53,11 @@ class Victim {
     return made;
   }
 
-  /// Turns until nothing happens any more.
+  /// Polls until the node is idle.
   void settle() {
     for (int idle = 0; idle != 2;) {
-      int done = fixture_.turn();
-      done += fixture_.execute();  // checks every batch
+      int done = fixture_.poll();
+      done += fixture_.execute();  // Also validates each batch.
       done += fixture_.execute_queries();
       fixture_.steady_ns += 1;
       idle = done == 0 ? idle + 1 : 0;
@@ -73,9 +74,9 @@ class Victim {
     LOCKSTEP_ASSERT(replies.size() == 1 && replies[0].header.kind == wire::FrameKind::reply &&
                         replies[0].header.request == requests_ &&
                         replies[0].payload == payload_of<Deposit>(std::uint64_t{3}, amount),
-                    "a client beside the attacker got another answer");
+                    "the well-behaved native client must get the correct reply");
     LOCKSTEP_ASSERT(fixture_.network.client_reads(resp_) == ":" + std::to_string(amount) + "\r\n",
-                    "a RESP client beside the attacker got another answer");
+                    "the well-behaved RESP client must get the correct reply");
   }
 
   PerimeterFixture fixture_;
@@ -93,7 +94,7 @@ std::string_view text_of(std::span<const std::uint8_t> bytes) {
   return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
-/// Sound bytes with some overwritten: pairs of offset and value, so that a fuzzer need not find the protocol by itself.
+/// Applies (offset, value) byte pairs to valid input, so that the fuzzer need not discover the protocol.
 std::string patched(std::string valid, std::span<const std::uint8_t> patches) {
   for (std::size_t i = 0; i + 1 < patches.size(); i += 2)
     valid[patches[i] % valid.size()] = static_cast<char>(patches[i + 1]);
@@ -156,7 +157,7 @@ void drive_resp(std::span<const std::uint8_t> input) {
 }
 
 void drive_verify(std::span<const std::uint8_t> input) {
-  // Exactly as large as the input, so that a sanitizer sees any byte read beyond it.
+  // Allocate the exact size so that sanitizers detect overreads.
   static_assert(__STDCPP_DEFAULT_NEW_ALIGNMENT__ >= 16);
   const auto aligned = std::make_unique_for_overwrite<std::byte[]>(input.size());
   if (!input.empty()) std::memcpy(aligned.get(), input.data(), input.size());

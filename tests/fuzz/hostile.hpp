@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a hostile client may do to a perimeter, and what must hold whatever it does: it gets errors or its connection
-/// is closed; every sealed batch stands its checks; what the node writes is of the protocol; a client beside it is
-/// served as if nothing had happened. Breaking one of these aborts the process, so that libFuzzer and the deterministic
-/// test share the same drivers.
+/// Client protocol fuzz drivers, shared by libFuzzer and the unit tests. They abort if an input causes an invalid
+/// batch, malformed output, a leaked connection or a wrong reply to another client.
 
 #include <cstddef>
 #include <cstdint>
@@ -12,14 +10,14 @@
 
 namespace lockstep::testing {
 
-/// What a native client sends. The first byte's bits say: 0, after a proper hello; 1, sound frames with the rest of the
-/// input as patches instead of the rest itself; the others, how the bytes are cut on the way.
+/// Sends `input` as a native client. In the first byte, bit 0 prepends a valid handshake, bit 1 treats the rest as
+/// patches to valid frames, and the other bits set the chunk size.
 void drive_native(std::span<const std::uint8_t> input);
 
-/// The same for a RESP client.
+/// Like drive_native(), for a RESP client.
 void drive_resp(std::span<const std::uint8_t> input);
 
-/// A message payload: verified, and if it is accepted, read to its last field.
+/// Verifies `input` as a message payload and reads every field if it is accepted.
 void drive_verify(std::span<const std::uint8_t> input);
 
 }  // namespace lockstep::testing

@@ -36,10 +36,10 @@ std::string_view text_of(std::span<const std::byte> bytes) {
   return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
-/// Another member, or somebody who has its key.
-class Friend {
+/// A peer that has the cluster key.
+class TestPeer {
  public:
-  Friend(FakeNetwork& network, consensus::NodeId node) : network_(network), id_(network.connect()) {
+  TestPeer(FakeNetwork& network, consensus::NodeId node) : network_(network), id_(network.connect()) {
     self_.hello = hello_of(node);
     self_.key = ClusterKey(16, std::byte{1});
     self_.members = {victim_node};
@@ -47,11 +47,11 @@ class Friend {
     const std::uint8_t nonce[32] = {static_cast<std::uint8_t>(node)};
     link_ = std::make_unique<PeerLink>(self_, PeerSide::dialer, nonce, victim_node);
   }
-  /// Carries what both have to say; to be called between turns of the victim.
-  void talk() {
+  /// Exchanges pending bytes with the node under test. Call between polls.
+  void exchange_bytes() {
     if (!link_->output().empty()) network_.client_sends(id_, std::exchange(link_->output(), {}));
-    const std::string heard = network_.client_reads(id_);
-    for (auto rest = std::as_bytes(std::span(heard)); !rest.empty();) rest = rest.subspan(link_->take(rest));
+    const std::string received = network_.client_reads(id_);
+    for (auto rest = std::as_bytes(std::span(received)); !rest.empty();) rest = rest.subspan(link_->take(rest));
   }
   [[nodiscard]] io::ConnectionId id() const { return id_; }
   [[nodiscard]] PeerLink& link() { return *link_; }
@@ -63,29 +63,29 @@ class Friend {
   std::unique_ptr<PeerLink> link_;
 };
 
-/// One member for all inputs, with another that behaves. Time stands still: nobody is late.
+/// A member shared by all inputs, with one well-behaved peer. The clock is frozen, so nothing times out.
 class Victim final : PeerHandler {
  public:
   Victim() : mesh_(network_, options()) {
     mesh_.set_peers({{friendly_node, {}, true}, {attackers[0], {}, true}}, {{removed_node, 5}});
-    mesh_.say_state({.is_empty = false, .hears_leader = true});
-    friendly_ = std::make_unique<Friend>(network_, friendly_node);
-    settle([&] { friendly_->talk(); });
-    LOCKSTEP_ASSERT(friendly_->link().is_open(), "a member is not let in");
+    mesh_.set_local_state({.is_empty = false, .hears_leader = true});
+    friendly_ = std::make_unique<TestPeer>(network_, friendly_node);
+    settle([&] { friendly_->exchange_bytes(); });
+    LOCKSTEP_ASSERT(friendly_->link().is_open(), "a member's handshake must succeed");
   }
 
   void attack(std::string_view bytes, std::size_t chunk_bytes) {
     const io::ConnectionId id = network_.connect();
-    strike(id, bytes, chunk_bytes);
+    send_and_check(id, bytes, chunk_bytes);
   }
   void attack_as(consensus::NodeId node, std::string_view bytes, std::size_t chunk_bytes) {
-    Friend attacker(network_, node);
-    // Whoever has the key is let in where no leader is heard.
-    mesh_.say_state({.is_empty = false, .hears_leader = false});
-    settle([&] { attacker.talk(); });
-    mesh_.say_state({.is_empty = false, .hears_leader = true});
-    LOCKSTEP_ASSERT(attacker.link().is_open(), "who has the key is not let in");
-    strike(attacker.id(), bytes, chunk_bytes);
+    TestPeer attacker(network_, node);
+    // A member without a leader accepts any peer that has the cluster key.
+    mesh_.set_local_state({.is_empty = false, .hears_leader = false});
+    settle([&] { attacker.exchange_bytes(); });
+    mesh_.set_local_state({.is_empty = false, .hears_leader = true});
+    LOCKSTEP_ASSERT(attacker.link().is_open(), "a handshake with the cluster key must succeed");
+    send_and_check(attacker.id(), bytes, chunk_bytes);
   }
 
  private:
@@ -107,44 +107,44 @@ class Victim final : PeerHandler {
     }
   }
 
-  void strike(io::ConnectionId id, std::string_view bytes, std::size_t chunk_bytes) {
+  void send_and_check(io::ConnectionId id, std::string_view bytes, std::size_t chunk_bytes) {
     network_.set_chunk_bytes(chunk_bytes);
     network_.client_sends(id, bytes);
     settle([] {});
     network_.set_chunk_bytes(SIZE_MAX);
     network_.client_closes(id);
     settle([] {});
-    LOCKSTEP_ASSERT(network_.open_count() == 1, "an attacker's connection was not given up");
-    write_frame(PeerFrameKind::elect_now, object_bytes(ElectNowBody{++words_, 0, 0}), friendly_->link().output());
-    settle([&] { friendly_->talk(); });
-    LOCKSTEP_ASSERT(heard_ == words_, "a member beside the attacker is not heard");
+    LOCKSTEP_ASSERT(network_.open_count() == 1, "the attacker's connection must be closed");
+    write_frame(PeerFrameKind::elect_now, object_bytes(ElectNowBody{++last_sent_, 0, 0}), friendly_->link().output());
+    settle([&] { friendly_->exchange_bytes(); });
+    LOCKSTEP_ASSERT(last_received_ == last_sent_, "messages from the well-behaved peer must be delivered");
   }
 
   bool on_message(PeerMessage message) override {
     if (message.message.peer == friendly_node) {
-      heard_ = std::get<consensus::ElectNow>(message.message.body).term;
+      last_received_ = std::get<consensus::ElectNow>(message.message.body).term;
       return true;
     }
-    LOCKSTEP_ASSERT(message.message.peer != removed_node, "one that was removed is heard");
+    LOCKSTEP_ASSERT(message.message.peer != removed_node, "messages from a removed member must be dropped");
     const auto* const request = std::get_if<consensus::AppendRequest>(&message.message.body);
     LOCKSTEP_ASSERT(message.batches.size() == (request == nullptr ? 0 : request->entries.size()),
-                    "entries and batches are not as many");
+                    "each entry must have one batch");
     for (const BatchView& batch : message.batches)
-      LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "a batch is not what was sealed");
+      LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "batch payload must match its digest");
     return true;
   }
   void on_checkpoint(consensus::NodeId, const Checkpoint&) override {}
   void on_removed(consensus::NodeId, consensus::Index) override {}
   void on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece, std::span<const std::byte> bytes) override {
     LOCKSTEP_ASSERT(bytes.size() == piece.length && piece.length <= snapshot_piece_bytes,
-                    "a piece is longer than it may be");
+                    "snapshot chunk length must match its header and be within the limit");
   }
 
   FakeNetwork network_;
   PeerMesh mesh_;
-  std::unique_ptr<Friend> friendly_;
-  std::uint64_t words_ = 0;
-  std::uint64_t heard_ = 0;
+  std::unique_ptr<TestPeer> friendly_;
+  std::uint64_t last_sent_ = 0;
+  std::uint64_t last_received_ = 0;
 };
 
 Victim& victim() {
@@ -152,7 +152,7 @@ Victim& victim() {
   return *the_victim;
 }
 
-/// Frames whose checks are right, since no fuzzer would find them: a kind, a length, and so much of the input.
+/// Builds frames from (kind, length, body) groups in `input`, adding valid checksums that a fuzzer could not guess.
 std::string frames_of(std::span<const std::byte> input) {
   std::string frames;
   while (input.size() >= 2) {
@@ -172,7 +172,7 @@ struct OneBatch final : BatchSource {
   BatchHeader header;
 };
 
-/// A request whose one batch is the input, sealed as it should be.
+/// Builds an AppendRequest with `input` as the payload of a correctly sealed batch.
 std::string batch_of(std::span<const std::byte> input) {
   std::string frame;
   OneBatch source(input);
@@ -181,7 +181,7 @@ std::string batch_of(std::span<const std::byte> input) {
   return frame;
 }
 
-/// One of each kind, with some of their bytes overwritten: triples of which, where and by what.
+/// Builds one valid message of each kind, then applies (message, offset, value) patches.
 std::string patched_messages(std::span<const std::byte> patches) {
   static const auto valid = [] {
     const consensus::Membership members{{1, "10.0.0.1:7100", consensus::MemberRole::voter}};

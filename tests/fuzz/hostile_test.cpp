@@ -29,7 +29,7 @@ std::string random_bytes(Random& random, std::size_t size) {
   return bytes;
 }
 
-/// Flips, cuts, repeats and overwrites, one to eight times.
+/// Applies one to eight random bit flips, deletions, duplications, overwrites or truncations.
 std::string mutated(Random& random, std::string bytes) {
   for (std::uint64_t times = 1 + random() % 8; times != 0 && !bytes.empty(); --times) {
     const std::size_t at = random() % bytes.size();
@@ -98,7 +98,7 @@ std::string some_resp(Random& random) {
 
 }  // namespace
 
-TEST_CASE("random bytes harm nobody but their sender") {
+TEST_CASE("random bytes do not affect other clients") {
   Random random(1);
   for (int i = 0; i != 300; ++i) {
     drive(drive_native, random_bytes(random, random() % 400));
@@ -107,7 +107,7 @@ TEST_CASE("random bytes harm nobody but their sender") {
   }
 }
 
-TEST_CASE("broken frames harm nobody but their sender, however they are cut") {
+TEST_CASE("malformed and fragmented frames do not affect other clients") {
   Random random(2);
   for (int i = 0; i != 1'000; ++i) {
     const char control = static_cast<char>(random() | 1U);
@@ -115,17 +115,17 @@ TEST_CASE("broken frames harm nobody but their sender, however they are cut") {
   }
 }
 
-TEST_CASE("broken RESP commands harm nobody but their sender, however they are cut") {
+TEST_CASE("malformed and fragmented RESP commands do not affect other clients") {
   Random random(3);
   for (int i = 0; i != 1'000; ++i) drive(drive_resp, static_cast<char>(random()) + mutated(random, some_resp(random)));
 }
 
-TEST_CASE("broken messages are refused, or read without leaving them") {
+TEST_CASE("mutated messages are rejected or read within bounds") {
   Random random(4);
   for (int i = 0; i != 5'000; ++i) drive(drive_verify, mutated(random, some_order(random)));
 }
 
-TEST_CASE("lengths beyond all bounds take no memory and no time") {
+TEST_CASE("huge length fields do not exhaust memory or hang the node") {
   for (const char* const command : {"*2147483647\r\n", "*1\r\n$2147483647\r\n", "*9223372036854775807\r\n",
                                     "*1\r\n$9223372036854775807\r\n", "*65536\r\n", "$5\r\nhello\r\n"})
     drive(drive_resp, std::string(1, '\0') + command);
@@ -136,7 +136,7 @@ TEST_CASE("lengths beyond all bounds take no memory and no time") {
   }
 }
 
-TEST_CASE("a client that sends much and waits for nothing is served at its limits") {
+TEST_CASE("a deeply pipelined client does not affect other clients") {
   std::string native(1, '\1');
   std::string resp(1, '\0');
   for (std::uint64_t request = 1; request <= 2'000; ++request) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// run_apart: does something in a child process and brings back what it says, also when it ends in a failed assertion
-/// or does not end: for a fault that may trip over itself. POSIX, from a process with one thread.
+/// Runs a function in a child process, so that the test survives an assertion failure or hang. The calling process must
+/// be single-threaded.
 
 #include <csignal>
 #include <functional>
@@ -16,33 +16,33 @@
 
 namespace lockstep::testing {
 
-struct Apart {
-  bool ended = false;  ///< by itself, and `said` is what it returned; else the last of what it wrote to stderr
-  std::string said;
+struct ChildResult {
+  bool ended = false;  ///< If true, `output` is the return value. Otherwise it describes the crash.
+  std::string output;
 };
 
-inline Apart run_apart(unsigned most_seconds, const std::function<std::string()>& what) {
-  int said[2];
+inline ChildResult run_in_child(unsigned max_seconds, const std::function<std::string()>& what) {
+  int output[2];
   int errors[2];
-  LOCKSTEP_ASSERT(::pipe(said) == 0 && ::pipe(errors) == 0, "there are no pipes");
+  LOCKSTEP_ASSERT(::pipe(output) == 0 && ::pipe(errors) == 0, "pipe() must succeed");
   const pid_t child = ::fork();
-  LOCKSTEP_ASSERT(child >= 0, "there is no process to be had");
+  LOCKSTEP_ASSERT(child >= 0, "fork() must succeed");
   if (child == 0) {
     ::dup2(errors[1], STDERR_FILENO);
-    std::signal(SIGABRT, SIG_DFL);  // the test's runner has one of its own
-    ::alarm(most_seconds);
+    std::signal(SIGABRT, SIG_DFL);  // Remove doctest's handler.
+    ::alarm(max_seconds);
     const std::string text = what();
     for (std::size_t at = 0; at < text.size();) {
-      const ssize_t written = ::write(said[1], text.data() + at, text.size() - at);
+      const ssize_t written = ::write(output[1], text.data() + at, text.size() - at);
       if (written <= 0) break;
       at += static_cast<std::size_t>(written);
     }
     ::_exit(0);
   }
-  ::close(said[1]);
+  ::close(output[1]);
   ::close(errors[1]);
   std::string texts[2];
-  pollfd from[2] = {{said[0], POLLIN, 0}, {errors[0], POLLIN, 0}};
+  pollfd from[2] = {{output[0], POLLIN, 0}, {errors[0], POLLIN, 0}};
   for (int open = 2; open > 0 && ::poll(from, 2, -1) > 0;)
     for (std::size_t i : {0U, 1U}) {
       if (from[i].fd < 0 || from[i].revents == 0) continue;
@@ -62,7 +62,7 @@ inline Apart run_apart(unsigned most_seconds, const std::function<std::string()>
   const std::size_t assertion = texts[1].rfind("assertion failed");
   if (assertion != std::string::npos)
     return {false, texts[1].substr(assertion, texts[1].find('\n', assertion) - assertion)};
-  return {false, WIFSIGNALED(status) ? "ended by signal " + std::to_string(WTERMSIG(status)) : "ended early"};
+  return {false, WIFSIGNALED(status) ? "killed by signal " + std::to_string(WTERMSIG(status)) : "exited with an error"};
 }
 
 }  // namespace lockstep::testing

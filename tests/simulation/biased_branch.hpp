@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A branch whose deposits are worth more on some nodes: what an actor that reads something of its own host would do.
+/// A deliberately nondeterministic bank actor whose state depends on which node runs it.
 
 #include "bank.hpp"
 
 namespace lockstep::testing {
 
 struct BiasedBranch {
-  static inline std::int64_t extra = 0;  ///< set before a node's turn
+  static inline std::int64_t extra = 0;  ///< Set before polling each node.
 
   static constexpr auto name = bank::Branch::name;
   using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance>;

@@ -1,50 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What has to hold when a simulated cluster is left in peace: within a bound every request is answered, every member
-/// has executed all there is, and what clients were told, what members hold and what they recorded is one history. One
-/// thread.
+/// Final checks for a simulated cluster after faults stop: all requests complete, all members catch up, and replies,
+/// states and journals agree.
 
 #include "tests/simulation/test_clients.hpp"
 
 namespace lockstep::testing {
 
-/// Opens whoever wants it anew, as a process does with its node; returns how many did.
-inline std::uint64_t reopen_who_wants(SimulatedMembers& members, TestClients& test_clients) {
+/// Reopens each node that requests it, as the server process would. Returns the number reopened.
+inline std::uint64_t reopen_pending(SimulatedMembers& members, TestClients& test_clients) {
   std::uint64_t reopened = 0;
   for (std::uint32_t i = 0; i < members.size(); ++i) {
     if (!members.wants_reopening(i)) continue;
-    test_clients.member_dies(i);
+    test_clients.on_member_crash(i);
     members.reopen(i);
     ++reopened;
   }
   return reopened;
 }
 
-/// Complains to the members' oracle. Simulated time within which all has to be well: 20 s each for the clients and for
-/// the members.
-inline void check_in_peace(SimulatedMembers& members, TestClients& test_clients) {
+/// Waits up to 20 simulated seconds each for clients and members to converge. Reports violations to the oracle.
+inline void check_convergence(SimulatedMembers& members, TestClients& test_clients) {
   ClusterOracle& oracle = members.oracle();
   if (!members.wait(
-          [&] { return reopen_who_wants(members, test_clients), test_clients.finish(), test_clients.all_replied(); }))
-    return oracle.complain(promise::convergence, "requests are not answered");
-  if (!members.wait([&] { return reopen_who_wants(members, test_clients), members.are_level(); }))
-    return oracle.complain(promise::convergence, "not every member has executed all there is");
-  if (const std::string told = test_clients.complaint(); !told.empty()) oracle.complain(promise::exactly_once, told);
+          [&] { return reopen_pending(members, test_clients), test_clients.finish(), test_clients.all_replied(); }))
+    return oracle.report_violation(invariant::convergence, "some requests never received a reply");
+  if (!members.wait([&] { return reopen_pending(members, test_clients), members.all_caught_up(); }))
+    return oracle.report_violation(invariant::convergence, "some members did not apply the whole log");
+  if (const std::string client_violation = test_clients.violation(); !client_violation.empty()) oracle.report_violation(invariant::exactly_once, client_violation);
   for (const SimulatedClient* client : test_clients.depositors()) {
     for (std::uint32_t member = 0; member < members.size(); ++member) {
       if (members.is_retired(member)) continue;
       const auto balance = balance_at(members, member, client->account());
-      if (!balance) return oracle.complain(promise::convergence, fmt::format("node {} answers no query", member + 1));
-      // Each answered deposit of 1 ran once; of what is unknown, each at most once.
+      if (!balance) return oracle.report_violation(invariant::convergence, fmt::format("node {} did not reply to a query", member + 1));
+      // Each deposit adds 1. Acknowledged deposits execute exactly once, others at most once.
       const auto deposits = static_cast<std::uint64_t>(*balance);
       if (deposits < client->replied() || deposits > client->sent())
-        oracle.complain(promise::exactly_once, fmt::format("node {}: of {} deposits sent and {} answered, {} have run",
+        oracle.report_violation(invariant::exactly_once, fmt::format("node {}: {} deposits sent, {} acknowledged, but {} executed",
                                                            member + 1, client->sent(), client->replied(), deposits));
     }
   }
   if (const std::string fault = test_clients.register_fault(); !fault.empty())
-    oracle.complain(promise::linearizable, fault);
+    oracle.report_violation(invariant::linearizable, fault);
   members.compare();
 }
 

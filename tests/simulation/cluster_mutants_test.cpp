@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Faults put back into whole nodes, one after the other: each has to be found, by the promise it breaks, within so many
-// seeds of a course of events that sound nodes survive. What engines get wrong and no seed drawn at random shows is in
-// consensus/mutants_test.cpp.
+// Mutation tests for complete nodes. Each injected bug must violate an expected invariant within a bounded number of
+// seeds. Engine bugs that need a scripted scenario are in consensus/mutants_test.cpp.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -21,11 +20,11 @@ namespace {
 
 using Invariants = std::vector<std::string_view>;
 
-/// What happens to a cluster, with faulty members or without. What was broken, and how; empty if nothing was.
+/// Runs one simulation. Returns the violated invariant and details, or an empty string.
 using Scenario = std::string (*)(std::uint64_t seed, const EngineFaults& faults);
 
 std::string verdict(const ClusterOracle& oracle) {
-  return oracle.broken().empty() ? std::string() : fmt::format("{}\n{}", oracle.broken(), oracle.complaint());
+  return oracle.broken().empty() ? std::string() : fmt::format("{}\n{}", oracle.broken(), oracle.violation());
 }
 std::string campaign(std::uint64_t seed, const EngineFaults& faults) {
   ClusterCampaign campaign(campaign_application(), seed, faults);
@@ -37,13 +36,13 @@ std::string directed(std::uint64_t seed, const EngineFaults& faults) {
   SimulatedMembers members(campaign_application(), 3, seed, faults);
   TestClients test_clients(members, 3, seed, 3, 3);
   happens(members, test_clients, seed);
-  if (members.complaint().empty()) check_in_peace(members, test_clients);
+  if (members.violation().empty()) check_convergence(members, test_clients);
   return verdict(members.oracle());
 }
-/// Member 3's actors read something of their own host. Sound members find that out and are fenced, which is no fault.
+/// Makes node 3 nondeterministic. A correct cluster fences it, which is not a violation.
 std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   SimulatedMembers members(application<BiasedBranch>(), 3, seed, faults);
-  if (!product_seams().agreement_hears_nothing) members.oracle().leave_states_to_members();
+  if (!product_seams().ignore_checkpoints) members.oracle().disable_state_checks();
   members.before_polls([](std::uint32_t member) { BiasedBranch::extra = member == 2 ? 1 : 0; });
   TestClients test_clients(members, 3, seed);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
@@ -52,11 +51,11 @@ std::string bias(std::uint64_t seed, const EngineFaults& faults) {
 
 struct Mutant {
   std::string_view name;
-  Invariants breaks = {};  ///< one of these
+  Invariants breaks = {};  ///< One of these must be violated.
   EngineFaults engine = {};
   bool ProductSeams::* seam = nullptr;
   Scenario scenario = campaign;
-  std::uint64_t seeds = 100;  ///< within which it has to be found
+  std::uint64_t seeds = 100;  ///< Maximum number of seeds to try.
 };
 
 Mutant of_engine(std::string_view name, Invariants breaks, Scenario scenario = campaign) {
@@ -73,71 +72,71 @@ Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, In
   return mutant;
 }
 
-/// Two members that differ in what is committed may be seen as such, or trip over it first.
-const Invariants two_journals{promise::same_journal, promise::one_leader,   promise::one_vote,
-                              promise::equal_states, promise::members_live, promise::members_start};
+/// Diverging committed logs can surface as a violation of any of these invariants.
+const Invariants two_journals{invariant::same_journal, invariant::one_leader,   invariant::one_vote,
+                              invariant::equal_states, invariant::members_live, invariant::members_start};
 
 std::vector<Mutant> mutants() {
   using consensus::RaftRules;
   using namespace scenarios;
   return {
       of_engine("stores no vote", two_journals),
-      of_engine("takes a refusal for a vote", two_journals),
-      of_engine("votes for a log that lacks what it has", two_journals),
-      of_engine("acknowledges before its disk has it", two_journals, directed<followers_lose_what_they_were_sent>),
-      of_engine("acknowledges what it has not compared",
-                {promise::convergence, promise::same_journal, promise::members_live}),
-      // The others may never follow it any more, or another leads, and it was too fast.
-      of_engine("commits by its own disk alone",
-                {promise::same_journal, promise::convergence, promise::members_live, promise::commit_stays}),
-      of_engine("commits before any disk has it", two_journals),
-      of_engine("commits what it is sent, as a follower", two_journals),
-      of_engine("commits what it has not compared", two_journals),
-      of_engine("takes itself for settled at once", two_journals),
-      of_engine("tells no follower what is committed", {promise::convergence}),
-      without_rule("forgets that a write under way was replaced", &RaftRules::clamp_in_flight, two_journals,
+      of_engine("counts rejections as votes", two_journals),
+      of_engine("votes for an outdated log", two_journals),
+      of_engine("acknowledges entries before they are durable", two_journals, directed<followers_lose_what_they_were_sent>),
+      of_engine("acknowledges unmatched entries",
+                {invariant::convergence, invariant::same_journal, invariant::members_live}),
+      // This bug either stalls replication or conflicts with the next leader's log.
+      of_engine("commits without a quorum",
+                {invariant::same_journal, invariant::convergence, invariant::members_live, invariant::commit_monotonic}),
+      of_engine("commits entries before they are durable", two_journals),
+      of_engine("commits on receipt as a follower", two_journals),
+      of_engine("commits unmatched entries", two_journals),
+      of_engine("serves before applying its barrier entry", two_journals),
+      of_engine("never sends the commit index", {invariant::convergence}),
+      without_rule("treats replaced in-flight writes as durable", &RaftRules::clamp_in_flight, two_journals,
                    directed<truncation_while_writes_are_in_flight>),
-      without_rule("lets the commit index fall", &RaftRules::commit_never_falls, {promise::commit_stays}),
-      of_node("takes its whole journal for committed at a start", &ProductSeams::restart_commits_all, two_journals),
-      of_node("lets its sequencer go on behind what was taken back", &ProductSeams::takes_nothing_back, two_journals),
-      of_node("stamps behind an older stamp than the last", &ProductSeams::stamps_are_forgotten,
-              {promise::time_goes_on}),
-      of_node("runs a request of a session whenever it comes", &ProductSeams::sessions_remember_nothing,
-              {promise::exactly_once, promise::convergence}),  // a second answer has nobody who waits for it
-      of_node("answers queries without asking whether it still leads", &ProductSeams::leaders_ask_nobody,
-              {promise::linearizable}, directed<leaders_are_cut_off>),
-      of_node("hears nothing of states that differ", &ProductSeams::agreement_hears_nothing, {promise::equal_states},
+      without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
+      of_node("treats the whole journal as committed on restart", &ProductSeams::restart_commits_all, two_journals),
+      of_node("does not rewind the sequencer after truncation", &ProductSeams::skip_rewind, two_journals),
+      of_node("forgets the previous batch's timestamp", &ProductSeams::drop_timestamps,
+              {invariant::time_monotonic}),
+      of_node("does not deduplicate requests", &ProductSeams::skip_deduplication,
+              {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
+      of_node("serves queries without confirming leadership", &ProductSeams::skip_leadership_check,
+              {invariant::linearizable}, directed<leaders_are_cut_off>),
+      of_node("ignores checkpoint mismatches", &ProductSeams::ignore_checkpoints, {invariant::equal_states},
               bias),
   };
 }
 
 struct Found {
-  std::string promised;  ///< empty: nothing
+  std::string violated;  ///< Empty if no invariant was violated.
   std::string text;
 };
 
 Found run(std::uint64_t seed, const Mutant& mutant) {
-  const Apart apart = run_apart(120, [&] {
+  const ChildResult child = run_in_child(120, [&] {
     if (mutant.seam != nullptr) product_seams().*mutant.seam = true;
     return mutant.scenario(seed, mutant.engine);
   });
-  if (!apart.ended) return {std::string(promise::members_live), apart.said};
-  const std::size_t end = apart.said.find('\n');
+  if (!child.ended) return {std::string(invariant::members_live), child.output};
+  const std::size_t end = child.output.find('\n');
   if (end == std::string::npos) return {};
-  return {apart.said.substr(0, end), apart.said.substr(end + 1)};
+  return {child.output.substr(0, end), child.output.substr(end + 1)};
 }
 
 }  // namespace
 
-TEST_CASE("each faulty node is found by the promise it breaks, where a sound one keeps all") {
+TEST_CASE("each mutant violates its expected invariant and a correct node violates none") {
   for (const Mutant& mutant : mutants()) {
     CAPTURE(mutant.name);
     Found found;
     std::uint64_t seed = 0;
-    while (found.promised.empty() && seed < mutant.seeds) found = run(++seed, mutant);
-    std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.promised, found.text).c_str());
-    CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.promised) == 1, found.promised, ": ", found.text);
+    while (found.violated.empty() && seed < mutant.seeds) found = run(++seed, mutant);
+    std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.violated, found.text).c_str());
+    CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.violated) == 1, found.violated, ": ", found.text);
     const Found valid = run(seed, {.name = mutant.name, .scenario = mutant.scenario});
-    CHECK_MESSAGE(valid.promised.empty(), valid.promised, ": ", valid.text);
+    CHECK_MESSAGE(valid.violated.empty(), valid.violated, ": ", valid.text);
   }
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Whole nodes agree: what one has acknowledged, all have, whoever dies.
+// Tests that a cluster of complete nodes keeps acknowledged writes under faults.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -15,23 +15,23 @@ using namespace lockstep::testing;
 
 namespace {
 
-constexpr std::uint64_t snapshots_often = 100'000;  ///< a snapshot for so many bytes of journal
+constexpr std::uint64_t snapshots_often = 100'000;  ///< Journal bytes between snapshots.
 
 void check_all(SimulatedMembers& members, TestClients& test_clients) {
-  check_in_peace(members, test_clients);
-  REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
+  check_convergence(members, test_clients);
+  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }
 
-/// How far a long run is, a line a minute.
+/// Prints progress once a minute and tracks the time limit.
 class SeedProgress {
  public:
-  explicit SeedProgress(std::uint64_t most_seconds) : most_seconds_(most_seconds) {}
-  [[nodiscard]] bool is_over() const { return most_seconds_ != 0 && passed_s() >= static_cast<double>(most_seconds_); }
-  void tell(std::uint64_t seeds) {
-    if (passed_s() < told_s_ + 60) return;
-    told_s_ = passed_s();
-    std::printf("%llu seeds in %.0f s, %.1f a second\n", static_cast<unsigned long long>(seeds), told_s_,
-                static_cast<double>(seeds) / told_s_);
+  explicit SeedProgress(std::uint64_t max_seconds) : max_seconds_(max_seconds) {}
+  [[nodiscard]] bool is_over() const { return max_seconds_ != 0 && passed_s() >= static_cast<double>(max_seconds_); }
+  void report(std::uint64_t seeds) {
+    if (passed_s() < reported_s_ + 60) return;
+    reported_s_ = passed_s();
+    std::printf("%llu seeds in %.0f s, %.1f per second\n", static_cast<unsigned long long>(seeds), reported_s_,
+                static_cast<double>(seeds) / reported_s_);
     std::fflush(stdout);
   }
 
@@ -40,9 +40,9 @@ class SeedProgress {
     return std::chrono::duration<double>(std::chrono::steady_clock::now() - began_).count();
   }
 
-  std::uint64_t most_seconds_;
+  std::uint64_t max_seconds_;
   std::chrono::steady_clock::time_point began_ = std::chrono::steady_clock::now();
-  double told_s_ = 0;
+  double reported_s_ = 0;
 };
 
 std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
@@ -52,7 +52,7 @@ std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
 
 }  // namespace
 
-TEST_CASE("three nodes elect a leader, and what it acknowledges all have executed alike") {
+TEST_CASE("three nodes elect a leader and reach identical states") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
   TestClients test_clients(members, 3, 1);
@@ -62,7 +62,7 @@ TEST_CASE("three nodes elect a leader, and what it acknowledges all have execute
   CHECK(members.oracle().roots_compared() > 6);
 }
 
-TEST_CASE("when the leader dies another goes on, and nothing acknowledged is lost") {
+TEST_CASE("leader failover loses no acknowledged writes") {
   for (std::uint64_t seed = 1; seed <= 5; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
@@ -71,7 +71,7 @@ TEST_CASE("when the leader dies another goes on, and nothing acknowledged is los
       members.wait([&] { return test_clients.act(), test_clients.replied() > 150 * crashes; });
       const auto first = members.leader();
       REQUIRE_MESSAGE(first, members.describe());
-      test_clients.member_dies(*first);
+      test_clients.on_member_crash(*first);
       members.kill(*first);
       REQUIRE_MESSAGE(members.wait([&] { return members.leader().has_value(); }, 5'000'000'000), members.describe());
       CHECK(members.leader() != first);
@@ -82,17 +82,17 @@ TEST_CASE("when the leader dies another goes on, and nothing acknowledged is los
   }
 }
 
-TEST_CASE("after a power cut one is far behind and another stays dead: the two that are left go on") {
+TEST_CASE("two members resume service after a power cut even if one lags far behind") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   const auto work = [&](std::uint64_t replies) {
     const std::uint64_t before = test_clients.replied();
     return members.wait([&] { return test_clients.act(), test_clients.replied() > before + replies; });
   };
-  const auto kill = [&](std::uint32_t member) { test_clients.member_dies(member), members.kill(member); };
+  const auto kill = [&](std::uint32_t member) { test_clients.on_member_crash(member), members.kill(member); };
   REQUIRE(work(50));
   kill(2);
-  REQUIRE(work(500));  // many more batches than a node has slabs for
+  REQUIRE(work(500));  // Far more batches than fit in memory.
   kill(0);
   kill(1);
   members.start(0);
@@ -102,7 +102,7 @@ TEST_CASE("after a power cut one is far behind and another stays dead: the two t
   check_all(members, test_clients);
 }
 
-TEST_CASE("batches that lost an election while the disk was still writing them are never executed") {
+TEST_CASE("batches truncated while being written are never executed") {
   for (std::uint64_t seed = 1; seed <= 5; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed);
@@ -113,20 +113,20 @@ TEST_CASE("batches that lost an election while the disk was still writing them a
     members.stall_disk(*first, true);
     for (std::uint32_t other = 0; other < members.size(); ++other)
       members.fabric().cut(*first, other), members.fabric().cut(other, *first);
-    // What it stamps now gets to nobody, and not to its own disk either.
+    // The old leader's new batches reach neither its peers nor its disk.
     members.wait([&] { return test_clients.act(), members.leader() != first; });
     REQUIRE_MESSAGE(members.wait([&] { return members.leader() && members.leader() != first; }), members.describe());
     const std::uint64_t before = test_clients.replied();
     members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
     members.fabric().heal();
-    // It hears what was committed in their place, and still waits for its disk.
+    // The old leader receives the replacement entries while its disk is still stalled.
     members.wait([] { return false; }, 2'000'000'000);
     members.stall_disk(*first, false);
     check_all(members, test_clients);
   }
 }
 
-TEST_CASE("a root is recorded as durable only once the member's own disk has its batch, whatever the others have") {
+TEST_CASE("a checkpoint is marked durable only after its batch is on the local disk") {
   std::uint64_t ahead = 0;
   for (std::uint64_t seed = 1; seed <= 10; ++seed) {
     CAPTURE(seed);
@@ -136,7 +136,7 @@ TEST_CASE("a root is recorded as durable only once the member's own disk has its
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
-    // As many batches as it has slabs for are committed by the others' disks, and answered.
+    // The followers form a quorum, so commits continue until the leader runs out of batch buffers.
     members.wait([&] { return test_clients.act(), false; }, 200'000'000);
     const auto status = members.at(*first).node().consensus_status();
     REQUIRE(status);
@@ -148,8 +148,8 @@ TEST_CASE("a root is recorded as durable only once the member's own disk has its
       CHECK(entry.flags == (entry.index <= status->durable_index ? hash_entry_durable : 0));
       ahead += entry.flags == 0 ? 1 : 0;
     }
-    // What its disk never got is no loss of its own: it starts, and is sent it again.
-    test_clients.member_dies(*first);
+    // The unwritten batches were never durable locally, so the node restarts normally and catches up.
+    test_clients.on_member_crash(*first);
     members.kill(*first);
     members.start(*first);
     check_all(members, test_clients);
@@ -157,7 +157,7 @@ TEST_CASE("a root is recorded as durable only once the member's own disk has its
   CHECK(ahead >= 10);
 }
 
-TEST_CASE("a member whose journal ends before a root recorded as durable gives no vote until it has all that again") {
+TEST_CASE("a member enters recovery if its journal ends before a durable checkpoint") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 100; });
@@ -165,20 +165,20 @@ TEST_CASE("a member whose journal ends before a root recorded as durable gives n
   members.wait([&] { return test_clients.act(), test_clients.replied() > 500; });
   check_all(members, test_clients);
   const consensus::Index last = members.status(2)->last_index;
-  test_clients.member_dies(2);
+  test_clients.on_member_crash(2);
   older.overwrite("/node/hashlog", 0, members.at(2).disk().bytes("/node/hashlog"));
   members.kill(2);
   members.replace_disk(2, std::move(older));
   members.start(2);
   CHECK_FALSE(members.status(2));
-  REQUIRE_MESSAGE(members.wait([&] { return reopen_who_wants(members, test_clients) == 1; }), members.describe());
-  const auto state = look_at_hard_state(members.at(2).disk(), "/node");
+  REQUIRE_MESSAGE(members.wait([&] { return reopen_pending(members, test_clients) == 1; }), members.describe());
+  const auto state = load_hard_state(members.at(2).disk(), "/node");
   CHECK(state->recovery_state == RecoveryState::recovering);
   CHECK(state->recovery_target_index >= last);
   check_all(members, test_clients);
 }
 
-TEST_CASE("a member whose clock is not the majority's lets another lead") {
+TEST_CASE("a leader with a skewed clock gives up leadership") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
@@ -189,54 +189,54 @@ TEST_CASE("a member whose clock is not the majority's lets another lead") {
   REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), another_leads(); }), members.describe());
   const std::uint64_t before = test_clients.replied();
   members.wait([&] { return test_clients.act(), test_clients.replied() > before + 50; });
-  members.right_clock(*first);
+  members.reset_clock(*first);
   check_all(members, test_clients);
 }
 
-TEST_CASE("a node that stands alone does not go on from a member's journal, and leaves it as it was") {
+TEST_CASE("a standalone node rejects a cluster member's journal without modifying it") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
-  test_clients.member_dies(1);
+  test_clients.on_member_crash(1);
   members.kill(1);
   SimulatedNode alone(application<bank::Branch>(), nullptr, members.disk_of(1).copy(), members.clock(), 1);
-  CHECK(alone.rejection().find("of member 2 of a cluster") != std::string::npos);
+  CHECK(alone.rejection().find("belongs to member 2 of a cluster") != std::string::npos);
   CHECK(alone.disk().has_files_of(members.disk_of(1)));
   members.start(1);
   check_all(members, test_clients);
 }
 
-TEST_CASE("campaigns that once found a fault find none") {
+TEST_CASE("regression seeds pass") {
   const auto run = [](std::uint64_t seed, std::uint64_t snapshot_every_bytes) {
     ClusterCampaign campaign(campaign_application(), seed, {}, snapshot_every_bytes);
     campaign.run();
-    CHECK_MESSAGE(campaign.members().complaint().empty(), campaign.members().describe());
+    CHECK_MESSAGE(campaign.members().violation().empty(), campaign.members().describe());
   };
   for (const std::uint64_t seed : {5001369ULL, 40000069ULL, 1007000830ULL, 1020001799ULL}) run(seed, 0);
   for (const std::uint64_t seed : {430000711ULL, 1430000984ULL, 1430002035ULL}) run(seed, snapshots_often);
 }
 
-TEST_CASE("whatever happens to nodes, network, disks and clocks, what was acknowledged stays, and all end alike") {
-  // LOCKSTEP_SEED=N runs that seed alone; LOCKSTEP_SEEDS=N so many, from LOCKSTEP_FIRST_SEED on, if they do not take
-  // more than LOCKSTEP_SECONDS.
+TEST_CASE("random faults lose no acknowledged writes and all members converge") {
+  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs N seeds starting at LOCKSTEP_FIRST_SEED. LOCKSTEP_SECONDS
+  // limits the run time.
   const std::uint64_t one = from_environment("LOCKSTEP_SEED", 0);
   const std::uint64_t first = one != 0 ? one : from_environment("LOCKSTEP_FIRST_SEED", 1);
   const std::uint64_t seeds = one != 0 ? 1 : from_environment("LOCKSTEP_SEEDS", 20);
   SeedProgress progress(from_environment("LOCKSTEP_SECONDS", 0));
-  CampaignFigures sum;
+  CampaignStats sum;
   std::uint64_t run = 0;
   for (; run < seeds && !progress.is_over(); ++run) {
-    // Journals that are pruned, or replaced by snapshots, in every other one.
+    // Odd seeds enable snapshots and pruning.
     ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often);
     campaign.run();
-    CHECK_MESSAGE(campaign.members().complaint().empty(),
-                  fmt::format("{}again: LOCKSTEP_SEED={} {} -tc='whatever happens*'", campaign.members().describe(),
+    CHECK_MESSAGE(campaign.members().violation().empty(),
+                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='random faults*'", campaign.members().describe(),
                               first + run, program_invocation_name));
-    sum.add(campaign.figures());
-    progress.tell(run + 1);
+    sum.add(campaign.stats());
+    progress.report(run + 1);
   }
   MESSAGE(run, " seeds: ", sum.text());
-  if (one != 0) return;  // it may be one in which nobody got to an answer
+  if (one != 0) return;  // A single seed may complete few requests.
   CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > 50 * run);
 }

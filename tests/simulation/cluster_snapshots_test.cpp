@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Members take snapshots, forget what is before them, start from them, and give them to who is too far behind.
+// Tests snapshot creation, journal pruning, restart and snapshot transfer in a cluster.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -16,20 +16,20 @@ using namespace lockstep::testing;
 namespace {
 
 void check_all(SimulatedMembers& members, TestClients& test_clients) {
-  check_in_peace(members, test_clients);
-  REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
+  check_convergence(members, test_clients);
+  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }
 
-/// Whether each has removed segments.
+/// Returns true if every member has pruned at least one segment.
 bool have_pruned(SimulatedMembers& members) {
   for (std::uint32_t i = 0; i < members.size(); ++i) {
-    const auto state = look_at_hard_state(members.at(i).disk(), "/node");
+    const auto state = load_hard_state(members.at(i).disk(), "/node");
     if (!state || state->oldest_segment_id == 1) return false;
   }
   return true;
 }
 
-/// It has executed nearly all there is.
+/// Returns true if the member's applied index is within 20 entries of the leader's last index.
 bool is_close(SimulatedMembers& members, std::uint32_t member) {
   const auto leader = members.leader();
   if (!leader || !members.is_up(member)) return false;
@@ -38,13 +38,13 @@ bool is_close(SimulatedMembers& members, std::uint32_t member) {
   return own.applied_index + 20 > all.last_index;
 }
 
-/// Steps of a cluster whose members are opened anew when they want it; returns how often one was.
+/// Runs the cluster until `holds` is true. Returns the number of node reopens, or nullopt on failure.
 template <class Condition>
 std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_clients, Condition holds) {
   std::uint64_t reopened = 0;
   const bool held = members.wait(
       [&] {
-        reopened += reopen_who_wants(members, test_clients);
+        reopened += reopen_pending(members, test_clients);
         test_clients.act();
         return holds();
       },
@@ -54,7 +54,7 @@ std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_c
 
 }  // namespace
 
-TEST_CASE("every member takes snapshots, and their files are equal where they are of the same batch") {
+TEST_CASE("snapshots of the same batch are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
   TestClients test_clients(members, 3, 1);
   REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > 2000; }));
@@ -76,14 +76,14 @@ TEST_CASE("every member takes snapshots, and their files are equal where they ar
   MESSAGE(equal, " files are on more than one member");
 }
 
-TEST_CASE("a member forgets what its last snapshot but one does not need, and starts from the newest") {
+TEST_CASE("a member restarts from its snapshot after pruning its journal") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
   TestClients test_clients(members, 3, 1);
   REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_pruned(members); }, 200'000'000'000),
                   members.describe());
   for (std::uint32_t member = 0; member < members.size(); ++member) {
     CAPTURE(member);
-    test_clients.member_dies(member);
+    test_clients.on_member_crash(member);
     members.kill(member);
     members.start(member);
     const std::uint64_t before = test_clients.replied();
@@ -93,18 +93,18 @@ TEST_CASE("a member forgets what its last snapshot but one does not need, and st
   check_all(members, test_clients);
 }
 
-TEST_CASE("a member that was away while the others pruned is given a snapshot, and follows") {
+TEST_CASE("a member catches up by snapshot after its peers prune their journals") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     SimulatedMembers members(application<bank::Branch>(), 3, seed, {}, 1'200'000);
     TestClients test_clients(members, 3, seed);
     REQUIRE(wait(members, test_clients, [&] { return test_clients.replied() > 100; }));
     const std::uint32_t away = static_cast<std::uint32_t>(seed % 3);
-    test_clients.member_dies(away);
+    test_clients.on_member_crash(away);
     members.kill(away);
     const auto others_have_pruned = [&] {
       for (std::uint32_t i = 0; i < members.size(); ++i)
-        if (members.is_up(i) && look_at_hard_state(members.at(i).disk(), "/node")->oldest_segment_id == 1) return false;
+        if (members.is_up(i) && load_hard_state(members.at(i).disk(), "/node")->oldest_segment_id == 1) return false;
       return true;
     };
     REQUIRE_MESSAGE(wait(members, test_clients, others_have_pruned), members.describe());
@@ -113,10 +113,10 @@ TEST_CASE("a member that was away while the others pruned is given a snapshot, a
     const auto reopened =
         wait(members, test_clients, [&] { return test_clients.replied() > before + 300 && is_close(members, away); });
     REQUIRE_MESSAGE(reopened, members.describe());
-    // While it fetches one, the others may take so many that it needs another.
+    // Peers may prune again during the transfer, which requires a second snapshot.
     CHECK((*reopened == 1 || *reopened == 2));
     check_all(members, test_clients);
-    // And it starts from there.
+    // The member must be able to restart from the installed snapshot.
     members.kill(away);
     members.start(away);
     check_all(members, test_clients);

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What may be found of a journal after its machine was down: a bit has flipped, sectors hold something else, a segment
-/// is gone. Each is for one of used_segments(), and says in a line what it did. One thread.
+/// Journal corruption helpers. Each takes a path from used_segments() and returns a description for the trace.
 
 #include <fmt/format.h>
 
@@ -15,7 +14,7 @@
 
 namespace lockstep::testing {
 
-/// The segments with anything behind their header, oldest first.
+/// Returns the paths of non-empty segments, oldest first.
 inline std::vector<std::string> used_segments(const MemoryDisk& disk) {
   std::vector<std::string> used;
   MemoryDisk looked = disk.copy();
@@ -29,7 +28,7 @@ inline std::vector<std::string> used_segments(const MemoryDisk& disk) {
   return used;
 }
 
-/// Up to where something was written.
+/// Returns the length without trailing zero bytes.
 inline std::size_t used_bytes(std::span<const std::byte> bytes) {
   while (!bytes.empty() && bytes.back() == std::byte{0}) bytes = bytes.first(bytes.size() - 1);
   return bytes.size();
@@ -40,10 +39,10 @@ inline std::string flip_a_bit(MemoryDisk& disk, const std::string& path, std::mt
   const std::size_t at = random() % used_bytes(bytes);
   const std::byte flipped = bytes[at] ^ std::byte{static_cast<unsigned char>(1U << (random() % 8))};
   disk.overwrite(path, at, {&flipped, 1});
-  return fmt::format("byte {} of {} is damaged", at, path);
+  return fmt::format("flipped a bit in byte {} of {}", at, path);
 }
 
-/// One to eight sectors of 512 bytes, of the blocks.
+/// Overwrites one to eight 512-byte sectors after the segment header with random data.
 inline std::string overwrite_sectors(MemoryDisk& disk, const std::string& path, std::mt19937_64& random) {
   const std::size_t used = used_bytes(disk.bytes(path));
   const std::size_t from = disk_block_bytes + random() % (used - disk_block_bytes) / 512 * 512;
@@ -51,12 +50,12 @@ inline std::string overwrite_sectors(MemoryDisk& disk, const std::string& path, 
   std::vector<std::byte> other(bytes);
   for (std::byte& byte : other) byte = static_cast<std::byte>(random());
   disk.overwrite(path, from, other);
-  return fmt::format("{} bytes at {} of {} are overwritten", bytes, from, path);
+  return fmt::format("overwrote {} bytes at offset {} of {}", bytes, from, path);
 }
 
 inline std::string remove_segment(MemoryDisk& disk, const std::string& path) {
   const auto removed = disk.remove(path);
-  return removed ? path + " is gone" : std::string();
+  return removed ? path + " was deleted" : std::string();
 }
 
 }  // namespace lockstep::testing

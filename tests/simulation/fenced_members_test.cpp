@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Members that may not execute: they go on storing and voting, and are led back.
+// Tests that fenced and halted members keep replicating and voting, and can return to service.
 #include <doctest/doctest.h>
 
 #include <map>
@@ -17,64 +17,64 @@ using namespace lockstep::testing;
 
 namespace {
 
-/// Starts a member anew that has died at one message as often as makes it halt before that.
+/// Restarts a member with enough crash markers on one message to make it halt before that message.
 void halt(SimulatedMembers& members, std::uint32_t member) {
   members.kill(member, SimulatedMembers::Crash::process_dies);
   MemoryDisk disk = members.disk_of(member).copy();
   auto reader = JournalReader::open(disk, "/node", 50);
   REQUIRE(reader);
-  const std::uint64_t deadly = reader->position().seq + 1;
+  const std::uint64_t poison_seq = reader->position().seq + 1;
   for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash)
-    CrashMarkers::open(disk, "/node").value().slots()[0].enter(deadly);
+    CrashMarkers::open(disk, "/node").value().slots()[0].enter(poison_seq);
   members.replace_disk(member, std::move(disk));
   members.start(member);
 }
 
-/// Three members, of which some may read what no actor should.
+/// A three-member cluster in which a non-zero `bias` makes a member's state diverge.
 struct BiasedCluster {
   explicit BiasedCluster(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0)
       : members(application<BiasedBranch>(), 3, seed, {}, snapshot_every_bytes), test_clients(members, 3, seed) {
-    members.oracle().leave_states_to_members();
+    members.oracle().disable_state_checks();
     members.before_polls([this](std::uint32_t member) { BiasedBranch::extra = bias[member]; });
   }
 
   template <class Condition>
   bool wait(Condition holds) {
-    return members.wait([&] { return reopen_who_wants(members, test_clients), test_clients.act(), holds(); },
+    return members.wait([&] { return reopen_pending(members, test_clients), test_clients.act(), holds(); },
                         60'000'000'000);
   }
-  /// So many requests more are answered.
+  /// Returns true if more than `requests` further requests complete in time.
   bool serves(std::uint64_t requests) {
     const std::uint64_t before = test_clients.replied();
     return wait([&] { return test_clients.replied() > before + requests; });
   }
   bool is_fenced(std::uint32_t member) { return members.is_up(member) && members.at(member).node().is_fenced(); }
-  void die(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
-    test_clients.member_dies(member);
+  void crash_member(std::uint32_t member, SimulatedMembers::Crash how = SimulatedMembers::Crash::power_cut) {
+    test_clients.on_member_crash(member);
     members.kill(member, how);
   }
-  /// Its operator stops it, mends it, and starts it again.
+  /// Stops, unfences and restarts a member.
   cluster::Unfenced mend(std::uint32_t member) {
-    die(member, SimulatedMembers::Crash::process_dies);
+    crash_member(member, SimulatedMembers::Crash::process_dies);
     MemoryDisk disk = members.disk_of(member).copy();
-    const auto mended = cluster::mend(disk, "/node");
-    REQUIRE_MESSAGE(mended, mended.error().message);
+    const auto unfenced = cluster::unfence(disk, "/node");
+    REQUIRE_MESSAGE(unfenced, unfenced.error().message);
     members.replace_disk(member, std::move(disk));
     members.start(member);
-    return *mended;
+    return *unfenced;
   }
-  /// All is well, and all that members have recorded since is equal.
-  void check_in_peace_and_equal() {
+  /// Checks that the cluster converges and all hash logs match.
+  void check_convergence_and_hashes() {
     REQUIRE_MESSAGE(serves(300), members.describe());
-    // One that was away for long is given a snapshot, and opened anew with it.
+    // A lagging member may need to install a snapshot and reopen.
     REQUIRE_MESSAGE(members.wait([&] {
-      reopen_who_wants(members, test_clients);
+      reopen_pending(members, test_clients);
       test_clients.finish();
-      return test_clients.all_replied() && members.are_level();
+      return test_clients.all_replied() && members.all_caught_up();
     }),
                     members.describe());
-    check_in_peace(members, test_clients);
-    REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
+    check_convergence(members, test_clients);
+    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
     std::map<std::uint64_t, Digest> roots;
     std::uint64_t compared = 0;
     for (std::uint32_t i = 0; i < members.size(); ++i) {
@@ -94,7 +94,7 @@ struct BiasedCluster {
   TestClients test_clients;
 };
 
-/// Who leads, once somebody does, and who does not.
+/// Waits for an election, then identifies the leader and one follower.
 struct Roles {
   explicit Roles(BiasedCluster& cluster) {
     REQUIRE(cluster.wait([&] { return cluster.members.leader().has_value(); }));
@@ -107,7 +107,7 @@ struct Roles {
 
 }  // namespace
 
-TEST_CASE("a member whose state is wrong votes on while another is dead, and is equal again when it was mended") {
+TEST_CASE("a fenced member counts toward the quorum and converges after unfencing") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     BiasedCluster cluster(seed, seed > 2 ? 30'000 : 0);
@@ -120,10 +120,10 @@ TEST_CASE("a member whose state is wrong votes on while another is dead, and is 
 
     const std::uint32_t dead = Roles(cluster).leader;
     REQUIRE(dead != wrong);
-    cluster.die(dead);
+    cluster.crash_member(dead);
     REQUIRE_MESSAGE(cluster.serves(300), members.describe());
-    // It starts again as it is, from a log that is far longer than what lies in memory.
-    cluster.die(wrong);
+    // Restart the fenced member with a log much longer than the in-memory window.
+    cluster.crash_member(wrong);
     members.start(wrong);
     REQUIRE(cluster.is_fenced(wrong));
     REQUIRE_MESSAGE(cluster.serves(100), members.describe());
@@ -131,14 +131,14 @@ TEST_CASE("a member whose state is wrong votes on while another is dead, and is 
 
     members.start(dead);
     cluster.bias[wrong] = 0;
-    const cluster::Unfenced mended = cluster.mend(wrong);
-    CHECK(mended.is_compared);
+    const cluster::Unfenced unfenced = cluster.mend(wrong);
+    CHECK(unfenced.is_compared);
     CHECK_FALSE(cluster.is_fenced(wrong));
-    cluster.check_in_peace_and_equal();
+    cluster.check_convergence_and_hashes();
   }
 }
 
-TEST_CASE("a member that is mended while it is still wrong finds out before it does anything, and votes on") {
+TEST_CASE("an unfenced member that still diverges is fenced again at startup") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
@@ -148,54 +148,54 @@ TEST_CASE("a member that is mended while it is still wrong finds out before it d
   cluster.mend(wrong);
   REQUIRE(cluster.is_fenced(wrong));
   const std::uint32_t dead = Roles(cluster).leader;
-  cluster.die(dead);
+  cluster.crash_member(dead);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.members.start(dead);
   cluster.bias[wrong] = 0;
   CHECK(cluster.mend(wrong).evidence.ends_with(".2"));
   CHECK_FALSE(cluster.is_fenced(wrong));
-  cluster.check_in_peace_and_equal();
+  cluster.check_convergence_and_hashes();
 }
 
-TEST_CASE("where all members differ none goes on, and none starts before it was mended") {
+TEST_CASE("if all members diverge they stop and must be unfenced to restart") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i;
   CHECK_FALSE(cluster.serves(1000));
-  CHECK(cluster.members.complaint().find("no majority of members has come to one state") != std::string::npos);
+  CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
   for (std::uint32_t i = 0; i < 3; ++i) {
     if (!cluster.members.has_failed(i)) continue;
-    cluster.die(i);
+    cluster.crash_member(i);
     CHECK_FALSE(cluster.members.start(i));
     CHECK(cluster.members.at(i).rejection().find("lockstep cluster unfence --data /node") != std::string::npos);
-    CHECK(cluster.mend(i).differed_at != 0);
+    CHECK(cluster.mend(i).diverged_at != 0);
     CHECK(cluster.members.is_up(i));
   }
 }
 
-TEST_CASE("two members that differ while the third is halted do not go on") {
+TEST_CASE("the cluster stops if two members diverge while the third is halted") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(300));
   const Roles roles(cluster);
-  cluster.test_clients.member_dies(roles.follower);
+  cluster.test_clients.on_member_crash(roles.follower);
   halt(cluster.members, roles.follower);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.bias[Roles(cluster).leader] = 1;
   CHECK_FALSE(cluster.serves(1000));
-  CHECK(cluster.members.complaint().find("no majority of members has come to one state") != std::string::npos);
+  CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
 }
 
-TEST_CASE("a crash at any step of mending leaves a member fenced or mended, and mending can be begun again") {
+TEST_CASE("unfencing is crash-safe and can be retried") {
   BiasedCluster cluster(3, 30'000);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
-  cluster.die(wrong, SimulatedMembers::Crash::process_dies);
+  cluster.crash_member(wrong, SimulatedMembers::Crash::process_dies);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
-  REQUIRE(cluster::mend(whole, "/node"));
-  CHECK_FALSE(cluster::look_for_fence(whole, "/node").value());
+  REQUIRE(cluster::unfence(whole, "/node"));
+  CHECK_FALSE(cluster::read_fence(whole, "/node").value());
   const auto right = read_hash_log(whole, "/node");
   REQUIRE(right);
   std::uint64_t again = 0;
@@ -203,13 +203,13 @@ TEST_CASE("a crash at any step of mending leaves a member fenced or mended, and 
     CAPTURE(at);
     MemoryDisk disk = fenced.copy();
     disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
-    (void)cluster::mend(disk, "/node");
+    (void)cluster::unfence(disk, "/node");
     MemoryDisk after = disk.after_power_cut(at);
-    const auto fence = cluster::look_for_fence(after, "/node");
+    const auto fence = cluster::read_fence(after, "/node");
     REQUIRE(fence);
     if (*fence) {
       ++again;
-      REQUIRE(cluster::mend(after, "/node"));
+      REQUIRE(cluster::unfence(after, "/node"));
     }
     const auto recorded = read_hash_log(after, "/node");
     REQUIRE(recorded);
@@ -217,10 +217,10 @@ TEST_CASE("a crash at any step of mending leaves a member fenced or mended, and 
     CHECK(recorded->entries.back().state_root == right->entries.back().state_root);
   }
   CHECK(again > 5);
-  CHECK(cluster::mend(whole, "/node").error().code == ErrorCode::usage);
+  CHECK(cluster::unfence(whole, "/node").error().code == ErrorCode::usage);
 }
 
-TEST_CASE("a member that halts before a message that crashes its program votes on, and answers from before it") {
+TEST_CASE("a halted member keeps voting and serves stale queries") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   const auto serves = [&](std::uint64_t requests) {
@@ -231,7 +231,7 @@ TEST_CASE("a member that halts before a message that crashes its program votes o
   const std::uint32_t dead = *members.leader();
   const std::uint32_t halted = (dead + 1) % 3;
   halt(members, halted);
-  test_clients.member_dies(dead);
+  test_clients.on_member_crash(dead);
   members.kill(dead);
   REQUIRE_MESSAGE(serves(300), members.describe());
   CHECK(members.leader() == 3 - dead - halted);
@@ -240,11 +240,11 @@ TEST_CASE("a member that halts before a message that crashes its program votes o
     REQUIRE(balance);
     CHECK(*balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
-  // What it died of is forgotten with its breadcrumbs, which a copy of its disk does not have.
+  // Copying the disk drops the crash markers, so the restart clears the halt.
   for (const std::uint32_t each : {halted, dead}) {
     if (each == halted) members.kill(each, SimulatedMembers::Crash::process_dies);
     members.start(each);
   }
-  check_in_peace(members, test_clients);
-  REQUIRE_MESSAGE(members.complaint().empty(), members.describe());
+  check_convergence(members, test_clients);
+  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }

@@ -30,7 +30,7 @@ std::string get_command(int number) {
   return fmt::format("*2\r\n$3\r\nGET\r\n${}\r\n{}\r\n", key.size(), key);
 }
 
-/// A client that sets k0, k1, … in pipelines and counts what was acknowledged.
+/// Sends pipelined SET commands for k0, k1, … and counts acknowledgements.
 struct Writer {
   io::ConnectionId connection{};
   int sent = 0;
@@ -46,7 +46,7 @@ struct Writer {
   }
 };
 
-/// Writes until the power goes at a random operation of the disk; returns what a restart finds, and what was promised.
+/// The disk contents and the number of acknowledged writes after a power cut.
 struct Outcome {
   MemoryDisk disk;
   int acknowledged = 0;
@@ -88,7 +88,7 @@ std::optional<std::uint64_t> number_in_environment(const char* name) {
 }
 
 void run_seed(std::uint64_t seed) {
-  INFO("repeat with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
+  INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
        " -tc='*has every acknowledged write'");
   ManualClock clock(1'700'000'000'000'000'000);
   Outcome outcome = write_until_power_cut(seed, MemoryDisk(seed), clock, 0);
@@ -100,15 +100,15 @@ void run_seed(std::uint64_t seed) {
 
 }  // namespace
 
-TEST_CASE("whatever a power cut leaves, a restarted node has every acknowledged write") {
-  // LOCKSTEP_SEED=N runs that seed alone, LOCKSTEP_SEEDS=N the first N.
+TEST_CASE("after a power cut the node has every acknowledged write") {
+  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
   if (const auto one = number_in_environment("LOCKSTEP_SEED")) return run_seed(*one);
   for (std::uint64_t seed = 1; seed <= number_in_environment("LOCKSTEP_SEEDS").value_or(24); ++seed) run_seed(seed);
 }
 
-TEST_CASE("T50: a power cut at any operation of a node that takes snapshots loses nothing that it acknowledged") {
+TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writes") {
   constexpr std::uint64_t every_bytes = 64 << 10;
-  constexpr std::uint64_t first_cut = 40;  // by then some checkpoints have passed
+  constexpr std::uint64_t first_cut = 40;  // Late enough for several checkpoints.
   std::size_t named = 0;
   std::size_t half_made = 0;
   for (std::uint64_t cut_at = first_cut; cut_at < first_cut + 120; ++cut_at) {
@@ -123,7 +123,7 @@ TEST_CASE("T50: a power cut at any operation of a node that takes snapshots lose
     const auto snapshots = list_snapshots(outcome.disk, "/node");
     REQUIRE(snapshots);
     if (!snapshots->empty()) ++named;
-    if (std::ranges::any_of(*names, is_half_made_snapshot)) ++half_made;
+    if (std::ranges::any_of(*names, is_temporary_snapshot)) ++half_made;
     SimulatedNode restarted(application<kv::Database>(), &kv::resp_application, std::move(outcome.disk), clock, 2,
                             every_bytes);
     REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
@@ -133,7 +133,7 @@ TEST_CASE("T50: a power cut at any operation of a node that takes snapshots lose
   CHECK(half_made > 0);
 }
 
-TEST_CASE("a node that lost its disk acknowledges nothing more, and says so") {
+TEST_CASE("a node reports a disk error and stops acknowledging writes") {
   ManualClock clock(1'700'000'000'000'000'000);
   SimulatedNode simulated(application<kv::Database>(), &kv::resp_application, MemoryDisk(3), clock, 1);
   REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MemberClock: one machine's clock in simulated time: its time of day drifts and is stepped in either direction, and
-/// what it counts from its start goes a little fast or slow, and never back. One thread.
+/// A simulated per-node clock. Wall time can drift and jump in either direction. Steady time drifts but stays
+/// monotonic. Not thread-safe.
 
 #include <cstdint>
 
@@ -17,20 +17,20 @@ class MemberClock final : public Clock {
   std::int64_t real_ns() override { return true_time_.real_ns() + offset_ns_ + drifted_ns(); }
   std::int64_t steady_ns() override { return since_ns_ + passed_ns_ + gone_ns() + drifted_ns(); }
 
-  /// From now on it gains this much on true time, at most half.
+  /// Sets the drift rate in parts per million, up to 500,000 in magnitude.
   void drift(std::int64_t ppm) {
     offset_ns_ += drifted_ns();
     passed_ns_ += gone_ns() + drifted_ns();
     from_ns_ = true_time_.steady_ns() - since_ns_;
     ppm_ = ppm;
   }
-  /// What its time of day is ahead of true time.
+  /// Returns wall time minus true time.
   [[nodiscard]] std::int64_t off_ns() { return offset_ns_ + drifted_ns(); }
-  /// Somebody sets the time of day.
+  /// Shifts the wall clock by `by_ns`.
   void step(std::int64_t by_ns) { offset_ns_ += by_ns; }
 
  private:
-  /// Since the last change of drift.
+  /// Returns the true time elapsed since the last drift() call.
   [[nodiscard]] std::int64_t gone_ns() { return true_time_.steady_ns() - since_ns_ - from_ns_; }
   [[nodiscard]] std::int64_t drifted_ns() { return gone_ns() / 1000 * ppm_ / 1000; }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Members come and go under load, and leaders die meanwhile: what was acknowledged stays, and all end alike.
+// Tests membership changes under load and leader crashes.
 #include <doctest/doctest.h>
 
 #include <optional>
@@ -17,34 +17,34 @@ using Outcome = MembershipReply::Outcome;
 
 namespace {
 
-/// An operator, beside customers, and somebody who pulls the leader's plug now and then.
+/// Performs membership changes while running clients and optionally crashing leaders.
 class Operator {
  public:
   explicit Operator(std::uint64_t seed)
       : random_(seed), members_(application<bank::Branch>(), 3, seed), test_clients_(members_, 3, seed) {}
 
   [[nodiscard]] SimulatedMembers& members() { return members_; }
-  /// From now on the leader dies every so many steps on average, and comes back; 0: no more.
+  /// Alternately kills the leader and restarts it, on average every `every_steps` steps. 0 disables this.
   void kill_leaders(std::uint64_t every_steps) { every_steps_ = every_steps; }
 
   template <class Condition>
   bool wait(Condition holds) {
     return members_.wait(
         [&] {
-          trouble();
+          inject_fault();
           test_clients_.act();
           return holds();
         },
         120'000'000'000);
   }
 
-  /// Asks whoever leads, again and again, as an operator does whose command was refused for now.
+  /// Retries `request` on the current leader until it succeeds.
   void change(const MembershipRequest& request) {
     std::optional<std::uint32_t> asked;
-    std::uint64_t wish = 0;
+    std::uint64_t request_id = 0;
     const bool is_done = wait([&] {
       if (asked && members_.is_up(*asked)) {
-        const auto reply = members_.at(*asked).node().membership_changer()->reply(wish);
+        const auto reply = members_.at(*asked).node().membership_changer()->reply(request_id);
         if (reply && reply->outcome == Outcome::done) return true;
         if (reply && reply->outcome == Outcome::waiting) return false;
       }
@@ -52,7 +52,7 @@ class Operator {
       if (!asked) return false;
       const auto posted = members_.at(*asked).node().membership_changer()->post(request);
       if (!posted) asked.reset();
-      if (posted) wish = *posted;
+      if (posted) request_id = *posted;
       return false;
     });
     REQUIRE_MESSAGE(is_done, members_.describe());
@@ -60,10 +60,10 @@ class Operator {
 
   std::uint32_t grow() {
     const std::uint32_t node = members_.join();
-    take_in(node);
+    add_and_promote(node);
     return node;
   }
-  void take_in(std::uint32_t node) {
+  void add_and_promote(std::uint32_t node) {
     change({Kind::add, node + 1, SimulatedMembers::address(node)});
     change({.kind = Kind::promote, .node = node + 1});
   }
@@ -89,13 +89,13 @@ class Operator {
     kill_leaders(0);
     if (down_) members_.start(*down_);
     down_.reset();
-    check_in_peace(members_, test_clients_);
-    REQUIRE_MESSAGE(members_.complaint().empty(), members_.describe());
+    check_convergence(members_, test_clients_);
+    REQUIRE_MESSAGE(members_.violation().empty(), members_.describe());
     CHECK(test_clients_.replied() > 0);
   }
 
  private:
-  void trouble() {
+  void inject_fault() {
     if (every_steps_ == 0 || random_() % every_steps_ != 0) return;
     if (down_) {
       members_.start(*down_);
@@ -104,7 +104,7 @@ class Operator {
     }
     const auto leader = members_.leader();
     if (!leader || leader == spared_) return;
-    test_clients_.member_dies(*leader);
+    test_clients_.on_member_crash(*leader);
     members_.kill(*leader);
     down_ = leader;
   }
@@ -113,7 +113,7 @@ class Operator {
   SimulatedMembers members_;
   TestClients test_clients_;
   std::uint64_t every_steps_ = 0;
-  std::optional<std::uint32_t> spared_;  ///< is about to be removed
+  std::optional<std::uint32_t> spared_;  ///< Member being removed. Exempt from crashes.
   std::optional<std::uint32_t> down_;
 };
 
@@ -129,7 +129,7 @@ TEST_CASE("a member is replaced by an empty one under load") {
   }
 }
 
-TEST_CASE("one that was removed comes again with an empty disk, and reads in its log that it was removed") {
+TEST_CASE("a removed member can rejoin with an empty disk and replay its own removal") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     Operator cluster(seed);
@@ -137,12 +137,12 @@ TEST_CASE("one that was removed comes again with an empty disk, and reads in its
     cluster.grow();
     cluster.remove(2);
     cluster.members().join_again(2);
-    cluster.take_in(2);
+    cluster.add_and_promote(2);
     cluster.check_all();
   }
 }
 
-TEST_CASE("a leader that is removed hands over, and the others go on") {
+TEST_CASE("removing the leader transfers leadership") {
   Operator cluster(7);
   cluster.grow();
   REQUIRE(cluster.wait([&] { return cluster.members().leader().has_value(); }));
@@ -150,7 +150,7 @@ TEST_CASE("a leader that is removed hands over, and the others go on") {
   cluster.check_all();
 }
 
-TEST_CASE("three become five and three again while leaders die") {
+TEST_CASE("a cluster grows to five members and shrinks to three during leader crashes") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     Operator cluster(seed);

@@ -22,7 +22,7 @@ if get_option('cluster')
   if get_option('b_sanitize') == 'none'
     # Three hundred courses of events beside the first twenty; ./dev torture has thousands.
     foreach first_seed : ['1001', '2001']
-      test('cluster-seeds-' + first_seed, cluster_simulation_test, args: '-tc=whatever happens*', timeout: 400,
+      test('cluster-seeds-' + first_seed, cluster_simulation_test, args: '-tc=random faults*', timeout: 400,
         env: ['LOCKSTEP_FIRST_SEED=' + first_seed, 'LOCKSTEP_SEEDS=150'])
     endforeach
   endif

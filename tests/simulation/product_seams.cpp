@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The names are what both compilers make of the product's declarations (Itanium C++ ABI); where one of these changes,
-// this does not link any more.
+// The asm labels are Itanium C++ ABI mangled names. If a wrapped declaration changes, update them here and in
+// meson.build.
 #include "tests/simulation/product_seams.hpp"
 
 #include <string>
@@ -65,19 +65,19 @@ Result<StoredLog> wrapped_read_stored_log(Disk& disk, const std::string& directo
 AgreementVerdict wrapped_note(CheckpointAgreement* self, consensus::NodeId node, const Checkpoint& checkpoint) asm(
     "__wrap__ZN8lockstep7cluster19CheckpointAgreement4noteEmRKNS_10CheckpointE");
 AgreementVerdict wrapped_note(CheckpointAgreement* self, consensus::NodeId node, const Checkpoint& checkpoint) {
-  return product_seams().agreement_hears_nothing ? AgreementVerdict{} : real_note(self, node, checkpoint);
+  return product_seams().ignore_checkpoints ? AgreementVerdict{} : real_note(self, node, checkpoint);
 }
 
 int wrapped_work(ReadIndex* self, std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members, consensus::Index executed, const ReadIndex::Ask& ask) asm(
     "__wrap__ZN8lockstep7cluster9ReadIndex4workElRKNS_9consensus6StatusERKSt6vectorINS2_6MemberESaIS7"
     "_EEmRKSt8functionIFvmRKNS0_8TermBodyEEE");
-/// Everybody has said yes before he is asked.
+/// Fakes every voter's ReadIndex confirmation if skip_leadership_check is set.
 int wrapped_work(ReadIndex* self, std::int64_t now_ns, const consensus::Status& status,
                  const consensus::Membership& members, consensus::Index executed, const ReadIndex::Ask& ask) {
   const auto assume = [self](consensus::NodeId voter, const cluster::TermBody& question) {
     self->take_reply(voter, question);
   };
-  if (!product_seams().leaders_ask_nobody) return real_work(self, now_ns, status, members, executed, ask);
+  if (!product_seams().skip_leadership_check) return real_work(self, now_ns, status, members, executed, ask);
   const int done = real_work(self, now_ns, status, members, executed, assume);
   return done + real_work(self, now_ns, status, members, executed, assume);
 }
@@ -88,7 +88,7 @@ SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session,
 SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session, std::uint64_t request,
                                       std::uint32_t ack_distance, std::int64_t stamp_ns) {
   SessionTable::Admission admission = real_admit(self, session, request, ack_distance, stamp_ns);
-  if (product_seams().sessions_remember_nothing && admission.verdict == Verdict::replied)
+  if (product_seams().skip_deduplication && admission.verdict == Verdict::replied)
     admission.verdict = Verdict::fresh;
   return admission;
 }
@@ -97,14 +97,14 @@ JournalPosition wrapped_position_after(const BatchHeader& batch) asm(
     "__wrap__ZN8lockstep14position_afterERKNS_11BatchHeaderE");
 JournalPosition wrapped_position_after(const BatchHeader& batch) {
   JournalPosition position = real_position_after(batch);
-  if (product_seams().stamps_are_forgotten) position.time_ns = 0;
+  if (product_seams().drop_timestamps) position.time_ns = 0;
   return position;
 }
 
 void wrapped_rewind_to(Sequencer* self, const JournalPosition& end) asm(
     "__wrap__ZN8lockstep9Sequencer9rewind_toERKNS_15JournalPositionE");
 void wrapped_rewind_to(Sequencer* self, const JournalPosition& end) {
-  if (!product_seams().takes_nothing_back) real_rewind_to(self, end);
+  if (!product_seams().skip_rewind) real_rewind_to(self, end);
 }
 
 }  // namespace lockstep::testing

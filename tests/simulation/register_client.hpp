@@ -1,16 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RegisterClient: a SimulatedClient that reads and writes registers which others read and write too, and remembers
-/// when it asked and when it was told, for a RegisterHistory. Its reads go through the log, like writes; a
-/// RegisterReader's are queries. One thread.
+/// A SimulatedClient that reads and writes shared registers and records each operation for linearizability checking.
+/// Its reads go through the log; RegisterReader uses queries.
 
 #include "tests/simulation/register_history.hpp"
 #include "tests/simulation/simulated_client.hpp"
 
 namespace lockstep::testing {
 
-/// The actor: one register a key. A deposit's amount is the value written.
+/// An actor holding one register. Deposit writes its amount as the new value.
 struct Register {
   static constexpr auto name = "simulated.Register";
   using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance, bank::GetTotal>;
@@ -33,7 +32,7 @@ class RegisterClient final : public SimulatedClient {
   RegisterClient(std::uint64_t number, std::uint64_t seed, const std::function<std::int64_t()>& now_ns)
       : SimulatedClient(number, seed), now_ns_(now_ns) {}
 
-  void tell(RegisterHistory& history) const {
+  void report(RegisterHistory& history) const {
     for (const auto& [number, operation] : operations_) history.add(operation);
   }
 
@@ -53,15 +52,15 @@ class RegisterClient final : public SimulatedClient {
     return operation.is_write ? builder().encode<bank::Deposit>(operation.key, operation.value)
                               : builder().encode<bank::GetBalance>(operation.key);
   }
-  void take_reply(std::uint64_t number, std::int64_t value) override {
+  void on_first_reply(std::uint64_t number, std::int64_t value) override {
     RegisterHistory::Operation& operation = operations_.at(number);
     operation.end_ns = now_ns_();
     if (!operation.is_write) operation.value = value;
-    if (operation.value != value) complain("a write was answered with another value than its own");
+    if (operation.value != value) report_violation("reply to a write contains the wrong value");
   }
 
   std::function<std::int64_t()> now_ns_;
-  std::map<std::uint64_t, RegisterHistory::Operation> operations_;  ///< by request number
+  std::map<std::uint64_t, RegisterHistory::Operation> operations_;  ///< Keyed by request number.
 };
 
 }  // namespace lockstep::testing

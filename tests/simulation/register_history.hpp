@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RegisterHistory: what clients asked of registers and were told, with the time of both; and whether there is an order
-/// of all that in which each operation took effect at one moment between the two (linearizability). Every write writes
-/// a value of its own, so a read says which write it saw, and a register's history can be judged in n log n. Source: P.
-/// Gibbons, E. Korach, Testing Shared Memories, 1997, section 4: each value has a zone between its first end and its
-/// last beginning; zones in which the value must stand throughout must not meet, and none that lies within one may be
-/// another value's. One thread.
+/// Linearizability checker for registers. Written values are unique, so each read identifies its write and the check
+/// takes O(n log n).
+///
+/// Each value has a zone between the earliest end and the latest start of its operations. The zone is forward if that
+/// end comes first, and backward otherwise. Forward zones must not overlap or contain a backward zone. See P. Gibbons,
+/// E. Korach, Testing Shared Memories, 1997, section 4.
 
 #include <fmt/format.h>
 
@@ -25,16 +25,16 @@ class RegisterHistory {
   struct Operation {
     std::uint64_t key = 0;
     bool is_write = false;
-    std::int64_t value = 0;  ///< written, or read; 0 is what a register holds at first
+    std::int64_t value = 0;  ///< Value read or written. Registers start at 0.
     std::int64_t begin_ns = 0;
-    std::int64_t end_ns = never;  ///< without an answer, it may have happened or not
+    std::int64_t end_ns = never;  ///< `never` means that the outcome is unknown.
   };
 
   void add(const Operation& operation) {
     if (operation.is_write || operation.end_ns != never) registers_[operation.key].push_back(operation);
   }
 
-  /// What no order explains; empty when one does.
+  /// Describes a violation, or returns an empty string if the history is linearizable.
   [[nodiscard]] std::string fault() const {
     for (const auto& [key, operations] : registers_)
       if (std::string found = fault_of(operations); !found.empty()) return fmt::format("register {}: {}", key, found);
@@ -42,13 +42,13 @@ class RegisterHistory {
   }
 
  private:
-  /// Of the operations with one value.
+  /// Time bounds of all operations on one value.
   struct Zone {
     std::int64_t value = 0;
     std::int64_t first_end_ns = never;
     std::int64_t last_begin_ns = INT64_MIN;
-    std::int64_t written_ns = never;  ///< when the write began
-    bool seen = false;                ///< it surely happened
+    std::int64_t written_ns = never;  ///< Start time of the write.
+    bool seen = false;                ///< At least one operation completed.
 
     [[nodiscard]] bool is_forward() const { return first_end_ns < last_begin_ns; }
     [[nodiscard]] std::int64_t from_ns() const { return std::min(first_end_ns, last_begin_ns); }
@@ -68,7 +68,7 @@ class RegisterHistory {
     }
     for (const Operation& each : operations) {
       const Zone& zone = zones[each.value];
-      if (zone.written_ns == never) return fmt::format("{} was read, and never written", each.value);
+      if (zone.written_ns == never) return fmt::format("value {} was read but never written", each.value);
       if (each.end_ns < zone.written_ns) return fmt::format("{} was read before it was written", each.value);
     }
     std::vector<Zone> forward;
@@ -78,13 +78,13 @@ class RegisterHistory {
     std::ranges::sort(forward, {}, &Zone::from_ns);
     for (std::size_t i = 1; i < forward.size(); ++i)
       if (forward[i].from_ns() < forward[i - 1].until_ns())
-        return fmt::format("{} and {} each stood while the other did", forward[i - 1].value, forward[i].value);
+        return fmt::format("values {} and {} must both have been current at the same time", forward[i - 1].value, forward[i].value);
     for (const Zone& inner : backward) {
       const auto next = std::ranges::upper_bound(forward, inner.from_ns(), {}, &Zone::from_ns);
       if (next == forward.begin()) continue;
       const Zone& outer = *std::prev(next);
       if (outer.from_ns() < inner.from_ns() && inner.until_ns() < outer.until_ns())
-        return fmt::format("{} was there while {} stood", inner.value, outer.value);
+        return fmt::format("value {} was observed while {} must have been current", inner.value, outer.value);
     }
     return {};
   }

@@ -23,13 +23,13 @@ Operation saw(std::int64_t value, std::int64_t begin, std::int64_t end) {
   return {0, false, value, begin, end};
 }
 
-bool is_explained(const std::vector<Operation>& operations) {
+bool is_linearizable(const std::vector<Operation>& operations) {
   RegisterHistory history;
   for (const Operation& operation : operations) history.add(operation);
   return history.fault().empty();
 }
 
-/// The same by trying every order.
+/// Checks linearizability by trying every order.
 bool has_order(std::vector<Operation> rest, std::int64_t holds = 0) {
   if (std::ranges::all_of(rest, [](const Operation& each) { return each.end_ns == never; })) return true;
   for (std::size_t i = 0; i < rest.size(); ++i) {
@@ -45,18 +45,18 @@ bool has_order(std::vector<Operation> rest, std::int64_t holds = 0) {
 
 }  // namespace
 
-TEST_CASE("a register's history is faulty where a read cannot have seen what it saw") {
-  CHECK(is_explained({wrote(1, 0, 10), saw(1, 20, 30)}));
-  CHECK(is_explained({wrote(1, 0, 10), saw(0, 5, 8)}));
-  CHECK(is_explained({wrote(1, 0, never), saw(0, 5, 8), saw(1, 20, 30)}));
-  CHECK_FALSE(is_explained({wrote(1, 0, 10), saw(0, 20, 30)}));
-  CHECK_FALSE(is_explained({wrote(1, 0, 10), wrote(2, 20, 30), saw(1, 40, 50)}));
-  CHECK_FALSE(is_explained({wrote(1, 0, 100), saw(1, 10, 20), saw(0, 30, 40)}));
-  CHECK_FALSE(is_explained({saw(1, 0, 10), wrote(1, 20, 30)}));
-  CHECK_FALSE(is_explained({saw(7, 0, 10)}));
+TEST_CASE("the linearizability checker rejects impossible reads") {
+  CHECK(is_linearizable({wrote(1, 0, 10), saw(1, 20, 30)}));
+  CHECK(is_linearizable({wrote(1, 0, 10), saw(0, 5, 8)}));
+  CHECK(is_linearizable({wrote(1, 0, never), saw(0, 5, 8), saw(1, 20, 30)}));
+  CHECK_FALSE(is_linearizable({wrote(1, 0, 10), saw(0, 20, 30)}));
+  CHECK_FALSE(is_linearizable({wrote(1, 0, 10), wrote(2, 20, 30), saw(1, 40, 50)}));
+  CHECK_FALSE(is_linearizable({wrote(1, 0, 100), saw(1, 10, 20), saw(0, 30, 40)}));
+  CHECK_FALSE(is_linearizable({saw(1, 0, 10), wrote(1, 20, 30)}));
+  CHECK_FALSE(is_linearizable({saw(7, 0, 10)}));
 }
 
-TEST_CASE("what is said of a register's history is what trying every order says") {
+TEST_CASE("the linearizability checker agrees with brute force") {
   std::mt19937_64 random(1);
   std::size_t explained = 0;
   std::size_t faulty = 0;
@@ -72,14 +72,14 @@ TEST_CASE("what is said of a register's history is what trying every order says"
         operations.push_back(saw(static_cast<std::int64_t>(random() % (writes + 1)), begin, end));
     }
     const bool expected = has_order(operations);
-    CHECK(is_explained(operations) == expected);
+    CHECK(is_linearizable(operations) == expected);
     ++(expected ? explained : faulty);
   }
   CHECK(explained > 500);
   CHECK(faulty > 500);
 }
 
-TEST_CASE("a member's clock is set in either direction, and what it counts from its start never runs back") {
+TEST_CASE("MemberClock keeps steady time monotonic under drift and wall clock jumps") {
   ManualClock true_time(1'000'000'000'000);
   true_time.advance(5'000'000);
   MemberClock clock(true_time);

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RegisterReader: asks by queries what others write to shared registers, and remembers when it asked and was told, for
-/// a RegisterHistory. It goes to any member, and stays with one that has stopped leading for as long as that answers:
-/// where it is turned away, or waits for long, it goes to another. It has no session, and one query at a time. One
-/// thread.
+/// Queries shared registers, one at a time, and records the results for linearizability checking. It connects to a
+/// random member and does not follow leader changes, so it can expose stale reads from a deposed leader. It switches
+/// members after a rejection or timeout.
 
 #include <cstring>
 #include <optional>
@@ -21,7 +20,7 @@ class RegisterReader {
  public:
   RegisterReader(SimulatedMembers& members, std::uint64_t seed) : members_(members), random_(seed) {}
 
-  /// Does something, or nothing.
+  /// Performs one random step.
   void act() {
     if (!at_) return go_to(static_cast<std::uint32_t>(below(members_.size())));
     read();
@@ -29,13 +28,13 @@ class RegisterReader {
     if (asked_ && now_ns() > asked_->begin_ns + longest_wait_ns) return leave();
     if (!asked_ && below(4) == 0) below(50) == 0 ? leave() : ask();
   }
-  /// What had left it counts.
-  void member_dies(std::uint32_t member) {
+  /// Reads replies sent before the crash, then drops the connection.
+  void on_member_crash(std::uint32_t member) {
     if (at_ == member) read();
     if (at_ == member) forget();
   }
   [[nodiscard]] std::uint64_t replied() const { return replied_.size(); }
-  void tell(RegisterHistory& history) const {
+  void report(RegisterHistory& history) const {
     for (const RegisterHistory::Operation& read : replied_) history.add(read);
   }
 
@@ -103,7 +102,7 @@ class RegisterReader {
     wire::ErrorBody body;
     std::memcpy(&body, payload.data(), sizeof body);
     if (header.request == 0) return leave();
-    if (body.code == wire::WireError::trapped) note(0);  // a query makes no actor: nothing has been written there
+    if (body.code == wire::WireError::trapped) note(0);  // The actor does not exist before the first write.
   }
   void note(std::int64_t value) {
     asked_->value = value;
@@ -115,7 +114,7 @@ class RegisterReader {
   SimulatedMembers& members_;
   std::mt19937_64 random_;
   MessageBuilder builder_{1024};
-  std::optional<std::uint32_t> at_;  ///< the member it speaks to
+  std::optional<std::uint32_t> at_;  ///< Connected member.
   io::ConnectionId connection_{};
   std::string input_;
   std::uint64_t last_query_ = 0;

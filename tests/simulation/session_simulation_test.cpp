@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Exactly once, through everything that loses answers: cut connections, copies out of order, expiry, power cuts.
+// Tests exactly-once execution under disconnects, reordered duplicates, session expiry and power cuts.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -30,7 +30,7 @@ std::string frame(wire::FrameKind kind, const wire::Hello& hello) {
   return bytes.append(reinterpret_cast<const char*>(&hello), sizeof hello);
 }
 
-/// Asked by a client of its own. The account must have had a deposit.
+/// Queries a balance over a new connection. The account must exist.
 std::int64_t balance_of(SimulatedNode& simulated, ManualClock& clock, std::uint64_t account) {
   const auto connection = simulated.network().connect();
   wire::Hello hello;
@@ -66,28 +66,28 @@ class Campaign {
     for (std::uint64_t i = 0; i < 3; ++i) clients_.emplace_back(100 + i, seed * 10 + i);
   }
 
-  /// What the clients went through, over all campaigns.
-  struct Ordeal {
+  /// Totals over all clients.
+  struct Totals {
     std::uint64_t replied = 0;
     std::uint64_t unknown = 0;
     std::uint64_t resumed = 0;
   };
 
-  Ordeal run() {
+  Totals run() {
     const std::uint64_t lives = 1 + random_() % 4;
-    for (std::uint64_t life = 0; life < lives; ++life) live(life + 1 == lives);
-    Ordeal ordeal;
+    for (std::uint64_t incarnation = 0; incarnation < lives; ++incarnation) live(incarnation + 1 == lives);
+    Totals totals;
     for (const SimulatedClient& client : clients_) {
       check(client);
-      ordeal.replied += client.replied();
-      ordeal.unknown += client.unknown();
-      ordeal.resumed += client.resumed();
+      totals.replied += client.replied();
+      totals.unknown += client.unknown();
+      totals.resumed += client.resumed();
     }
-    return ordeal;
+    return totals;
   }
 
  private:
-  /// From a start to a power cut, or to the end of it all.
+  /// Runs the node until a power cut, or until all requests complete if `last` is set.
   void live(bool last) {
     SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk_), clock_,
                             1 + static_cast<std::uint32_t>(random_() % 3));
@@ -105,7 +105,7 @@ class Campaign {
         balances_[client.account()] = balance_of(simulated, clock_, client.account());
       return;
     }
-    // What left the node before the power went has left.
+    // Deliver replies that were sent before the power cut.
     for (int i = 0; i < 4; ++i) simulated.node().turn();
     for (SimulatedClient& client : clients_) client.read(simulated.network());
     disk_ = simulated.disk().after_power_cut(random_());
@@ -124,16 +124,16 @@ class Campaign {
       clock_.advance(100'000);
     }
     REQUIRE(done());
-    // Late copies run now, if they run at all.
+    // Process any remaining duplicates.
     simulated.settle(clock_);
   }
 
   void check(const SimulatedClient& client) {
     CAPTURE(client.account());
-    CHECK(client.complaint() == "");
+    CHECK(client.violation() == "");
     const auto balance = static_cast<std::uint64_t>(balances_[client.account()]);
     CHECK(client.replied() + client.unknown() == client.sent());
-    // Each answered deposit ran once; of what is unknown, each at most once.
+    // Acknowledged deposits execute exactly once, others at most once.
     CHECK(balance >= client.replied());
     CHECK(balance <= client.sent());
   }
@@ -147,44 +147,43 @@ class Campaign {
 
 }  // namespace
 
-TEST_CASE("every request runs once and has one answer, whatever is lost on the way") {
-  // LOCKSTEP_SEED=N runs that seed alone; LOCKSTEP_SEEDS=N the first N.
+TEST_CASE("every request runs once despite retries and power cuts") {
+  // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
   if (const char* one = std::getenv("LOCKSTEP_SEED"); one != nullptr) {  // NOLINT(concurrency-mt-unsafe): one thread
     Campaign(std::strtoull(one, nullptr, 10)).run();
     return;
   }
   const char* const many = std::getenv("LOCKSTEP_SEEDS");  // NOLINT(concurrency-mt-unsafe): one thread
   const std::uint64_t seeds = many != nullptr ? std::strtoull(many, nullptr, 10) : 30;
-  Campaign::Ordeal whole;
+  Campaign::Totals whole;
   for (std::uint64_t seed = 1; seed <= seeds; ++seed) {
-    INFO("repeat with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
+    INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
          " -tc='every request runs once*'");
-    const Campaign::Ordeal ordeal = Campaign(seed).run();
-    whole.replied += ordeal.replied;
-    whole.unknown += ordeal.unknown;
-    whole.resumed += ordeal.resumed;
+    const Campaign::Totals totals = Campaign(seed).run();
+    whole.replied += totals.replied;
+    whole.unknown += totals.unknown;
+    whole.resumed += totals.resumed;
   }
-  // It was one.
+  // Check that the runs exercised session resumption and expiry.
   CHECK(whole.replied > 100 * seeds);
   CHECK(whole.resumed > 3 * seeds);
   CHECK(whole.unknown > 0);
 }
 
-TEST_CASE("the news that a session ended may reach its client before the last answers do") {
+TEST_CASE("a session expiry error may arrive before the last replies") {
   Campaign(44).run();
 }
 
-TEST_CASE("a client that is not connected reads nobody else's answers") {
+TEST_CASE("a disconnected client does not read another client's replies") {
   Campaign(463).run();
 }
 
-TEST_CASE("a client whose connection was closed reads what came before the end") {
+TEST_CASE("a client reads data sent before its connection closed") {
   Campaign(116).run();
 }
 
-TEST_CASE("a node that does not wait for its disk loses only what it did not wait for, and starts again") {
-  // Journal and hash log may end anywhere behind what was waited for. The next start takes that up, and calls it no
-  // damage.
+TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
+  // The journal and hash log may end anywhere after the last sync. Recovery must not treat this as corruption.
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
@@ -192,13 +191,13 @@ TEST_CASE("a node that does not wait for its disk loses only what it did not wai
     MemoryDisk disk(seed);
     std::deque<SimulatedClient> clients;
     std::vector<std::uint64_t> replied;
-    // Each client belongs to one life: with fsync, then twice without.
+    // Run the node once per durability mode, each time with a new client.
     for (const Durability durability : {Durability::fsync, Durability::none, Durability::write}) {
       SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 2, 0, durability);
       REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
       SimulatedClient& client = clients.emplace_back(200 + clients.size(), seed * 10 + clients.size());
       for (int step = 0; step < 300; ++step) {
-        // In the end the disk falls behind: what is executed then is nowhere but in memory.
+        // Stall the disk so that the last writes exist only in memory.
         if (step == 200 && durability != Durability::fsync) simulated.disk().complete_only(0);
         client.act(simulated.network());
         for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().turn();
@@ -208,7 +207,7 @@ TEST_CASE("a node that does not wait for its disk loses only what it did not wai
       client.read(simulated.network());
       replied.push_back(client.replied());
       disk = simulated.disk().after_power_cut(random());
-      simulated.disk().complete_only(UINT64_MAX);  // a node that ends waits for what is under way
+      simulated.disk().complete_only(UINT64_MAX);  // Shutdown waits for in-flight I/O.
     }
     SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 1);
     REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());

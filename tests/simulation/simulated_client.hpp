@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SimulatedClient: a bank's customer over a FakeNetwork who does all that a bad network and an impatient client do:
-/// sends the same request twice, again, or out of order, cuts connections before the answers came, resumes, sends what
-/// is unanswered once more. It deposits 1 at a time into an account of its own, so the balance in an answer tells how
-/// many deposits had run; and it holds every answer against the first it got for that number. A derived one asks for
-/// something else, and is told of each answer once.
+/// A bank client that randomly duplicates and reorders requests, disconnects, and resumes its session. Each request
+/// deposits 1 into a private account, so the balance counts executions. Retries must return the original reply.
+/// Subclasses can supply other workloads.
 
 #include <algorithm>
 #include <cstring>
@@ -28,8 +26,8 @@ class SimulatedClient {
   SimulatedClient(std::uint64_t account, std::uint64_t seed) : account_(account), random_(seed) {}
   virtual ~SimulatedClient() = default;
 
-  /// Does something, or nothing. Reads first: what a closed connection brought last may say why it was closed, and a
-  /// client that misses it would try to resume an ended session for ever.
+  /// Performs one random step. Reads before reconnecting, because missing a final no_session error would make the
+  /// client retry an expired session forever.
   void act(FakeNetwork& network) {
     read(network);
     if (!connected_ || !network.is_open(connection_)) return connect(network);
@@ -47,16 +45,16 @@ class SimulatedClient {
         if (next_ - oldest() < 40) send(network, *outstanding_.insert(next_++).first);
     }
   }
-  /// Until all is answered: no more requests.
+  /// Retries pending requests without creating new ones.
   void finish(FakeNetwork& network) {
     read(network);
     if (!connected_ || !network.is_open(connection_)) return connect(network);
     if (handshake_done_ && below(4) == 0) send_again(network);
   }
-  /// The node is gone, and with it the connection.
+  /// Marks the connection as lost.
   void node_lost() { connected_ = handshake_done_ = false; }
   void read(FakeNetwork& network) {
-    if (!connected_) return;  // another life's network has given the connection's number to somebody else
+    if (!connected_) return;  // A restarted node may have reused the connection id.
     input_ += network.client_reads(connection_);
     while (input_.size() >= sizeof(wire::FrameHeader)) {
       wire::FrameHeader header;
@@ -69,30 +67,29 @@ class SimulatedClient {
 
   [[nodiscard]] bool all_replied() const { return outstanding_.empty(); }
   [[nodiscard]] std::uint64_t account() const { return account_; }
-  /// Deposits that were answered, and sent.
   [[nodiscard]] std::uint64_t replied() const { return replies_.size(); }
   [[nodiscard]] std::uint64_t sent() const { return next_ - 1; }
   [[nodiscard]] std::uint64_t unknown() const { return unknown_; }
   [[nodiscard]] std::uint64_t resumed() const { return resumed_; }
-  /// What must never be: two answers to one request, one balance for two requests, a refusal.
-  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+  /// Returns the first violation (inconsistent replies, a duplicate balance or a rejection), or an empty string.
+  [[nodiscard]] const std::string& violation() const { return violation_; }
 
  protected:
-  /// A request: its payload, and in the header whom it is for and what it is. The same for a number every time.
+  /// Sets the target and type in `header` and returns the payload. Must produce the same request on every retry.
   virtual std::span<const std::byte> compose(wire::FrameHeader& header, std::uint64_t /*number*/) {
     header.message_type = message_id<bank::Deposit>;
     header.actor_type = name_id(bank::Branch::name);
     header.key = account_ % bank::branches;
     return builder_.encode<bank::Deposit>(account_, std::int64_t{1});
   }
-  /// The first answer to a request.
-  virtual void take_response(std::uint64_t number, std::int64_t value) {
-    if (!balances_.emplace(value, number).second) complain("two requests got one balance");
+  /// Handles the first reply to each request.
+  virtual void on_first_reply(std::uint64_t number, std::int64_t value) {
+    if (!balances_.emplace(value, number).second) report_violation("two deposits returned the same balance");
   }
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
-  void complain(std::string text) {
-    if (complaint_.empty()) complaint_ = std::move(text);
+  void report_violation(std::string text) {
+    if (violation_.empty()) violation_ = std::move(text);
   }
   MessageBuilder& builder() { return builder_; }
 
@@ -126,7 +123,7 @@ class SimulatedClient {
     header.ack_distance = static_cast<std::uint16_t>(number - std::min(number, oldest()));
     write(network, header, {reinterpret_cast<const char*>(payload.data()), payload.size()});
   }
-  /// Some of what is unanswered, in any order, some of it twice.
+  /// Resends each pending request up to twice, in random order.
   void send_again(FakeNetwork& network) {
     std::vector<std::uint64_t> numbers(outstanding_.begin(), outstanding_.end());
     std::ranges::shuffle(numbers, random_);
@@ -149,7 +146,7 @@ class SimulatedClient {
         wire::HelloOk ok;
         std::memcpy(&ok, payload.data(), sizeof ok);
         if (session_ != 0) ++resumed_;
-        if (session_ != 0 && ok.session != session_) complain("another session was resumed");
+        if (session_ != 0 && ok.session != session_) report_violation("the node resumed the wrong session");
         session_ = ok.session;
         secret_ = ok.session_secret;
         handshake_done_ = true;
@@ -167,29 +164,30 @@ class SimulatedClient {
     }
   }
   void take_reply(std::uint64_t number, const std::string& payload) {
-    // It was given up as unknown: the news of its session's end came from another executor, and came first.
+    // Ignore replies from an expired session. The expiry error can overtake them because it comes from another
+    // executor.
     if (number < first_) return;
     alignas(16) std::byte aligned[256];
     std::memcpy(aligned, payload.data(), payload.size());
     const std::int64_t balance = decode<bank::Balance>(aligned).amount();
     const auto [first, is_new] = replies_.try_emplace(number, balance);
     outstanding_.erase(number);
-    if (!is_new && first->second != balance) complain("a retry got another answer than the first");
-    if (is_new) take_response(number, balance);
+    if (!is_new && first->second != balance) report_violation("a retry returned a different reply");
+    if (is_new) on_first_reply(number, balance);
   }
   void take_error(std::uint64_t number, wire::WireError code) {
     if (number == 0 && code == wire::WireError::no_session) {
-      // What is unanswered may have run or not; a new session begins behind it.
+      // Pending requests now have unknown outcomes. Start a new session.
       unknown_ += outstanding_.size();
       outstanding_.clear();
       first_ = next_;
       session_ = secret_ = 0;
       return;
     }
-    if (number == 0) return;  // the connection ends: moved, overload
-    // A copy that was under way when its answer came, and was acknowledged by what followed.
+    if (number == 0) return;  // Connection-level error, such as overload.
+    // A delayed duplicate is rejected as stale once its reply has been acknowledged.
     if (code == wire::WireError::stale && replies_.contains(number)) return;
-    complain("a request was refused with error " + std::to_string(static_cast<unsigned>(code)));
+    report_violation("request rejected with error " + std::to_string(static_cast<unsigned>(code)));
   }
 
   std::uint64_t account_;
@@ -201,14 +199,14 @@ class SimulatedClient {
   std::string input_;
   std::uint64_t session_ = 0;
   std::uint64_t secret_ = 0;
-  std::uint64_t first_ = 1;  ///< of the session in hand
+  std::uint64_t first_ = 1;  ///< First request number of the current session.
   std::uint64_t next_ = 1;
-  std::set<std::uint64_t> outstanding_;             ///< numbers
-  std::map<std::uint64_t, std::int64_t> replies_;   ///< by number
-  std::map<std::int64_t, std::uint64_t> balances_;  ///< of answers
+  std::set<std::uint64_t> outstanding_;             ///< Pending request numbers.
+  std::map<std::uint64_t, std::int64_t> replies_;   ///< Request number to balance.
+  std::map<std::int64_t, std::uint64_t> balances_;  ///< Balance to request number.
   std::uint64_t unknown_ = 0;
   std::uint64_t resumed_ = 0;
-  std::string complaint_;
+  std::string violation_;
 };
 
 }  // namespace lockstep::testing

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SimulatedNode: a whole node, perimeter to journal to executors, on the calling thread, over a disk in memory, a
-/// network that is the test, and a clock that moves when told to. Everything that happens is a function of the seed.
+/// Runs a complete node deterministically on the calling thread, with an in-memory disk, a fake network and a manual
+/// clock.
 
 #include <lockstep/actor.hpp>
 #include <lockstep/resp.hpp>
@@ -19,7 +19,7 @@
 
 namespace lockstep::testing {
 
-/// A reactor whose I/O belongs to the test and outlives it.
+/// A reactor that borrows its disk and networks from the test. They must outlive it.
 class SimulatedReactor final : public io::Reactor {
  public:
   SimulatedReactor(FakeNetwork& network, MemoryDisk& disk, io::Network* peers)
@@ -27,7 +27,7 @@ class SimulatedReactor final : public io::Reactor {
   io::Network& network() override { return network_; }
   io::Network* peers() override { return peers_; }
   Disk& disk() override { return disk_; }
-  int turn() override { return 0; }
+  int run_once() override { return 0; }
   void wait(std::int64_t) override {}
   void wake() override {}
   [[nodiscard]] std::string_view backend() const override { return "simulated"; }
@@ -42,7 +42,7 @@ class SimulatedNode {
  public:
   static constexpr std::uint32_t resp_listener = 1;
 
-  /// `resp` null: only native clients, on listener 0.
+  /// Opens a standalone node. Listener 0 serves native clients. A null `resp` disables RESP.
   SimulatedNode(const Application& application, const resp::Application* resp, MemoryDisk disk, ManualClock& clock,
                 std::uint32_t executors, std::uint64_t snapshot_every_bytes = 0,
                 Durability durability = Durability::fsync)
@@ -53,19 +53,19 @@ class SimulatedNode {
     config.snapshot_every_bytes = snapshot_every_bytes;
     open(application, resp, config, clock, nullptr);
   }
-  /// A member of a cluster: `config` says which, and on how many executors.
+  /// Opens a cluster member. `config` sets its id and executor count.
   SimulatedNode(const Application& application, NodeConfig config, MemoryDisk disk, Clock& clock, io::Network& peers)
       : disk_(std::move(disk)) {
     open(application, nullptr, std::move(config), clock, &peers);
   }
 
-  /// Why the node did not open; empty when it did.
+  /// Returns the startup error, or an empty string on success.
   [[nodiscard]] const std::string& rejection() const { return rejection_; }
   [[nodiscard]] Node& node() { return *node_; }
   [[nodiscard]] FakeNetwork& network() { return network_; }
   [[nodiscard]] MemoryDisk& disk() { return disk_; }
 
-  /// Turns until nothing happens any more, or the node has failed.
+  /// Polls until the node is idle or has failed.
   void settle(ManualClock& clock) {
     for (int idle = 0; idle < 20 && !node_->failed();) {
       idle = node_->turn() > 0 ? 0 : idle + 1;
@@ -81,7 +81,7 @@ class SimulatedNode {
     if (resp != nullptr) config.resp = "127.0.0.1:0";
     config.admin = "";
     config.threads = "one";
-    config.handler_timeout_ms = 0;  // simulated time says nothing of how long a handler takes
+    config.handler_timeout_ms = 0;  // Handler timeouts are meaningless in simulated time.
     config.segment_bytes = 1 << 20;
     config.max_batch_bytes = 64 << 10;
     config.max_frame_bytes = 32 << 10;

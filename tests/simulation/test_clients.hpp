@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Customers: clients of a simulated cluster. Those who go wherever requests are let in: some deposit into accounts of
-/// their own, some read and write registers that they share. And those who only ask for these, of any member. One
-/// thread.
+/// The client workload of a simulated cluster. Deposit and register clients follow the leader. Register readers query
+/// any member. Not thread-safe.
 
 #include <algorithm>
 #include <cstring>
@@ -42,9 +41,9 @@ class TestClients {
   void finish() {
     each([](SimulatedClient& client, FakeNetwork& network) { client.finish(network); });
   }
-  /// Answers that had left the member for its clients count, whatever becomes of it.
-  void member_dies(std::uint32_t member) {
-    for (RegisterReader& reader : readers_) reader.member_dies(member);
+  /// Reads replies that the member already sent, then disconnects. Call before killing it.
+  void on_member_crash(std::uint32_t member) {
+    for (RegisterReader& reader : readers_) reader.on_member_crash(member);
     if (at_ != member) return;
     for (const auto& client : clients_) client->read(members_.at(member).network()), client->node_lost();
     at_.reset();
@@ -63,16 +62,16 @@ class TestClients {
     return sum;
   }
   [[nodiscard]] const std::vector<SimulatedClient*>& depositors() const { return depositors_; }
-  /// What no client should have been told; empty if none was.
-  [[nodiscard]] std::string complaint() const {
+  /// Returns a violation seen by a client, or an empty string.
+  [[nodiscard]] std::string violation() const {
     for (const auto& client : clients_)
-      if (!client->complaint().empty()) return fmt::format("client {}: {}", client->account(), client->complaint());
+      if (!client->violation().empty()) return fmt::format("client {}: {}", client->account(), client->violation());
     return {};
   }
   [[nodiscard]] std::string register_fault() const {
     RegisterHistory history;
-    for (const RegisterClient* user : register_users_) user->tell(history);
-    for (const RegisterReader& reader : readers_) reader.tell(history);
+    for (const RegisterClient* user : register_users_) user->report(history);
+    for (const RegisterReader& reader : readers_) reader.report(history);
     return history.fault();
   }
 
@@ -96,7 +95,7 @@ class TestClients {
   std::optional<std::uint32_t> at_;
 };
 
-/// An account's balance, as one member has it, be it the leader or not.
+/// Reads an account's balance from `member` with a stale query.
 inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::uint32_t member, std::uint64_t account) {
   FakeNetwork& network = members.at(member).network();
   const auto connection = network.connect();
@@ -127,7 +126,7 @@ inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::ui
   network.client_closes(connection);
   if (!replied) return std::nullopt;
   std::memcpy(&header, read.data() + reply_at, sizeof header);
-  if (header.message_type != message_id<bank::Balance>) return 0;  // it never had a deposit
+  if (header.message_type != message_id<bank::Balance>) return 0;  // The account does not exist.
   alignas(16) std::byte aligned[256];
   std::memcpy(aligned, read.data() + reply_at + sizeof header, header.length);
   return decode<bank::Balance>(aligned).amount();

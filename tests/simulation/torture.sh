@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Seeds of whole nodes (cluster_simulation_test.cpp) for a given time, in two processes, from a start that is drawn, or
-# given to repeat a run. A line a minute from each; a failing seed prints the command that repeats it.
+# Runs cluster_simulation_test in two processes for SECONDS, starting at FIRST_SEED (default: random).
+# Prints progress every minute and a reproduction command for each failing seed.
 # usage: torture.sh BUILD SECONDS [FIRST_SEED]
 set -uo pipefail
 build=$1 seconds=$2 first=${3:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
 program=$build/tests/simulation/cluster_simulation_test
-echo "seeds from $first on, for $seconds s"
+echo "starting at seed $first, running for $seconds s"
 pids=()
 trap 'kill "${pids[@]}" 2>/dev/null; exit 130' INT TERM
 for half in 0 1; do
-  # Nodes' own log lines go by the million; what a failure says is on stdout.
+  # Discard the verbose node logs. Failures are reported on stdout.
   LOCKSTEP_SECONDS=$seconds LOCKSTEP_SEEDS=1000000000 LOCKSTEP_FIRST_SEED=$((first + half * 1000000000)) \
-    "$program" -tc='whatever happens*' 2>/dev/null | sed -u "s/^/$half: /" &
+    "$program" -tc='random faults*' 2>/dev/null | sed -u "s/^/$half: /" &
   pids+=($!)
 done
 status=0

@@ -12,7 +12,7 @@
 namespace lockstep {
 namespace {
 
-/// The program's own load, as the generator wants it.
+/// Adapts Program::load to the load generator.
 class ProgramWorkload final : public Workload {
  public:
   explicit ProgramWorkload(void (*load)(std::uint64_t, LoadCommand&)) : load_(load), builder_(max_message_bytes) {}

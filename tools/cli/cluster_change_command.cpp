@@ -15,10 +15,9 @@ namespace {
 using Clock = std::chrono::steady_clock;
 using nlohmann::json;
 
-constexpr auto ask_again_after = std::chrono::milliseconds(100);
+constexpr auto retry_interval = std::chrono::milliseconds(100);
 constexpr int reply_timeout_ms = 2'000;
 
-/// What one member answered.
 struct Reply {
   std::string admin;
   json page;
@@ -33,37 +32,37 @@ Result<Reply> read_reply(const std::string& admin, const Result<std::string>& bo
   const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
   if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
       !is_text("message") || !page.contains("change"))
-    return fail(ErrorCode::incomplete, fmt::format("{}: the answer is not a lockstep.cluster.change/1 page", admin));
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.change/1 JSON", admin));
   return Reply{admin, std::move(page)};
 }
 
-/// One member's word, once it has one.
-Result<Reply> ask(const std::string& admin, const std::string& path, Clock::time_point until) {
+/// Sends the request to one member and polls until it completes or the deadline passes.
+Result<Reply> send_change(const std::string& admin, const std::string& path, Clock::time_point until) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
   while (reply && reply->outcome() == "waiting" && Clock::now() < until) {
     const json change = reply->page["change"];
-    std::this_thread::sleep_for(ask_again_after);
+    std::this_thread::sleep_for(retry_interval);
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
     if (reply && reply->page["change"] != change)
       return fail(ErrorCode::incomplete,
-                  fmt::format("{}: another change has been asked for since; see 'cluster status'", admin));
+                  fmt::format("{}: another change has been requested since; run `lockstep cluster status`", admin));
   }
   return reply;
 }
 
-/// Asks one after the other for the one that leads, and again while nobody does.
-Result<Reply> ask_leader(const ClusterChangeOptions& options) {
+/// Tries each address until the leader replies or the timeout expires.
+Result<Reply> send_to_leader(const ClusterChangeOptions& options) {
   const auto until = Clock::now() + std::chrono::milliseconds(options.timeout_ms);
-  Result<Reply> last = fail(ErrorCode::incomplete, "nobody was asked");
+  Result<Reply> last = fail(ErrorCode::incomplete, "no admin address was given");
   do {
     for (const std::string& admin : options.admins) {
-      auto reply = ask(admin, options.path, until);
-      const bool is_led = last && last->outcome() == "not_leader";
+      auto reply = send_change(admin, options.path, until);
+      const bool has_leader_hint = last && last->outcome() == "not_leader";
       if (reply && reply->outcome() != "not_leader") return reply;
-      if (reply || !is_led) last = std::move(reply);  // who leads is of more use than who does not answer
+      if (reply || !has_leader_hint) last = std::move(reply);  // Prefer a leader hint to a connection error.
     }
-    std::this_thread::sleep_for(ask_again_after);
+    std::this_thread::sleep_for(retry_interval);
   } while (Clock::now() < until);
   return last;
 }
@@ -71,7 +70,7 @@ Result<Reply> ask_leader(const ClusterChangeOptions& options) {
 }  // namespace
 
 ExitCode cluster_change_command(const ClusterChangeOptions& options) {
-  const auto reply = ask_leader(options);
+  const auto reply = send_to_leader(options);
   if (!reply) return report(reply.error());
   const bool is_done = reply->outcome() == "done";
   if (options.json) {
@@ -83,7 +82,7 @@ ExitCode cluster_change_command(const ClusterChangeOptions& options) {
   }
   if (is_done) return ExitCode::equal;
   const std::string what =
-      reply->outcome() == "waiting" ? "it is still worked on; see 'cluster status'" : reply->message();
+      reply->outcome() == "waiting" ? "the change is still in progress; run `lockstep cluster status`" : reply->message();
   return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply->admin, reply->outcome(), what)});
 }
 

@@ -36,10 +36,10 @@ Line line_of(const ClusterRow& row) {
           or_dash(row.build)};
 }
 
-void print_text(const ClusterPicture& picture) {
-  std::vector<Line> lines{{"node", "peers at", "role", "term", "leader", "committed", "applied", "durable", "lag",
+void print_text(const ClusterReport& summary) {
+  std::vector<Line> lines{{"node", "address", "role", "term", "leader", "committed", "applied", "durable", "lag",
                            "checkpoint", "root", "build"}};
-  for (const ClusterRow& row : picture.rows) lines.push_back(line_of(row));
+  for (const ClusterRow& row : summary.rows) lines.push_back(line_of(row));
   Line widest;
   for (const Line& line : lines)
     for (std::size_t i = 0; i < line.size(); ++i)
@@ -51,18 +51,18 @@ void print_text(const ClusterPicture& picture) {
     text.erase(text.find_last_not_of(' ') + 1);
     fmt::print("{}\n", text);
     if (at == 0) continue;
-    const ClusterRow& row = picture.rows[at - 1];
+    const ClusterRow& row = summary.rows[at - 1];
     if (row.error) fmt::print("      {}\n", row.error->message);
     for (const std::string& note : row.notes) fmt::print("      {}\n", note);
   }
-  fmt::print("{} of {} voters answer; ", picture.replying, picture.voters);
-  fmt::print("{}; ", picture.leader == 0 ? "nobody that answers leads" : fmt::format("node {} leads", picture.leader));
-  if (picture.roots.kind == HashVerdict::Kind::equal) {
-    fmt::print("states equal up to batch {}\n", with_separators(picture.roots.batch));
+  fmt::print("{} of {} voters reachable; ", summary.reachable, summary.voters);
+  fmt::print("{}; ", summary.leader == 0 ? "no reachable leader" : fmt::format("leader is node {}", summary.leader));
+  if (summary.roots.kind == HashVerdict::Kind::equal) {
+    fmt::print("states equal up to batch {}\n", with_separators(summary.roots.batch));
   } else {
-    fmt::print("states not compared: {}\n", or_dash(picture.roots.reason));
+    fmt::print("states not compared: {}\n", or_dash(summary.roots.reason));
   }
-  if (!picture.reason.empty()) fmt::print("NOT WELL: {}\n", picture.reason);
+  if (!summary.reason.empty()) fmt::print("UNHEALTHY: {}\n", summary.reason);
 }
 
 nlohmann::json json_of(const ClusterRow& row) {
@@ -87,29 +87,29 @@ nlohmann::json json_of(const ClusterRow& row) {
   return out;
 }
 
-void print_json(const ClusterPicture& picture) {
+void print_json(const ClusterReport& summary) {
   nlohmann::json out{{"schema", "lockstep.cluster.status/1"},
-                     {"well", picture.verdict == ExitCode::equal},
-                     {"reason", picture.reason},
-                     {"leader", picture.leader},
-                     {"voters", picture.voters},
-                     {"answering", picture.replying},
+                     {"healthy", summary.verdict == ExitCode::equal},
+                     {"reason", summary.reason},
+                     {"leader", summary.leader},
+                     {"voters", summary.voters},
+                     {"reachable", summary.reachable},
                      {"members", nlohmann::json::array()}};
-  if (picture.roots.kind == HashVerdict::Kind::equal) out["equal_up_to"] = picture.roots.batch;
-  for (const ClusterRow& row : picture.rows) out["members"].push_back(json_of(row));
+  if (summary.roots.kind == HashVerdict::Kind::equal) out["equal_up_to"] = summary.roots.batch;
+  for (const ClusterRow& row : summary.rows) out["members"].push_back(json_of(row));
   print_json_line(out);
 }
 
 }  // namespace
 
 ExitCode cluster_status_command(const ClusterStatusOptions& options) {
-  const ClusterPicture picture = look_at_cluster(options.admins, options.timeout_ms);
+  const ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
   if (options.json) {
-    print_json(picture);
+    print_json(summary);
   } else {
-    print_text(picture);
+    print_text(summary);
   }
-  return picture.verdict;
+  return summary.verdict;
 }
 
 }  // namespace lockstep

@@ -16,7 +16,7 @@ namespace {
 
 using nlohmann::json;
 
-/// Of one whose journal is being mended: it gives no vote.
+/// A member in this role does not vote.
 constexpr std::string_view repairing_role = "repairing";
 
 std::uint64_t number_in(const json& page, const char* key) {
@@ -44,19 +44,18 @@ void read_members(const json& cluster, ClusterRow& row) {
                       .role = text_in(entry, "role"),
                       .durable_batch = {},
                       .catch_up = text_in(entry, "catch_up"),
-                      .differs_at = number_in(entry, "differs_at")};
+                      .diverged_at = number_in(entry, "diverged_at")};
     if (entry.contains("durable_batch")) known.durable_batch = number_in(entry, "durable_batch");
     row.members.push_back(std::move(known));
   }
 }
 
-/// Of a member that has nothing to say but how far its journal is mended.
 std::string repair_note(const json& repairing) {
-  if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "doing");
+  if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "activity");
   return fmt::format(
-      "repairing: batches {} to {} are missing in its journal, {} of them are here, {} holes are left; {}",
+      "repairing its journal: batches {} to {} missing, {} fetched, {} gaps left; {}",
       number_in(repairing, "first_batch"), number_in(repairing, "last_batch"), number_in(repairing, "fetched_batches"),
-      number_in(repairing, "gaps"), text_in(repairing, "doing"));
+      number_in(repairing, "gaps"), text_in(repairing, "activity"));
 }
 
 void read_notes(const json& page, const json& cluster, ClusterRow& row) {
@@ -66,21 +65,19 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
   if (const auto fenced = page.find("fenced"); fenced != page.end() && fenced->is_object()) {
     row.fenced_at = number_in(*fenced, "at_batch");
     row.notes.push_back(
-        fmt::format("FENCED: its state was not the majority's at batch {}; it stores and votes, and "
-                    "executes nothing until it is mended: lockstep cluster unfence --data {}",
+        fmt::format("FENCED: state diverged from the majority at batch {}; the member stores the log and votes but does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
                     *row.fenced_at, text_in(page, "data")));
   }
   if (page.contains("halted"))
     row.notes.push_back(
-        fmt::format("HALTED before a message that crashes its program; it stores and votes. Once that "
-                    "is mended: lockstep cluster unfence --data {}",
+        fmt::format("HALTED before a message that crashes the program; the member stores the log and votes. Fix the program, stop the member and run: lockstep cluster unfence --data {}",
                     text_in(page, "data")));
-  if (is_set(cluster, "lacks_space")) row.notes.emplace_back("no space left for its journal");
+  if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
-    row.notes.emplace_back("limbo: it gives no vote until the leader has brought it up to date");
-  if (is_set(cluster, "installing")) row.notes.emplace_back("installs a snapshot");
+    row.notes.emplace_back("recovering: cannot vote until it has caught up with the leader");
+  if (is_set(cluster, "installing")) row.notes.emplace_back("installing a snapshot");
   if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
-    row.notes.push_back(fmt::format("hands over to node {}", to));
+    row.notes.push_back(fmt::format("transferring leadership to node {}", to));
 }
 
 const KnownMember* find_known(const std::vector<KnownMember>& members, std::uint64_t node) {
@@ -88,8 +85,8 @@ const KnownMember* find_known(const std::vector<KnownMember>& members, std::uint
   return found == members.end() ? nullptr : &*found;
 }
 
-/// Whose word counts: who leads in the newest term, else who knows most.
-const ClusterRow* best_witness(const std::vector<ClusterRow>& rows) {
+/// Returns the leader with the highest term or, without a leader, the most up-to-date member.
+const ClusterRow* most_authoritative(const std::vector<ClusterRow>& rows) {
   const ClusterRow* best = nullptr;
   const auto rank = [](const ClusterRow& row) {
     return std::tuple(row.role == "leader" ? row.term : 0, row.term, row.committed_batch);
@@ -99,40 +96,40 @@ const ClusterRow* best_witness(const std::vector<ClusterRow>& rows) {
   return best;
 }
 
-/// What the others know of one that differs, be it that it cannot be asked.
-void note_differing(ClusterPicture& picture) {
-  for (ClusterRow& row : picture.rows) {
-    for (const ClusterRow& other : picture.rows) {
+/// Adds notes for divergences reported by peers. This also covers unreachable members.
+void note_divergence(ClusterReport& summary) {
+  for (ClusterRow& row : summary.rows) {
+    for (const ClusterRow& other : summary.rows) {
       const KnownMember* const known = other.node == row.node ? nullptr : find_known(other.members, row.node);
-      if (known == nullptr || known->differs_at == 0) continue;
-      row.notes.push_back(fmt::format("node {} saw it come to another state than the majority at batch {}", other.node,
-                                      known->differs_at));
+      if (known == nullptr || known->diverged_at == 0) continue;
+      row.notes.push_back(fmt::format("node {} reports that this member diverged from the majority at batch {}", other.node,
+                                      known->diverged_at));
       break;
     }
   }
 }
 
-void note_leaders_word(ClusterRow& row, const ClusterRow& leader, const KnownMember& known) {
+void apply_leader_view(ClusterRow& row, const ClusterRow& leader, const KnownMember& known) {
   if (row.node == leader.node) {
     row.lag = 0;
   } else if (known.durable_batch) {
-    // One that has just started knows better than the leader what it has.
+    // The leader's match index may be stale for a member that has just started.
     row.lag = leader.last_batch - std::min(leader.last_batch, std::max(row.durable_batch, *known.durable_batch));
   }
   if (known.role != "learner") return;
   if (known.catch_up == "finished" || row.lag == 0)
-    row.notes.emplace_back("has caught up: it may be promoted");
+    row.notes.emplace_back("caught up; ready for promotion");
   else if (known.catch_up == "running")
-    row.notes.emplace_back("is being brought up to date");
+    row.notes.emplace_back("catching up");
 }
 
-void add_those_not_asked(ClusterPicture& picture, const ClusterRow& witness) {
+void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   std::vector<KnownMember> missing;
-  for (const KnownMember& known : witness.members)
-    if (std::ranges::find(picture.rows, known.node, &ClusterRow::node) == picture.rows.end()) missing.push_back(known);
-  const auto is_silent = [](const ClusterRow& row) { return row.error && row.node == 0; };
-  if (missing.size() == 1 && std::ranges::count_if(picture.rows, is_silent) == 1) {  // then it is that one
-    ClusterRow& row = *std::ranges::find_if(picture.rows, is_silent);
+  for (const KnownMember& known : authority.members)
+    if (std::ranges::find(summary.rows, known.node, &ClusterRow::node) == summary.rows.end()) missing.push_back(known);
+  const auto is_unreachable = [](const ClusterRow& row) { return row.error && row.node == 0; };
+  if (missing.size() == 1 && std::ranges::count_if(summary.rows, is_unreachable) == 1) {  // They must be the same node.
+    ClusterRow& row = *std::ranges::find_if(summary.rows, is_unreachable);
     row.node = missing[0].node, row.address = missing[0].address, row.role = missing[0].role;
     return;
   }
@@ -141,58 +138,56 @@ void add_those_not_asked(ClusterPicture& picture, const ClusterRow& witness) {
     row.node = known.node;
     row.address = known.address;
     row.role = known.role;
-    row.error = Error{ErrorCode::incomplete, "not asked, or no answer; its admin address goes behind --admin"};
-    picture.rows.push_back(std::move(row));
+    row.error = Error{ErrorCode::incomplete, "unreachable, or not listed in --admin"};
+    summary.rows.push_back(std::move(row));
   }
 }
 
-void judge(ClusterPicture& picture) {
-  const auto is = [&](ExitCode verdict, std::string reason) {
-    picture.verdict = verdict;
-    picture.reason = std::move(reason);
+void assess_health(ClusterReport& summary) {
+  const auto set_verdict = [&](ExitCode verdict, std::string reason) {
+    summary.verdict = verdict;
+    summary.reason = std::move(reason);
   };
-  if (picture.roots.kind == HashVerdict::Kind::diverged)
-    return is(ExitCode::different,
-              fmt::format("members came to different states: equal up to batch {}, different at {}",
-                          picture.roots.last_equal_batch, picture.roots.first_different_batch));
-  if (picture.roots.kind == HashVerdict::Kind::incompatible) return is(ExitCode::incompatible, picture.roots.reason);
-  // Its checkpoints are soon too old to be held against those of the others.
-  for (const ClusterRow& row : picture.rows)
+  if (summary.roots.kind == HashVerdict::Kind::diverged)
+    return set_verdict(ExitCode::different,
+              fmt::format("member states diverged: equal up to batch {}, different at {}",
+                          summary.roots.last_equal_batch, summary.roots.first_different_batch));
+  if (summary.roots.kind == HashVerdict::Kind::incompatible) return set_verdict(ExitCode::incompatible, summary.roots.reason);
+  // Check fenced members separately, because their checkpoints soon become too old to compare.
+  for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
-      return is(ExitCode::different, fmt::format("node {} came to another state than the majority at batch {}, and is "
-                                                 "fenced",
+      return set_verdict(ExitCode::different, fmt::format("node {} diverged from the majority at batch {} and is fenced",
                                                  row.node, *row.fenced_at));
-  for (const ClusterRow& row : picture.rows)
-    if (row.has_lost)
-      return is(
+  for (const ClusterRow& row : summary.rows)
+    if (row.has_lost_data)
+      return set_verdict(
           ExitCode::incomplete,
-          fmt::format("node {} has lost what it acknowledged: stop it, and put a member with another number in its "
-                      "place",
+          fmt::format("node {} has lost acknowledged batches; stop it and replace it with a member that has a new ID",
                       row.node));
-  if (picture.voters == 0) return is(ExitCode::incomplete, "nobody answers that knows the members");
-  if (2 * picture.replying <= picture.voters)
-    return is(ExitCode::incomplete,
-              fmt::format("{} of {} voters answer: no majority", picture.replying, picture.voters));
-  if (picture.leader == 0) return is(ExitCode::incomplete, "nobody that answers leads");
-  is(ExitCode::equal, {});
+  if (summary.voters == 0) return set_verdict(ExitCode::incomplete, "no reachable node knows the membership");
+  if (2 * summary.reachable <= summary.voters)
+    return set_verdict(ExitCode::incomplete,
+              fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
+  if (summary.leader == 0) return set_verdict(ExitCode::incomplete, "no reachable leader");
+  set_verdict(ExitCode::equal, {});
 }
 
-Result<ClusterRow> ask_member(const std::string& admin, int timeout_ms) {
+Result<ClusterRow> query_member(const std::string& admin, int timeout_ms) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   const auto body = LOCKSTEP_TRY(admin_get(at, "/status", timeout_ms));
   return read_cluster_row(admin, body);
 }
 
-/// Who seems to have less on its disk than the leader was told may only have answered earlier, and is asked again.
-void look_for_losses(std::vector<ClusterRow>& rows, int timeout_ms) {
-  const ClusterRow* const best = best_witness(rows);
+/// Flags members whose durable index is below the leader's match index. Queries them again to rule out a stale reply.
+void detect_data_loss(std::vector<ClusterRow>& rows, int timeout_ms) {
+  const ClusterRow* const best = most_authoritative(rows);
   if (best == nullptr || best->role != "leader") return;
   const ClusterRow leader = *best;
   for (ClusterRow& row : rows) {
     const KnownMember* const known = row.error ? nullptr : find_known(leader.members, row.node);
     if (known == nullptr || !known->durable_batch || row.durable_batch >= *known->durable_batch) continue;
-    const auto again = ask_member(row.admin, timeout_ms);
-    row.has_lost = !row.is_mended && again && !again->is_mended && again->node == row.node &&
+    const auto again = query_member(row.admin, timeout_ms);
+    row.has_lost_data = !row.is_recovering && again && !again->is_recovering && again->node == row.node &&
                    again->term == leader.term && again->durable_batch < *known->durable_batch;
   }
 }
@@ -202,16 +197,16 @@ void look_for_losses(std::vector<ClusterRow>& rows, int timeout_ms) {
 Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body) {
   const json page = json::parse(body, nullptr, false);
   if (!page.is_object() || text_in(page, "schema") != "lockstep.status/1")
-    return fail(ErrorCode::incomplete, "the answer is not a lockstep.status/1 page");
+    return fail(ErrorCode::incomplete, "the reply is not valid lockstep.status/1 JSON");
   const auto cluster = page.find("cluster");
   if (cluster == page.end() || !cluster->is_object())
-    return fail(ErrorCode::incomplete, "the node is no member of a cluster");
+    return fail(ErrorCode::incomplete, "the node is not a cluster member");
   ClusterRow row;
   row.admin = admin;
   row.node = number_in(*cluster, "node");
   row.address = text_in(*cluster, "peers");
   row.role = text_in(*cluster, "role");
-  row.is_mended = row.role == repairing_role || is_set(*cluster, "recovering");
+  row.is_recovering = row.role == repairing_role || is_set(*cluster, "recovering");
   row.build = text_in(*cluster, "build");
   row.term = number_in(*cluster, "term");
   row.leader = number_in(*cluster, "leader");
@@ -222,61 +217,61 @@ Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string&
   read_members(*cluster, row);
   read_notes(page, *cluster, row);
   if (row.role == repairing_role) return row;
-  if (row.members.empty()) return row;  // it has just started
+  if (row.members.empty()) return row;  // The node has just started.
   if (const KnownMember* const self = find_known(row.members, row.node); self == nullptr) {
-    row.role = "no member";
+    row.role = "non-member";
   } else if (self->role != "voter") {
     row.role = self->role;
   }
   return row;
 }
 
-ClusterPicture make_picture(std::vector<ClusterRow> rows, const std::vector<HashSide>& sides) {
-  ClusterPicture picture;
-  picture.rows = std::move(rows);
-  picture.roots = compare_hashes(sides, std::nullopt);
-  if (const ClusterRow* const best = best_witness(picture.rows); best != nullptr) {
-    const ClusterRow witness = *best;
-    const bool leads = witness.role == "leader";
-    if (leads) picture.leader = witness.node;
+ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources) {
+  ClusterReport summary;
+  summary.rows = std::move(rows);
+  summary.roots = compare_hashes(sources, std::nullopt);
+  if (const ClusterRow* const best = most_authoritative(summary.rows); best != nullptr) {
+    const ClusterRow authority = *best;
+    const bool leads = authority.role == "leader";
+    if (leads) summary.leader = authority.node;
     std::set<std::uint64_t> counted;
-    for (ClusterRow& row : picture.rows) {
-      const KnownMember* const known = row.error ? nullptr : find_known(witness.members, row.node);
+    for (ClusterRow& row : summary.rows) {
+      const KnownMember* const known = row.error ? nullptr : find_known(authority.members, row.node);
       if (known == nullptr) continue;
-      if (leads) note_leaders_word(row, witness, *known);
-      if (known->role == "voter" && row.role != repairing_role && counted.insert(row.node).second) ++picture.replying;
+      if (leads) apply_leader_view(row, authority, *known);
+      if (known->role == "voter" && row.role != repairing_role && counted.insert(row.node).second) ++summary.reachable;
     }
-    for (const KnownMember& known : witness.members) picture.voters += known.role == "voter" ? 1U : 0U;
-    add_those_not_asked(picture, witness);
+    for (const KnownMember& known : authority.members) summary.voters += known.role == "voter" ? 1U : 0U;
+    add_missing_members(summary, authority);
   }
-  note_differing(picture);
-  std::ranges::sort(picture.rows, {},
+  note_divergence(summary);
+  std::ranges::sort(summary.rows, {},
                     [](const ClusterRow& row) { return std::pair(row.node == 0 ? UINT64_MAX : row.node, row.admin); });
-  judge(picture);
-  return picture;
+  assess_health(summary);
+  return summary;
 }
 
-ClusterPicture look_at_cluster(const std::vector<std::string>& admins, int timeout_ms) {
+ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms) {
   std::vector<ClusterRow> rows;
-  std::vector<HashSide> sides;
+  std::vector<HashSource> sources;
   for (const std::string& admin : admins) {
-    Result<ClusterRow> row = ask_member(admin, timeout_ms);
+    Result<ClusterRow> row = query_member(admin, timeout_ms);
     if (!row) {
-      ClusterRow silent;
-      silent.admin = admin;
-      silent.error = row.error();
-      rows.push_back(std::move(silent));
+      ClusterRow unreachable_row;
+      unreachable_row.admin = admin;
+      unreachable_row.error = row.error();
+      rows.push_back(std::move(unreachable_row));
       continue;
     }
-    HashSide side = load_hash_side(admin, timeout_ms);
-    if (!side.error) {
-      row->checkpoint = side.checkpoints.back();
-      if (!row->fenced_at) sides.push_back(std::move(side));
+    HashSource source = load_hash_source(admin, timeout_ms);
+    if (!source.error) {
+      row->checkpoint = source.checkpoints.back();
+      if (!row->fenced_at) sources.push_back(std::move(source));
     }
     rows.push_back(std::move(*row));
   }
-  look_for_losses(rows, timeout_ms);
-  return make_picture(std::move(rows), sides);
+  detect_data_loss(rows, timeout_ms);
+  return make_cluster_report(std::move(rows), sources);
 }
 
 }  // namespace lockstep

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a cluster's members say of themselves and of each other, put together: a row for each, and whether a majority
-/// of voters answers, somebody leads, and all came to the same state. What is not known is said to be unknown, never
-/// taken for good. Pure functions but for the two that ask; any thread.
+/// Combines the members' status into a health report. A cluster is healthy if a quorum is reachable, it has a leader
+/// and no state has diverged. Missing information is reported as unknown. Thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -15,56 +14,56 @@
 
 namespace lockstep {
 
-/// A member as another one knows it.
+/// One member's view of another.
 struct KnownMember {
   std::uint64_t node = 0;
-  std::string address;                         ///< where peers connect
-  std::string role;                            ///< voter, learner, spare
-  std::optional<std::uint64_t> durable_batch;  ///< as the leader knows it
-  std::string catch_up;                        ///< of a learner, as the leader knows it; empty: unknown
-  std::uint64_t differs_at = 0;                ///< where its state was not the majority's; 0: not known to
+  std::string address;                         ///< Peer address.
+  std::string role;                            ///< "voter", "learner" or "spare".
+  std::optional<std::uint64_t> durable_batch;  ///< Reported by the leader only.
+  std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
+  std::uint64_t diverged_at = 0;                ///< Batch at which it diverged, or 0.
 };
 
-/// What one admin address answered.
+/// The status of one member.
 struct ClusterRow {
-  std::string admin;           ///< empty: a member that was not asked
-  std::optional<Error> error;  ///< why there is no answer; then all below but node, address and role is empty
-  std::uint64_t node = 0;      ///< 0: not known
+  std::string admin;           ///< Empty if the member was not queried.
+  std::optional<Error> error;  ///< If set, only node, address and role below are valid.
+  std::uint64_t node = 0;      ///< 0 if unknown.
   std::string address;
-  std::string role;   ///< leader, follower, candidate, learner, repairing; "no member" of one that waits to be added
-  std::string build;  ///< of the program that it runs, in short
+  std::string role;   ///< leader, follower, candidate, learner, repairing or non-member.
+  std::string build;  ///< Short build ID.
   std::uint64_t term = 0;
-  std::uint64_t leader = 0;  ///< as it knows it
+  std::uint64_t leader = 0;  ///< According to this member.
   std::uint64_t last_batch = 0;
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  bool is_mended = false;  ///< it is new, or its journal was damaged, and the others bring it up to date
-  bool has_lost = false;   ///< it has less on its disk than it has told the leader: that was cleared
-  std::optional<std::uint64_t> fenced_at;  ///< the batch at which its state was not the majority's
-  std::optional<std::uint64_t> lag;        ///< batches that it has not durable yet, as the leader knows it
-  std::optional<Checkpoint> checkpoint;    ///< its last
-  std::vector<std::string> notes;          ///< what an operator should know
-  std::vector<KnownMember> members;        ///< the membership, as it knows it
+  bool is_recovering = false;  ///< Recovering, or repairing its journal.
+  bool has_lost_data = false;   ///< Acknowledged batches are missing from its disk.
+  std::optional<std::uint64_t> fenced_at;  ///< Batch at which it diverged.
+  std::optional<std::uint64_t> lag;        ///< Leader's batches not yet durable on this member.
+  std::optional<Checkpoint> checkpoint;    ///< The latest checkpoint.
+  std::vector<std::string> notes;          ///< Printed below the row.
+  std::vector<KnownMember> members;        ///< According to this member.
 };
 
-struct ClusterPicture {
-  std::vector<ClusterRow> rows;  ///< by node
-  std::uint64_t leader = 0;      ///< 0: nobody that answers leads
+struct ClusterReport {
+  std::vector<ClusterRow> rows;  ///< Sorted by node ID.
+  std::uint64_t leader = 0;      ///< 0 if no leader is reachable.
   std::size_t voters = 0;
-  std::size_t replying = 0;  ///< of the voters
-  HashVerdict roots;         ///< of those that answer
+  std::size_t reachable = 0;  ///< Reachable voters.
+  HashVerdict roots;         ///< Hash comparison of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
-  std::string reason;  ///< of a verdict that is not `equal`
+  std::string reason;  ///< Empty if healthy.
 };
 
-/// Reads a /status page. An Error where it is no page of a cluster's member.
+/// Parses a /status response. Fails unless it comes from a cluster member.
 [[nodiscard]] Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body);
 
-/// Puts rows together, one for each admin address; `sides` are the roots of those that answer and have any.
-[[nodiscard]] ClusterPicture make_picture(std::vector<ClusterRow> rows, const std::vector<HashSide>& sides);
+/// Builds the report from one row per admin address. `sources` holds the checkpoints of the reachable members.
+[[nodiscard]] ClusterReport make_cluster_report(std::vector<ClusterRow> rows, const std::vector<HashSource>& sources);
 
-/// Asks all of them.
-[[nodiscard]] ClusterPicture look_at_cluster(const std::vector<std::string>& admins, int timeout_ms);
+/// Queries every admin address and builds the report.
+[[nodiscard]] ClusterReport query_cluster(const std::vector<std::string>& admins, int timeout_ms);
 
 }  // namespace lockstep

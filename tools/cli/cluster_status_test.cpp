@@ -12,7 +12,7 @@ using nlohmann::json;
 
 namespace {
 
-struct Says {
+struct MemberState {
   std::uint64_t node = 1;
   std::string role = "follower";
   std::uint64_t term = 3;
@@ -20,12 +20,12 @@ struct Says {
   std::uint64_t last = 100;
 };
 
-json page_of(const Says& says) {
+json page_of(const MemberState& state) {
   json members = json::array();
   for (std::uint64_t node = 1; node <= 4; ++node) {
     json entry{
         {"node", node}, {"address", fmt::format("10.0.0.{}:7100", node)}, {"role", node == 4 ? "learner" : "voter"}};
-    if (says.role == "leader" && node != says.node) {
+    if (state.role == "leader" && node != state.node) {
       entry["durable_batch"] = 100 - 10 * node;
       entry["catch_up"] = node == 4 ? "finished" : "none";
     }
@@ -34,34 +34,34 @@ json page_of(const Says& says) {
   return {{"schema", "lockstep.status/1"},
           {"failed", false},
           {"cluster",
-           {{"node", says.node},
-            {"peers", fmt::format("10.0.0.{}:7100", says.node)},
-            {"role", says.role},
+           {{"node", state.node},
+            {"peers", fmt::format("10.0.0.{}:7100", state.node)},
+            {"role", state.role},
             {"build", "15066fc4bb66"},
-            {"term", says.term},
-            {"leader", says.leader},
-            {"last_batch", says.last},
-            {"durable_batch", says.last},
-            {"committed_batch", says.last - 1},
-            {"applied_batch", says.last - 2},
+            {"term", state.term},
+            {"leader", state.leader},
+            {"last_batch", state.last},
+            {"durable_batch", state.last},
+            {"committed_batch", state.last - 1},
+            {"applied_batch", state.last - 2},
             {"members", members}}}};
 }
 
-ClusterRow row_of(const Says& says) {
-  auto row = read_cluster_row(fmt::format("127.0.0.1:900{}", says.node), page_of(says).dump());
+ClusterRow row_of(const MemberState& state) {
+  auto row = read_cluster_row(fmt::format("127.0.0.1:900{}", state.node), page_of(state).dump());
   REQUIRE(row);
   return *row;
 }
 
-ClusterRow silent(const std::string& admin) {
+ClusterRow unreachable_row(const std::string& admin) {
   ClusterRow row;
   row.admin = admin;
   row.error = Error{ErrorCode::incomplete, "no connection"};
   return row;
 }
 
-HashSide side(const std::string& name, std::uint64_t root) {
-  HashSide one{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
+HashSource source(const std::string& name, std::uint64_t root) {
+  HashSource one{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
   Checkpoint checkpoint;
   checkpoint.batch = 64;
   checkpoint.root.low = root;
@@ -69,90 +69,90 @@ HashSide side(const std::string& name, std::uint64_t root) {
   return one;
 }
 
-const ClusterRow& node_in(const ClusterPicture& picture, std::uint64_t node) {
-  return *std::ranges::find(picture.rows, node, &ClusterRow::node);
+const ClusterRow& node_in(const ClusterReport& summary, std::uint64_t node) {
+  return *std::ranges::find(summary.rows, node, &ClusterRow::node);
 }
 
 }  // namespace
 
-TEST_CASE("a majority that answers, one of them leading and of one state, is well") {
-  const auto picture =
-      make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 2, .last = 80}), silent("127.0.0.1:9003")},
-                   {side("a", 7), side("b", 7)});
-  CHECK(picture.verdict == ExitCode::equal);
-  CHECK(picture.leader == 1);
-  CHECK(picture.voters == 3);
-  CHECK(picture.replying == 2);
-  CHECK(picture.roots.batch == 64);
-  REQUIRE(picture.rows.size() == 5);  // one that does not answer is not known to be node 3
-  CHECK(node_in(picture, 1).lag == 0);
-  CHECK(node_in(picture, 1).build == "15066fc4bb66");
-  CHECK(node_in(picture, 2).lag == 20);
-  CHECK(node_in(picture, 3).error);
-  CHECK(node_in(picture, 4).role == "learner");
-  CHECK(picture.rows.back().error->message == "no connection");
+TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
+  const auto summary =
+      make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2, .last = 80}), unreachable_row("127.0.0.1:9003")},
+                   {source("a", 7), source("b", 7)});
+  CHECK(summary.verdict == ExitCode::equal);
+  CHECK(summary.leader == 1);
+  CHECK(summary.voters == 3);
+  CHECK(summary.reachable == 2);
+  CHECK(summary.roots.batch == 64);
+  REQUIRE(summary.rows.size() == 5);  // The unreachable address could be node 3 or 4.
+  CHECK(node_in(summary, 1).lag == 0);
+  CHECK(node_in(summary, 1).build == "15066fc4bb66");
+  CHECK(node_in(summary, 2).lag == 20);
+  CHECK(node_in(summary, 3).error);
+  CHECK(node_in(summary, 4).role == "learner");
+  CHECK(summary.rows.back().error->message == "no connection");
 }
 
-TEST_CASE("a member that has just started is what it says, and as far as it says") {
+TEST_CASE("a newly started member is shown with its own role and durable index") {
   json page = page_of({.node = 2, .last = 95});
   page["cluster"]["members"] = json::array();
   auto started = read_cluster_row("127.0.0.1:9002", page.dump());
   REQUIRE(started);
   CHECK(started->role == "follower");
-  const auto picture = make_picture({row_of({.node = 1, .role = "leader"}), *started}, {});
-  CHECK(node_in(picture, 2).lag == 5);
+  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), *started}, {});
+  CHECK(node_in(summary, 2).lag == 5);
 }
 
-TEST_CASE("one voter of three is no majority, and a learner does not count as a voter") {
-  CHECK(make_picture({row_of({.node = 1, .role = "leader"})}, {}).verdict == ExitCode::incomplete);
-  const auto picture = make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 4})}, {});
-  CHECK(picture.verdict == ExitCode::incomplete);
-  CHECK(picture.reason.find("1 of 3 voters") == 0);
-  CHECK(node_in(picture, 4).role == "learner");
-  CHECK(std::ranges::find(node_in(picture, 4).notes, "has caught up: it may be promoted") !=
-        node_in(picture, 4).notes.end());
+TEST_CASE("a learner does not count toward the quorum") {
+  CHECK(make_cluster_report({row_of({.node = 1, .role = "leader"})}, {}).verdict == ExitCode::incomplete);
+  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 4})}, {});
+  CHECK(summary.verdict == ExitCode::incomplete);
+  CHECK(summary.reason.find("1 of 3 voters") == 0);
+  CHECK(node_in(summary, 4).role == "learner");
+  CHECK(std::ranges::find(node_in(summary, 4).notes, "caught up; ready for promotion") !=
+        node_in(summary, 4).notes.end());
 }
 
-TEST_CASE("one voter asked at two addresses is one voter") {
-  CHECK(make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).replying == 1);
+TEST_CASE("a voter queried twice counts once") {
+  CHECK(make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).reachable == 1);
 }
 
-TEST_CASE("members without a leader are not well") {
-  const auto picture =
-      make_picture({row_of({.node = 1, .role = "candidate", .leader = 0}), row_of({.node = 2, .leader = 0})}, {});
-  CHECK(picture.verdict == ExitCode::incomplete);
-  CHECK(picture.reason == "nobody that answers leads");
+TEST_CASE("a cluster without a leader is unhealthy") {
+  const auto summary =
+      make_cluster_report({row_of({.node = 1, .role = "candidate", .leader = 0}), row_of({.node = 2, .leader = 0})}, {});
+  CHECK(summary.verdict == ExitCode::incomplete);
+  CHECK(summary.reason == "no reachable leader");
 }
 
-TEST_CASE("the newest term's leader is believed") {
-  const auto picture = make_picture(
+TEST_CASE("the leader with the highest term is reported") {
+  const auto summary = make_cluster_report(
       {row_of({.node = 1, .role = "leader", .term = 3}), row_of({.node = 2, .role = "leader", .term = 4, .leader = 2})},
       {});
-  CHECK(picture.leader == 2);
+  CHECK(summary.leader == 2);
 }
 
-TEST_CASE("different roots of one batch are a difference, whatever else is well") {
-  const auto picture = make_picture({row_of({.node = 1, .role = "leader"}), row_of({.node = 2}), row_of({.node = 3})},
-                                    {side("a", 7), side("b", 7), side("c", 8)});
-  CHECK(picture.verdict == ExitCode::different);
-  CHECK(picture.reason.find("different at 64") != std::string::npos);
+TEST_CASE("different state roots at one batch are reported as a divergence") {
+  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2}), row_of({.node = 3})},
+                                    {source("a", 7), source("b", 7), source("c", 8)});
+  CHECK(summary.verdict == ExitCode::different);
+  CHECK(summary.reason.find("different at 64") != std::string::npos);
 }
 
-TEST_CASE("the one address that does not answer is the one member that is missing") {
+TEST_CASE("a single unreachable address is matched to the single missing member") {
   const auto leader = row_of({.node = 1, .role = "leader"});
-  const auto picture = make_picture({leader, row_of({.node = 2}), row_of({.node = 4}), silent("c:1")}, {});
-  REQUIRE(picture.rows.size() == 4);
-  CHECK(node_in(picture, 3).admin == "c:1");
-  CHECK(node_in(picture, 3).address == "10.0.0.3:7100");
+  const auto summary = make_cluster_report({leader, row_of({.node = 2}), row_of({.node = 4}), unreachable_row("c:1")}, {});
+  REQUIRE(summary.rows.size() == 4);
+  CHECK(node_in(summary, 3).admin == "c:1");
+  CHECK(node_in(summary, 3).address == "10.0.0.3:7100");
 }
 
-TEST_CASE("where nobody answers nothing is well") {
-  const auto picture = make_picture({silent("a:1"), silent("b:1")}, {});
-  CHECK(picture.verdict == ExitCode::incomplete);
-  CHECK(picture.reason == "nobody answers that knows the members");
+TEST_CASE("a cluster with no reachable member is unhealthy") {
+  const auto summary = make_cluster_report({unreachable_row("a:1"), unreachable_row("b:1")}, {});
+  CHECK(summary.verdict == ExitCode::incomplete);
+  CHECK(summary.reason == "no reachable node knows the membership");
 }
 
-TEST_CASE("what is not the page of a cluster's member is no row") {
+TEST_CASE("a response that is not a member status is rejected") {
   CHECK_FALSE(read_cluster_row("a", "<html>"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/1"})"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/2","cluster":{}})"));
@@ -161,18 +161,18 @@ TEST_CASE("what is not the page of a cluster's member is no row") {
   CHECK(odd->node == 0);
 }
 
-TEST_CASE("a member that failed, or lacks space, says so in its row") {
+TEST_CASE("a failure and a full disk appear as notes") {
   json page = page_of({.node = 2});
   page["failed"] = true;
   page["failure"] = "the disk is gone";
-  page["cluster"]["lacks_space"] = true;
+  page["cluster"]["disk_full"] = true;
   const auto row = read_cluster_row("a", page.dump());
   REQUIRE(row);
   REQUIRE(row->notes.size() == 2);
   CHECK(row->notes[0] == "FAILED: the disk is gone");
 }
 
-TEST_CASE("a member that is fenced says so and how to mend it, and the others that they saw it differ") {
+TEST_CASE("a fenced member's notes include the unfence command and a peer's report") {
   const auto note_of = [](const ClusterRow& row, std::string_view part) {
     return std::ranges::any_of(row.notes, [&](const std::string& note) { return note.contains(part); });
   };
@@ -180,28 +180,28 @@ TEST_CASE("a member that is fenced says so and how to mend it, and the others th
   fenced["data"] = "/var/lib/bank";
   fenced["fenced"] = {{"at_batch", 64}};
   json leader = page_of({.node = 1, .role = "leader"});
-  leader["cluster"]["members"][1]["differs_at"] = 64;
-  const auto picture = make_picture({read_cluster_row("127.0.0.1:9001", leader.dump()).value(),
+  leader["cluster"]["members"][1]["diverged_at"] = 64;
+  const auto summary = make_cluster_report({read_cluster_row("127.0.0.1:9001", leader.dump()).value(),
                                      read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
                                     {});
-  CHECK(note_of(node_in(picture, 2), "FENCED: its state was not the majority's at batch 64"));
-  CHECK(note_of(node_in(picture, 2), "lockstep cluster unfence --data /var/lib/bank"));
-  CHECK(note_of(node_in(picture, 2), "node 1 saw it come to another state"));
-  CHECK(node_in(picture, 1).notes.empty());
-  CHECK(picture.verdict == ExitCode::different);
-  CHECK(picture.reason.find("node 2 came to another state") != std::string::npos);
+  CHECK(note_of(node_in(summary, 2), "FENCED: state diverged from the majority at batch 64"));
+  CHECK(note_of(node_in(summary, 2), "lockstep cluster unfence --data /var/lib/bank"));
+  CHECK(note_of(node_in(summary, 2), "node 1 reports that this member diverged"));
+  CHECK(node_in(summary, 1).notes.empty());
+  CHECK(summary.verdict == ExitCode::different);
+  CHECK(summary.reason.find("node 2 diverged from the majority") != std::string::npos);
 }
 
-TEST_CASE("a cluster is not well with a member that has less than it acknowledged, although all answer") {
+TEST_CASE("a member that lost acknowledged batches makes the cluster unhealthy") {
   std::vector<ClusterRow> rows{row_of({.role = "leader"}), row_of({.node = 2}), row_of({.node = 3})};
-  CHECK(make_picture(rows, {}).verdict == ExitCode::equal);
-  rows[2].has_lost = true;
-  const ClusterPicture picture = make_picture(rows, {});
-  CHECK(picture.verdict == ExitCode::incomplete);
-  CHECK(picture.reason.find("node 3 has lost what it acknowledged") != std::string::npos);
+  CHECK(make_cluster_report(rows, {}).verdict == ExitCode::equal);
+  rows[2].has_lost_data = true;
+  const ClusterReport summary = make_cluster_report(rows, {});
+  CHECK(summary.verdict == ExitCode::incomplete);
+  CHECK(summary.reason.find("node 3 has lost acknowledged batches") != std::string::npos);
 }
 
-TEST_CASE("a member that mends its journal says what it lacks, and is no voter meanwhile") {
+TEST_CASE("a repairing member reports its gaps and does not count toward the quorum") {
   json page{{"schema", "lockstep.status/1"},
             {"failed", false},
             {"cluster",
@@ -212,16 +212,16 @@ TEST_CASE("a member that mends its journal says what it lacks, and is no voter m
                 {"first_batch", 17},
                 {"last_batch", 19},
                 {"fetched_batches", 1},
-                {"doing", "fetches batches"}}}}}};
+                {"activity", "fetching batches"}}}}}};
   const auto repairing = read_cluster_row("127.0.0.1:9002", page.dump());
   REQUIRE(repairing);
-  CHECK(repairing->is_mended);  // so it has lost nothing for good
+  CHECK(repairing->is_recovering);  // Its gaps do not count as data loss.
   REQUIRE(repairing->notes.size() == 1);
   CHECK(repairing->notes[0].find("batches 17 to 19") != std::string::npos);
-  CHECK(repairing->notes[0].find("2 holes") != std::string::npos);
-  page["cluster"]["repairing"] = {{"gaps", 0}, {"doing", "opens the journal"}};
+  CHECK(repairing->notes[0].find("2 gaps") != std::string::npos);
+  page["cluster"]["repairing"] = {{"gaps", 0}, {"activity", "opens the journal"}};
   CHECK(read_cluster_row("127.0.0.1:9002", page.dump())->notes[0] == "repairing its journal: opens the journal");
-  const ClusterPicture picture = make_picture({row_of({.node = 1, .role = "leader"}), *repairing}, {});
-  CHECK(picture.replying == 1);
-  CHECK(picture.verdict == ExitCode::incomplete);
+  const ClusterReport summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), *repairing}, {});
+  CHECK(summary.reachable == 1);
+  CHECK(summary.verdict == ExitCode::incomplete);
 }

@@ -12,29 +12,29 @@ namespace lockstep {
 
 ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
   PosixDisk disk;
-  const auto mended = cluster::mend(disk, options.data);
-  if (!mended) return report(mended.error());
+  const auto unfenced = cluster::unfence(disk, options.data);
+  if (!unfenced) return report(unfenced.error());
   if (options.json) {
-    print_json_line({{"schema", "lockstep.cluster.mend/1"},
+    print_json_line({{"schema", "lockstep.cluster.unfence/1"},
                      {"data", options.data},
-                     {"differed_at_batch", mended->differed_at},
-                     {"died_at_seq", mended->died_at},
-                     {"from_snapshot", mended->from_snapshot},
-                     {"compared", mended->is_compared},
-                     {"evidence", mended->evidence}});
+                     {"diverged_at_batch", unfenced->diverged_at},
+                     {"crashed_at_seq", unfenced->crashed_at},
+                     {"from_snapshot", unfenced->from_snapshot},
+                     {"compared", unfenced->is_compared},
+                     {"evidence", unfenced->evidence}});
     return ExitCode::equal;
   }
-  if (!mended->evidence.empty())
+  if (!unfenced->evidence.empty())
     fmt::print(
-        "{}: what it came to at batch {} is now in {}{}\n", options.data, mended->differed_at, mended->evidence,
-        mended->is_compared ? "; what it comes to there at its next start has to be what the majority came to" : "");
-  if (mended->died_at != 0)
-    fmt::print("{}: seq {}, which its program died of, will be executed again\n", options.data, mended->died_at);
+        "{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at, unfenced->evidence,
+        unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
+  if (unfenced->crashed_at != 0)
+    fmt::print("{}: seq {}, which crashed the program, will be executed again\n", options.data, unfenced->crashed_at);
   fmt::print(
-      "{}: its next start executes the journal from {}; serve it with a program and on a machine that are sound\n",
+      "{}: the next start replays the journal from {}; fix the program or hardware first\n",
       options.data,
-      mended->from_snapshot == 0 ? std::string("the first batch")
-                                 : fmt::format("behind the snapshot of batch {}", mended->from_snapshot));
+      unfenced->from_snapshot == 0 ? std::string("the first batch")
+                                 : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
   return ExitCode::equal;
 }
 

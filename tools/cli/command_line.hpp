@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The command line of a lockstep program: `serve`, `replay`, `bench` for those that have actors, and `journal`,
-/// `hash`, `doctor` for all. One place knows CLI11.
+/// Command-line parsing for lockstep programs and the standalone `lockstep` tool.
 
 #include "lockstep/application.hpp"
 #include "lockstep/run.hpp"
 
 namespace lockstep {
 
-/// Parses and runs. `application` null: a program without actors (the stand-alone tool). Returns the exit code.
+/// Runs the command and returns its exit code. `application` is null for the standalone tool.
 [[nodiscard]] int run_command_line(const Application* application, const Program& program, int argc, char** argv);
 
 }  // namespace lockstep

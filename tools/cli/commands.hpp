@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The commands behind the command line, each as a function of its options: it prints its result on stdout (as one JSON
-/// object with --json), errors and progress on stderr, and says how it ended. command_line.cpp parses, these act.
+/// Command implementations. Each prints results to stdout and errors and progress to stderr. The help text in
+/// command_line.cpp describes the commands and their options.
 
 #include <cstdint>
 #include <optional>
@@ -18,37 +18,35 @@
 
 namespace lockstep {
 
-/// Prints an error the way all commands do, and gives its exit code.
+/// Prints an error to stderr and returns its exit code.
 ExitCode report(const Error& error);
 
 struct ServeOptions {
   Program program;
   NodeConfig config;
-  std::string ready_file;  ///< written when the node serves: its addresses as JSON
+  std::string ready_file;  ///< Receives the node's addresses once it is serving.
 };
-/// Runs until SIGTERM or SIGINT, or a fault.
+/// Runs until SIGTERM, SIGINT or a fatal error.
 ExitCode serve_command(const Application& application, const ServeOptions& options);
 
 struct BenchOptions {
   Program program;
-  std::string connect;    ///< HOST:PORT of the native protocol
-  LoadOptions load;       ///< address excepted
-  std::string hgrm_file;  ///< the latency distribution, for HdrHistogram's plotter; empty: none
+  std::string connect;    ///< HOST:PORT.
+  LoadOptions load;       ///< Host and port are taken from `connect`.
+  std::string hgrm_file;  ///< Optional HdrHistogram output file.
   bool json = false;
 };
-/// Drives a node with the program's own load.
 ExitCode bench_command(const BenchOptions& options);
 
 struct QueryOptions {
-  std::string connect;        ///< HOST:PORT of the native protocol, of a cluster's members with commas between
-  std::string actor;          ///< as in bank.Branch/3
-  std::string message;        ///< a query of its, as in bank.GetBalance
-  std::string fields = "{}";  ///< JSON
+  std::string connect;        ///< Comma-separated HOST:PORT list.
+  std::string actor;          ///< For example, bank.Branch/3.
+  std::string message;        ///< For example, bank.GetBalance.
+  std::string fields = "{}";  ///< A JSON object.
   int timeout_ms = 10'000;
-  bool stale = false;  ///< the first member that is there may answer, from what it has executed
+  bool stale = false;  ///< Allow a stale read from any member.
   bool json = false;
 };
-/// Asks an actor of a running node, and prints what it answers.
 ExitCode query_command(const Application& application, const QueryOptions& options);
 
 struct ReplayCommandOptions {
@@ -58,28 +56,28 @@ struct ReplayCommandOptions {
   std::uint32_t executors = 1;
   bool own_threads = true;
   std::uint64_t stop_before_seq = 0;
-  std::string log_file;  ///< for the lines of Context::log(); empty: they go nowhere
+  std::string log_file;  ///< Optional file for Context::log() output.
   bool json = false;
 };
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options);
 
 struct JournalOptionsCli {
   std::string data;
-  std::string range;         ///< of seqs: "A..B" (half-open), "N", "-N..end"; empty: all
-  std::string message_type;  ///< only messages whose name contains this
-  std::uint64_t limit = 0;   ///< 0: no limit
-  std::uint64_t last = 10;   ///< follow: messages before the end to begin with
+  std::string range;         ///< See parse_seq_range().
+  std::string message_type;  ///< Substring filter on the type name.
+  std::uint64_t limit = 0;   ///< 0 means no limit.
+  std::uint64_t last = 10;   ///< Existing messages that `follow` prints first.
   bool json = false;
 };
 ExitCode journal_info_command(const JournalOptionsCli& options);
 ExitCode journal_dump_command(const JournalOptionsCli& options);
 ExitCode journal_verify_command(const JournalOptionsCli& options);
-/// Prints what comes until SIGINT or SIGTERM.
+/// Prints new records until SIGINT or SIGTERM.
 ExitCode journal_follow_command(const JournalOptionsCli& options);
 
 struct JournalRepairOptions {
   std::string data;
-  bool accept_tail = false;  ///< cut a tail of which it cannot be told whether it was acknowledged
+  bool accept_tail = false;  ///< Truncate a corrupt tail that may have been acknowledged.
   bool json = false;
 };
 ExitCode journal_repair_command(const JournalRepairOptions& options);
@@ -94,13 +92,13 @@ struct JournalCutOptions {
 ExitCode journal_cut_command(const JournalCutOptions& options);
 
 struct HashCompareOptions {
-  std::vector<std::string> sides;
+  std::vector<std::string> sources;
   std::optional<std::uint64_t> at_batch;
   int timeout_ms = 2000;
   bool json = false;
 };
 ExitCode hash_compare_command(const HashCompareOptions& options);
-/// What the one side in `options.sides` says of itself.
+/// Prints a checkpoint of the single source in `options.sources`.
 ExitCode hash_show_command(const HashCompareOptions& options);
 
 struct ClusterStatusOptions {
@@ -108,53 +106,53 @@ struct ClusterStatusOptions {
   int timeout_ms = 2000;
   bool json = false;
 };
-/// `equal` when a majority of voters answers, one of them leads, and no two came to different states.
+/// Succeeds if a quorum and a leader are reachable and no state has diverged.
 ExitCode cluster_status_command(const ClusterStatusOptions& options);
 
 struct ClusterUnfenceOptions {
   std::string data;
   bool json = false;
 };
-/// Lets a stopped member that only stores execute its journal again (server/unfence.hpp).
+/// See server/unfence.hpp.
 ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options);
 
 struct ClusterChangeOptions {
-  std::string path;  ///< of the admin page, parameters included
+  std::string path;  ///< Admin URL path and query string.
   std::vector<std::string> admins;
   int timeout_ms = 20'000;
   bool json = false;
 };
-/// Has the member that leads change the members, and waits for it.
+/// Sends a membership change to the leader and waits for the outcome.
 ExitCode cluster_change_command(const ClusterChangeOptions& options);
 
 struct ForceReconfigureOptions {
-  std::string data;          ///< directory of a stopped member
-  std::string address;       ///< where peers will reach it; empty: where they did
-  bool accept_tail = false;  ///< give up what a damaged end may have held
+  std::string data;          ///< Directory of a stopped member.
+  std::string address;       ///< New peer address; empty keeps the old one.
+  bool accept_tail = false;  ///< Truncate a corrupt tail.
   bool json = false;
 };
-/// Makes a member whose majority is lost for good the only one.
+/// Makes a member the sole member after permanent quorum loss.
 ExitCode force_reconfigure_command(const ForceReconfigureOptions& options);
 
 struct SnapshotOptions {
-  std::string at;  ///< a data directory, or a snapshot's file
+  std::string at;  ///< Data directory or snapshot file.
   bool json = false;
 };
 ExitCode snapshot_list_command(const SnapshotOptions& options);
 ExitCode snapshot_verify_command(const SnapshotOptions& options);
 
 struct SnapshotTakeOptions {
-  std::string admin;  ///< HOST:PORT of a node
+  std::string admin;  ///< HOST:PORT.
   int timeout_ms = 60'000;
   bool json = false;
 };
-/// Has a node take a snapshot, and waits for it.
+/// Requests a snapshot and waits for it.
 ExitCode snapshot_take_command(const SnapshotTakeOptions& options);
 
 struct SnapshotRestoreOptions {
-  std::string snapshot;  ///< its file
-  std::string data;      ///< directory to make
-  std::string journal;   ///< a stopped node's data directory; empty: none
+  std::string snapshot;  ///< Snapshot file.
+  std::string data;      ///< Directory to create.
+  std::string journal;   ///< Optional data directory with later batches.
   bool json = false;
 };
 ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options);
@@ -164,11 +162,11 @@ struct SkipOptions {
   std::uint64_t seq = 0;
   bool json = false;
 };
-/// Orders that a message be passed over, in the journal of a stopped node.
+/// Appends a skip record to a stopped node's journal.
 ExitCode skip_command(const SkipOptions& options);
 
 struct DoctorOptions {
-  std::string data;  ///< a directory whose disk to look at; empty: the current one
+  std::string data;  ///< Directory whose disk is checked; empty for the current one.
   bool json = false;
 };
 ExitCode doctor_command(const DoctorOptions& options);

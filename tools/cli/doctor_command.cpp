@@ -19,22 +19,22 @@ ExitCode doctor_command(const DoctorOptions& options) {
   std::error_code ignored;
   if (std::filesystem::exists(options.data, ignored) && !std::filesystem::is_directory(options.data, ignored))
     return report(
-        {ErrorCode::usage, fmt::format("{} is a file; name a directory, which need not be there yet", options.data)});
+        {ErrorCode::usage, fmt::format("{} is a file; specify a directory, which need not exist yet", options.data)});
   std::vector<io::Capability> rows = io::probe_io_uring();
   for (io::Capability& row : io::probe_host(options.data)) rows.push_back(std::move(row));
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.doctor/1"}, {"features", nlohmann::json::array()}};
     for (const io::Capability& row : rows)
       out["features"].push_back({{"feature", row.feature},
-                                 {"good", row.good},
-                                 {"here", row.here},
-                                 {"instead", row.instead},
+                                 {"ok", row.good},
+                                 {"value", row.here},
+                                 {"fallback", row.instead},
                                  {"remedy", row.remedy}});
     print_json_line(out);
     return ExitCode::equal;
   }
   std::size_t feature_width = 7;
-  std::size_t here_width = 4;
+  std::size_t here_width = 5;
   for (const io::Capability& row : rows) {
     feature_width = std::max(feature_width, row.feature.size());
     here_width = std::max(here_width, row.here.size());
@@ -43,14 +43,14 @@ ExitCode doctor_command(const DoctorOptions& options) {
                          std::string_view instead) {
     fmt::print("{:<4}{:<{}}  {:<{}}  {}\n", mark, feature, feature_width, here, here_width, instead);
   };
-  print("", "feature", "here", "used instead");
-  std::size_t wanting = 0;
+  print("", "feature", "value", "fallback");
+  std::size_t failures = 0;
   for (const io::Capability& row : rows) {
     print(row.good ? "ok" : "--", row.feature, row.here, row.instead);
-    if (!row.remedy.empty()) fmt::print("      to change it: {}\n", row.remedy);
-    wanting += row.good ? 0 : 1;
+    if (!row.remedy.empty()) fmt::print("      fix: {}\n", row.remedy);
+    failures += row.good ? 0 : 1;
   }
-  fmt::print("{} of {} as lockstep would have them\n", rows.size() - wanting, rows.size());
+  fmt::print("{} of {} checks passed\n", rows.size() - failures, rows.size());
   return ExitCode::equal;
 }
 

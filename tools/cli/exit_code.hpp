@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How the commands end; scripts decide by these, so they never change meaning.
+/// Process exit codes. Scripts depend on them, so their meanings must not change.
 
 #include "base/error.hpp"
 
 namespace lockstep {
 
 enum class ExitCode : int {
-  equal = 0,         ///< done; compared and equal
-  different = 1,     ///< a divergence or a difference was found
-  usage = 2,         ///< a flag, a range or a configuration is not acceptable
-  corrupt = 3,       ///< a journal is damaged
-  incompatible = 4,  ///< other build, other cluster, newer format
-  incomplete = 5,    ///< something could not be compared; never to be read as equal
-  failed = 7,        ///< the host refused something: a port, a file, a lock
+  equal = 0,         ///< Success; any compared states are equal.
+  different = 1,     ///< States differ.
+  usage = 2,         ///< Invalid flag, range or configuration.
+  corrupt = 3,       ///< Corrupt journal or snapshot.
+  incompatible = 4,  ///< Different build or cluster, or a newer format.
+  incomplete = 5,    ///< The comparison or operation did not complete.
+  failed = 7,        ///< System error on a port, file or lock.
 };
 
 [[nodiscard]] constexpr ExitCode exit_code_of(ErrorCode code) {

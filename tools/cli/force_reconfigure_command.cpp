@@ -25,12 +25,12 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (!reconfigured) return report(reconfigured.error());
   if (options.json) {
-    print_json_line({{"schema", "lockstep.cluster.rescue/1"},
+    print_json_line({{"schema", "lockstep.cluster.force_reconfigure/1"},
                      {"data", options.data},
                      {"node", reconfigured->member.id},
                      {"address", reconfigured->member.address},
                      {"batch", reconfigured->batch},
-                     {"left_out", reconfigured->left_out}});
+                     {"removed", reconfigured->left_out}});
     return ExitCode::equal;
   }
   std::string left_out;
@@ -38,7 +38,7 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
              reconfigured->member.address, reconfigured->batch);
   if (!left_out.empty())
-    fmt::print("never start the old directories of {} again: clear them, and add the machines as new members\n",
+    fmt::print("never restart the removed members ({}) with their old data; clear their directories and add them as new members\n",
                left_out);
   return ExitCode::equal;
 }

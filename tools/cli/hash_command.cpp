@@ -25,7 +25,7 @@
 namespace lockstep {
 namespace {
 
-/// Of the journal's first batch; of a pruned one, a snapshot's. Zeroes where neither can be read.
+/// Reads the genesis from the first batch or a snapshot. If neither is readable, only the cluster ID is set.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
   HashOrigin origin{.cluster = state.cluster_id, .application = 0, .genesis = {}};
   std::optional<Genesis> genesis;
@@ -47,8 +47,7 @@ Result<HashLogContent> recorded_in(Disk& disk, const std::string& directory, con
   const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
   if (!there)
     return fail(ErrorCode::incomplete,
-                fmt::format("{} has no {}, where a node records what its history came to; starting a node on it, or on "
-                            "a copy, derives it again",
+                fmt::format("{} has no {} file; start a node on the directory, or on a copy, to recompute the hashes",
                             directory, hash_log_name));
   auto content = read_hash_log(disk, directory);
   if (!content) return content;
@@ -57,35 +56,35 @@ Result<HashLogContent> recorded_in(Disk& disk, const std::string& directory, con
   return content;
 }
 
-HashSide side_of_directory(const std::string& directory) {
-  HashSide side{.name = directory, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
+HashSource load_from_directory(const std::string& directory) {
+  HashSource source{.name = directory, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
   PosixDisk disk;
   if (const auto there = require_journal(disk, directory); !there) {
-    side.error = there.error();
-    side.error->message += "; or an admin address as HOST:PORT";
-    return side;
+    source.error = there.error();
+    source.error->message += "; or an admin address as HOST:PORT";
+    return source;
   }
-  const auto state = look_at_hard_state(disk, directory);
+  const auto state = load_hard_state(disk, directory);
   if (!state) {
-    side.error = state.error();
-    return side;
+    source.error = state.error();
+    return source;
   }
-  side.origin = origin_of_directory(disk, directory, *state);
+  source.origin = origin_of_directory(disk, directory, *state);
   const auto content = recorded_in(disk, directory, *state);
   if (!content) {
-    side.error = content.error();
-    return side;
+    source.error = content.error();
+    return source;
   }
-  side.lost = describe_torn(*content, directory);
+  source.lost = describe_torn(*content, directory);
   for (const HashEntry& entry : content->entries) {
-    if (entry.kind == HashKind::resumed) {  // before it some may be missing, which would look like a difference
-      side.checkpoints.clear();
-      side.closing.clear();
+    if (entry.kind == HashKind::resumed) {  // Gaps before this entry would look like a divergence.
+      source.checkpoints.clear();
+      source.closing.clear();
     }
-    side.checkpoints.push_back(checkpoint_of(entry));
-    if (entry.kind == HashKind::closing) side.closing.push_back(entry.index);
+    source.checkpoints.push_back(checkpoint_of(entry));
+    if (entry.kind == HashKind::closing) source.closing.push_back(entry.index);
   }
-  return side;
+  return source;
 }
 
 Result<HashPage> page_of_node(const io::Endpoint& admin, int timeout_ms) {
@@ -93,18 +92,18 @@ Result<HashPage> page_of_node(const io::Endpoint& admin, int timeout_ms) {
   return parse_hash_page(body);
 }
 
-HashSide side_of_node(const std::string& name, const io::Endpoint& admin, int timeout_ms) {
-  HashSide side{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
+HashSource load_from_node(const std::string& name, const io::Endpoint& admin, int timeout_ms) {
+  HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
   auto page = page_of_node(admin, timeout_ms);
   if (page) {
-    side.checkpoints = std::move(page->checkpoints);
-    side.origin = page->origin;
+    source.checkpoints = std::move(page->checkpoints);
+    source.origin = page->origin;
   } else {
-    side.error = page.error();
-    std::string& message = side.error->message;
+    source.error = page.error();
+    std::string& message = source.error->message;
     if (const std::string named = admin.text() + ": "; message.starts_with(named)) message.erase(0, named.size());
   }
-  return side;
+  return source;
 }
 
 std::string_view verdict_name(HashVerdict::Kind kind) {
@@ -121,22 +120,22 @@ std::string_view verdict_name(HashVerdict::Kind kind) {
   return "?";
 }
 
-void print_text(const std::vector<HashSide>& sides, const HashVerdict& verdict) {
-  if (verdict.batch != 0) fmt::print("at batch {}, which all that answer have\n", with_separators(verdict.batch));
+void print_text(const std::vector<HashSource>& sources, const HashVerdict& verdict) {
+  if (verdict.batch != 0) fmt::print("comparing at batch {}\n", with_separators(verdict.batch));
   std::size_t width = 0;
-  for (const HashSide& side : sides) width = std::max(width, side.name.size());
+  for (const HashSource& source : sources) width = std::max(width, source.name.size());
   std::size_t replying = 0;
-  for (std::size_t i = 0; i < sides.size(); ++i) {
-    if (sides[i].error) {
-      fmt::print("{:<{}}  not compared: {}\n", sides[i].name, width, sides[i].error->message);
+  for (std::size_t i = 0; i < sources.size(); ++i) {
+    if (sources[i].error) {
+      fmt::print("{:<{}}  not compared: {}\n", sources[i].name, width, sources[i].error->message);
       continue;
     }
     if (!verdict.at[i]) continue;
     const Checkpoint& at = *verdict.at[i];
     const std::size_t group = replying < verdict.group.size() ? verdict.group[replying] : 0;
     ++replying;
-    const std::uint64_t ahead = sides[i].checkpoints.back().batch - at.batch;
-    fmt::print("{:<{}}  seq {}  root {}  effects {}  chain {}{}{}\n", sides[i].name, width, with_separators(at.seq),
+    const std::uint64_t ahead = sources[i].checkpoints.back().batch - at.batch;
+    fmt::print("{:<{}}  seq {}  root {}  effects {}  chain {}{}{}\n", sources[i].name, width, with_separators(at.seq),
                at.root.short_hex(), at.effects.short_hex(), at.chain.short_hex(),
                ahead == 0 ? "" : fmt::format("  ({} batches ahead)", ahead), group == 0 ? "" : "  DIFFERS");
   }
@@ -157,89 +156,89 @@ void add_checkpoint(nlohmann::json& object, const Checkpoint& at) {
   object["chain"] = at.chain.hex();
 }
 
-void print_json(const std::vector<HashSide>& sides, const HashVerdict& verdict) {
+void print_json(const std::vector<HashSource>& sources, const HashVerdict& verdict) {
   nlohmann::json out{{"schema", "lockstep.hash.compare/1"},
                      {"verdict", verdict_name(verdict.kind)},
                      {"batch", verdict.batch},
-                     {"sides", nlohmann::json::array()}};
+                     {"sources", nlohmann::json::array()}};
   if (verdict.kind == HashVerdict::Kind::diverged)
     out["since"] = {verdict.last_equal_batch, verdict.first_different_batch};
   if (!verdict.reason.empty()) out["reason"] = verdict.reason;
-  for (std::size_t i = 0; i < sides.size(); ++i) {
-    nlohmann::json side{{"name", sides[i].name}};
-    if (sides[i].error) side["error"] = sides[i].error->message;
-    if (verdict.at[i]) add_checkpoint(side, *verdict.at[i]);
-    out["sides"].push_back(std::move(side));
+  for (std::size_t i = 0; i < sources.size(); ++i) {
+    nlohmann::json source{{"name", sources[i].name}};
+    if (sources[i].error) source["error"] = sources[i].error->message;
+    if (verdict.at[i]) add_checkpoint(source, *verdict.at[i]);
+    out["sources"].push_back(std::move(source));
   }
   print_json_line(out);
 }
 
-/// Meant as an address, then, though it is none.
-bool names_a_port(const std::string& name) {
+/// Returns true if `name` looks like an address, even an invalid one.
+bool looks_like_address(const std::string& name) {
   if (name.starts_with("http://")) return true;
   const auto colon = name.rfind(':');
   return colon != std::string::npos && colon + 1 != name.size() && name.find('/') == std::string::npos &&
          name.find_first_not_of("0123456789", colon + 1) == std::string::npos;
 }
 
-/// What a side is, whichever way it is written: an address, or where a path leads.
-std::string identity_of(const std::string& side) {
-  if (const auto admin = parse_admin_address(side)) return admin->text();
+/// Returns the canonical address or path of a source.
+std::string identity_of(const std::string& source) {
+  if (const auto admin = parse_admin_address(source)) return admin->text();
   std::error_code ignored;
-  const auto path = std::filesystem::weakly_canonical(side, ignored);
+  const auto path = std::filesystem::weakly_canonical(source, ignored);
   return (path.has_filename() ? path : path.parent_path()).string();
 }
 
-/// Two names of one side would be equal for certain.
-Result<void> check_sides(const std::vector<std::string>& sides) {
-  if (sides.size() < 2)
+/// Requires two or more sources and rejects duplicates, which would always compare equal.
+Result<void> check_sources(const std::vector<std::string>& sources) {
+  if (sources.size() < 2)
     return fail(ErrorCode::usage,
-                "one side is nothing to compare; name two or more. `hash show` prints what one came to");
-  std::map<std::string, std::string> named;  // by what it is
-  for (const std::string& side : sides) {
-    const auto [first, is_new] = named.emplace(identity_of(side), side);
+                "specify at least two sources to compare, or use `hash show` for one");
+  std::map<std::string, std::string> named;  // Keyed by canonical name.
+  for (const std::string& source : sources) {
+    const auto [first, is_new] = named.emplace(identity_of(source), source);
     if (!is_new)
       return fail(ErrorCode::usage,
-                  fmt::format("{} is named twice{}: that compares it with itself", first->second,
-                              side == first->second ? std::string() : fmt::format(", also as {}", side)));
+                  fmt::format("{} is listed twice{}; sources must be distinct", first->second,
+                              source == first->second ? std::string() : fmt::format(", also as {}", source)));
   }
   return {};
 }
 
-/// The checkpoint that is asked for, or the last.
-Result<Checkpoint> choose_checkpoint(const HashSide& side, std::optional<std::uint64_t> at_batch) {
-  if (!at_batch) return side.checkpoints.back();
-  const auto found = std::ranges::find(side.checkpoints, *at_batch, &Checkpoint::batch);
-  if (found != side.checkpoints.end()) return *found;
+/// Returns the checkpoint at `at_batch`, or the latest by default.
+Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std::uint64_t> at_batch) {
+  if (!at_batch) return source.checkpoints.back();
+  const auto found = std::ranges::find(source.checkpoints, *at_batch, &Checkpoint::batch);
+  if (found != source.checkpoints.end()) return *found;
   return fail(ErrorCode::usage,
-              fmt::format("batch {} is not a checkpoint of {}; it has them from batch {} to {}", *at_batch, side.name,
-                          side.checkpoints.front().batch, side.checkpoints.back().batch));
+              fmt::format("batch {} is not a checkpoint of {}; its checkpoints range from batch {} to {}", *at_batch, source.name,
+                          source.checkpoints.front().batch, source.checkpoints.back().batch));
 }
 
 }  // namespace
 
-HashSide load_hash_side(const std::string& name, int timeout_ms) {
+HashSource load_hash_source(const std::string& name, int timeout_ms) {
   const auto admin = parse_admin_address(name);
-  if (!admin && names_a_port(name)) {
-    HashSide side{.name = name, .checkpoints = {}, .closing = {}, .error = admin.error(), .lost = {}, .origin = {}};
-    return side;
+  if (!admin && looks_like_address(name)) {
+    HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = admin.error(), .lost = {}, .origin = {}};
+    return source;
   }
-  HashSide side = admin ? side_of_node(name, *admin, timeout_ms) : side_of_directory(name);
-  if (!side.error && side.checkpoints.empty())
-    side.error = Error{ErrorCode::incomplete, side.lost.empty() ? "it has taken no checkpoint yet" : side.lost};
-  return side;
+  HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
+  if (!source.error && source.checkpoints.empty())
+    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet" : source.lost};
+  return source;
 }
 
 ExitCode hash_compare_command(const HashCompareOptions& options) {
-  if (const auto two = check_sides(options.sides); !two) return report(two.error());
-  std::vector<HashSide> sides;
-  sides.reserve(options.sides.size());
-  for (const std::string& name : options.sides) sides.push_back(load_hash_side(name, options.timeout_ms));
-  const HashVerdict verdict = compare_hashes(sides, options.at_batch);
+  if (const auto two = check_sources(options.sources); !two) return report(two.error());
+  std::vector<HashSource> sources;
+  sources.reserve(options.sources.size());
+  for (const std::string& name : options.sources) sources.push_back(load_hash_source(name, options.timeout_ms));
+  const HashVerdict verdict = compare_hashes(sources, options.at_batch);
   if (options.json) {
-    print_json(sides, verdict);
+    print_json(sources, verdict);
   } else {
-    print_text(sides, verdict);
+    print_text(sources, verdict);
   }
   switch (verdict.kind) {
     case HashVerdict::Kind::equal:
@@ -255,21 +254,21 @@ ExitCode hash_compare_command(const HashCompareOptions& options) {
 }
 
 ExitCode hash_show_command(const HashCompareOptions& options) {
-  const HashSide side = load_hash_side(options.sides.front(), options.timeout_ms);
-  if (side.error) return report({side.error->code, fmt::format("{}: {}", side.name, side.error->message)});
-  const auto at = choose_checkpoint(side, options.at_batch);
+  const HashSource source = load_hash_source(options.sources.front(), options.timeout_ms);
+  if (source.error) return report({source.error->code, fmt::format("{}: {}", source.name, source.error->message)});
+  const auto at = choose_checkpoint(source, options.at_batch);
   if (!at) return report(at.error());
   if (options.json) {
-    nlohmann::json out{{"schema", "lockstep.hash.show/1"}, {"name", side.name}, {"batch", at->batch}};
+    nlohmann::json out{{"schema", "lockstep.hash.show/1"}, {"name", source.name}, {"batch", at->batch}};
     add_checkpoint(out, *at);
-    if (!side.lost.empty()) out["lost"] = side.lost;
+    if (!source.lost.empty()) out["lost"] = source.lost;
     print_json_line(out);
   } else {
     fmt::print("batch {}  seq {}  root {}  effects {}  chain {}\n", with_separators(at->batch),
                with_separators(at->seq), at->root.short_hex(), at->effects.short_hex(), at->chain.short_hex());
   }
-  if (side.lost.empty()) return ExitCode::equal;
-  return report({ErrorCode::incomplete, side.lost});
+  if (source.lost.empty()) return ExitCode::equal;
+  return report({ErrorCode::incomplete, source.lost});
 }
 
 }  // namespace lockstep

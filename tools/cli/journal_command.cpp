@@ -42,7 +42,7 @@ nlohmann::json info_json(const JournalInfo& info, const std::string& data) {
                                {"last_batch", segment.last_index},
                                {"records", segment.records},
                                {"sealed", segment.sealed},
-                               {"spare", segment.spare}});
+                               {"preallocated", segment.preallocated}});
   for (const Finding& finding : info.findings) out["findings"].push_back(finding_json(finding));
   return out;
 }
@@ -65,13 +65,13 @@ ExitCode journal_info_command(const JournalOptionsCli& options) {
   std::uint64_t spares = 0;
   for (const SegmentInfo& segment : info->segments) {
     bytes += segment.used_bytes;
-    spares += segment.spare ? 1 : 0;
+    spares += segment.preallocated ? 1 : 0;
   }
-  fmt::print("journal    {}   {} segments and {} spare, {:.2f} MiB used\n", options.data,
+  fmt::print("journal    {}   {} segments and {} preallocated, {:.2f} MiB used\n", options.data,
              info->segments.size() - spares, spares, static_cast<double>(bytes) / (1 << 20));
   fmt::print("cluster    {}   replica {}   incarnation {}\n", info->hard_state.cluster_id.hex(),
              info->hard_state.replica_id, info->hard_state.incarnation);
-  fmt::print("history    batches {}..{}   seq {}..{}   last stamp {}\n", with_separators(info->first_index),
+  fmt::print("range      batches {}..{}   seq {}..{}   last timestamp {}\n", with_separators(info->first_index),
              with_separators(info->last.index), with_separators(info->first_seq), with_separators(info->last.seq),
              info->last.index == 0 ? "none" : time_text(info->last.time_ns));
   fmt::print("chain      {}\n", info->last.chain.short_hex());

@@ -16,13 +16,13 @@
 namespace lockstep {
 namespace {
 
-/// Prints the records of a journal that match, up to a limit.
+/// Prints matching journal records, up to a limit.
 class RecordLines {
  public:
   RecordLines(const JournalOptionsCli& options, const SeqRange& range)
       : printer_(options.message_type, options.json), range_(range), limit_(options.limit) {}
 
-  /// False when enough has been printed.
+  /// Returns false at the limit or the end of the range.
   bool print(const JournalReader& reader, const BatchView& batch) {
     printer_.use_schema(reader, batch.header->schema_id);
     if (batch.header->record_count != 0 && first_seq_ == 0) first_seq_ = batch.header->first_seq;
@@ -38,13 +38,13 @@ class RecordLines {
     return range_.last > last_seq_;
   }
 
-  /// Refuses a type and a range that the journal does not have, once it was read as far as it was wanted.
-  [[nodiscard]] Result<void> check_asked(const JournalOptionsCli& options) const {
+  /// Fails if the requested type or range is not in the journal. Call after reading.
+  [[nodiscard]] Result<void> check_filters(const JournalOptionsCli& options) const {
     if (first_seq_ == 0) return {};
     if (const auto type = printer_.check_type(); !type) return type;
     if (in_range_) return {};
     return fail(ErrorCode::usage,
-                fmt::format("nothing in {} is in the range {}: it has seqs from {} {}", options.data, options.range,
+                fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}", options.data, options.range,
                             first_seq_, range_.last < first_seq_ ? "on" : fmt::format("to {}", last_seq_)));
   }
   [[nodiscard]] Result<void> check_type() const { return printer_.check_type(); }
@@ -55,24 +55,23 @@ class RecordLines {
   SeqRange range_;
   std::uint64_t limit_;
   std::uint64_t printed_ = 0;
-  std::uint64_t first_seq_ = 0;  ///< of what was read; 0: no record yet
+  std::uint64_t first_seq_ = 0;  ///< 0 until a record is read.
   std::uint64_t last_seq_ = 0;
   bool in_range_ = false;
-  bool corrupt_ = false;  ///< a record was not what its schema says
+  bool corrupt_ = false;  ///< A record did not match its schema.
 };
 
-/// A journal's batches past its damage, which is named on stderr: the file and block where reading stopped, and, once
-/// it is known, which seqs are lost.
-class PastCorruption {
+/// Reads batches, skipping corrupt regions. Reports each region and its lost sequence numbers on stderr.
+class SkippingReader {
  public:
-  explicit PastCorruption(JournalReader& reader) : reader_(reader) {}
+  explicit SkippingReader(JournalReader& reader) : reader_(reader) {}
 
-  /// The next batch that can be read; nothing at the end.
+  /// Returns the next readable batch, or nullopt at the end.
   Result<std::optional<BatchView>> next() {
     for (;;) {
       auto batch = reader_.next();
       if (batch) {
-        if (lost_from_ != 0) say_what_is_lost(*batch ? (*batch)->header : nullptr);
+        if (lost_from_ != 0) report_gap(*batch ? (*batch)->header : nullptr);
         return batch;
       }
       if (batch.error().code != ErrorCode::corrupt) return batch;
@@ -81,29 +80,29 @@ class PastCorruption {
       fmt::print(stderr, "lockstep: {}\n", batch.error().message);
       const auto passed = LOCKSTEP_TRY(reader_.skip_corruption());
       if (passed) continue;
-      say_what_is_lost(nullptr);
+      report_gap(nullptr);
       return std::nullopt;
     }
   }
   [[nodiscard]] bool corrupt() const { return corrupt_; }
 
  private:
-  void say_what_is_lost(const BatchHeader* behind) {
-    if (behind == nullptr) {
-      fmt::print(stderr, "lockstep: what was from seq {} on cannot be read\n", lost_from_);
-    } else if (behind->first_seq > lost_from_) {
-      fmt::print(stderr, "lockstep: seqs {}..{} cannot be read; going on at seq {}\n", lost_from_,
-                 behind->first_seq - 1, behind->first_seq);
+  void report_gap(const BatchHeader* following) {
+    if (following == nullptr) {
+      fmt::print(stderr, "lockstep: records from seq {} on cannot be read\n", lost_from_);
+    } else if (following->first_seq > lost_from_) {
+      fmt::print(stderr, "lockstep: seqs {}..{} cannot be read; continuing at seq {}\n", lost_from_,
+                 following->first_seq - 1, following->first_seq);
     }
     lost_from_ = 0;
   }
 
   JournalReader& reader_;
-  std::uint64_t lost_from_ = 0;  ///< 0: nothing since the last batch
+  std::uint64_t lost_from_ = 0;  ///< First seq of the current gap, or 0.
   bool corrupt_ = false;
 };
 
-/// The last seq that can be read, behind damage too; what a dump says of the damage is not said twice.
+/// Skips corruption silently, because the dump itself reports it.
 Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, 0));
   std::uint64_t last = 0;
@@ -119,34 +118,34 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
 }
 
 Result<ExitCode> dump(const JournalOptionsCli& options) {
-  constexpr std::uint64_t far_away = UINT64_MAX / 2;  // where `end` is, when nothing counts from it
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Substitute for `end` that avoids a scan.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
-  const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : far_away);
+  const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
   const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, 0));
   RecordLines lines(options, range);
-  PastCorruption batches(reader);
+  SkippingReader batches(reader);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(batches.next());
     if (!batch || !lines.print(reader, *batch)) break;
   }
   if (reader.tail()) fmt::print(stderr, "note: {}\n", describe(*reader.tail()));
   if (batches.corrupt() || lines.corrupt()) return ExitCode::corrupt;
-  LOCKSTEP_TRY(lines.check_asked(options));
+  LOCKSTEP_TRY(lines.check_filters(options));
   return ExitCode::equal;
 }
 
 Result<ExitCode> follow(const JournalOptionsCli& options) {
-  constexpr long look_every_ms = 20;
-  constexpr int batches_between_looks = 256;
+  constexpr long poll_interval_ms = 20;
+  constexpr int batches_per_signal_check = 256;
   const StopSignals signals;
   PosixDisk disk;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
   const std::uint64_t last = std::min(options.last, info.last.seq);
-  const std::uint64_t behind = info.last.index + 1;
-  // A batch holds a message or more, but for ticks: what is shown may then be fewer.
-  const std::uint64_t from = std::max(info.first_index, behind - std::min(last, behind - 1));
+  const std::uint64_t following = info.last.index + 1;
+  // Go back one batch per requested message. Tick batches are empty, so fewer messages may be shown.
+  const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
   RecordLines lines(options, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
   for (int printed = 1;; ++printed) {
@@ -155,7 +154,7 @@ Result<ExitCode> follow(const JournalOptionsCli& options) {
     if (!at_end && !lines.print(reader, *batch)) break;
     if (!at_end) LOCKSTEP_TRY(lines.check_type());
     if (at_end) LOCKSTEP_TRY(flush_stdout());
-    if ((at_end || printed % batches_between_looks == 0) && signals.wait(at_end ? look_every_ms : 0)) break;
+    if ((at_end || printed % batches_per_signal_check == 0) && signals.wait(at_end ? poll_interval_ms : 0)) break;
   }
   return lines.corrupt() ? ExitCode::corrupt : ExitCode::equal;
 }

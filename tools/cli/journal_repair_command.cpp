@@ -27,7 +27,7 @@ nlohmann::json gap_json(const Gap& gap) {
 
 struct Repaired {
   RepairReport report;
-  std::vector<Finding> findings;  ///< that are left
+  std::vector<Finding> findings;  ///< Problems that remain after the repair.
   bool valid = false;
 };
 
@@ -42,9 +42,9 @@ Result<Repaired> repair(const JournalRepairOptions& options) {
 void print_json(const JournalRepairOptions& options, const Repaired& repaired) {
   nlohmann::json out{{"schema", "lockstep.journal.repair/1"}, {"data", options.data},
                      {"done", repaired.report.done},          {"valid", repaired.valid},
-                     {"missing", nlohmann::json::array()},    {"left", nlohmann::json::array()}};
+                     {"missing", nlohmann::json::array()},    {"remaining", nlohmann::json::array()}};
   for (const Gap& gap : repaired.report.left) out["missing"].push_back(gap_json(gap));
-  for (const Finding& finding : repaired.findings) out["left"].push_back(describe(finding));
+  for (const Finding& finding : repaired.findings) out["remaining"].push_back(describe(finding));
   print_json_line(out);
 }
 
@@ -58,16 +58,15 @@ void print_text(const Repaired& repaired) {
   const bool only_roots = std::ranges::all_of(
       repaired.findings, [](const Finding& finding) { return finding.file.ends_with(hash_log_name); });
   if (repaired.valid) {
-    fmt::print("{}\n", repaired.report.done.empty() ? "nothing to repair" : "repaired: the journal is sound");
+    fmt::print("{}\n", repaired.report.done.empty() ? "nothing to repair" : "repaired: the journal is valid");
   } else if (!repaired.report.left.empty()) {
     fmt::print(
-        "NOT REPAIRED: batches are missing; a cluster's member is given them by the others once it is served; else "
-        "restore the directory from a backup or from another replica\n");
+        "NOT REPAIRED: batches are missing; start a cluster member to fetch them from peers, or restore the directory from a backup or from another replica\n");
   } else if (only_roots) {
-    fmt::print("NOT REPAIRED: the journal itself lacks nothing\n");
+    fmt::print("NOT REPAIRED: only the hash log is affected; the journal is complete\n");
   } else {
-    fmt::print("NOT REPAIRED: {}\n", ambiguous ? "--accept-tail cuts what may or may not have been acknowledged"
-                                               : "what is missing has to come from a backup or from another replica");
+    fmt::print("NOT REPAIRED: {}\n", ambiguous ? "use --accept-tail to truncate the tail; this can discard acknowledged writes"
+                                               : "restore the missing data from a backup or from another replica");
   }
 }
 
@@ -85,7 +84,7 @@ Result<Slice> cut(const JournalCutOptions& options) {
                                 .last_seq = range.last,
                                 .with_snapshot = options.with_snapshot});
   if (slice && !options.range.empty() && slice->last.seq < range.last)
-    fmt::print(stderr, "note: the journal ends at seq {}, within the range {}: the slice ends there\n", slice->last.seq,
+    fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
   return slice;
 }
@@ -107,7 +106,7 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
   const auto slice = cut(options);
   if (!slice) return report(slice.error());
   if (slice->skips_left_out > 0)
-    fmt::print(stderr, "lockstep: {} skips of messages in this slice stand behind its end: a replay of it runs them\n",
+    fmt::print(stderr, "lockstep: {} skip records come after the copied range; replaying the copy will execute the skipped messages\n",
                slice->skips_left_out);
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
@@ -125,7 +124,7 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
     fmt::print("{}: batches {}..{}   seq {}..{}   {}\n", options.to, with_separators(slice->before.index + 1),
                with_separators(slice->last.index), with_separators(slice->before.seq + 1),
                with_separators(slice->last.seq),
-               slice->snapshot ? fmt::format("behind the snapshot of batch {}", with_separators(*slice->snapshot))
+               slice->snapshot ? fmt::format("after the snapshot of batch {}", with_separators(*slice->snapshot))
                                : std::string("from the first batch"));
   }
   return ExitCode::equal;

@@ -20,7 +20,7 @@ void print_json_line(const nlohmann::json& value) {
 
 Error stdout_error(int error) {
   const std::string why = error == 0 ? std::string() : fmt::format(": {}", errno_text(error));
-  return {ErrorCode::io, fmt::format("cannot write to stdout{}; what was printed is not all there is", why)};
+  return {ErrorCode::io, fmt::format("cannot write to stdout{}; the output is incomplete", why)};
 }
 
 Result<void> flush_stdout() {

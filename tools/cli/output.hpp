@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the commands print on stdout: their JSON, and whether all of it has been taken. A write that fails while
-/// printing throws std::system_error, as fmt does; what is still buffered is only known to be lost by flush_stdout().
-/// One thread. A pipe whose reader has gone ends the process by SIGPIPE, quietly; that is not seen here.
+/// Helpers for stdout. A failed write throws std::system_error; flush_stdout() detects lost buffered output. A closed
+/// pipe terminates the process with SIGPIPE. Single-threaded.
 
 #include <nlohmann/json_fwd.hpp>
 
@@ -11,17 +10,17 @@
 
 namespace lockstep {
 
-/// One line; bytes that are not UTF-8 become U+FFFD.
+/// Prints one line. Invalid UTF-8 becomes U+FFFD.
 void print_json_line(const nlohmann::json& value);
 
-/// Says that stdout takes nothing more; `error` is an errno, 0 when it is not known any more.
+/// Builds the error for a failed write. `error` is an errno, or 0 if unknown.
 [[nodiscard]] Error stdout_error(int error);
 
-/// An Error when stdout has not taken all that was printed so far.
+/// Flushes stdout and fails if any output was lost.
 [[nodiscard]] Result<void> flush_stdout();
 
-/// Gives a standard descriptor that is closed to /dev/null. The next file to be opened would have it otherwise, which
-/// may be a journal, and what is printed would go into that. stdout still takes nothing then.
+/// Opens /dev/null on closed standard descriptors. Otherwise a journal file could reuse one and receive printed output.
+/// Writes to a closed stdout still fail.
 void hold_standard_descriptors();
 
 }  // namespace lockstep

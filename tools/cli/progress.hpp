@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Progress: how far a long command is, on stderr: a bar redrawn in place on a terminal, silence elsewhere. Called as
-/// often as one likes; it draws at most ten times a second. One thread at a time.
+/// A progress bar on stderr, shown only on a terminal and redrawn at most ten times per second. Not thread-safe.
 
 #include <cstdint>
 #include <string>
@@ -11,7 +10,7 @@ namespace lockstep {
 
 class Progress {
  public:
-  /// `unit` names what is counted ("messages"); `total` 0 means unknown.
+  /// `unit` is a label such as "messages". `total` is 0 if unknown.
   Progress(std::string verb, std::string unit, std::uint64_t total);
   ~Progress();
   Progress(const Progress&) = delete;

@@ -25,7 +25,7 @@ Result<ClientOptions> client_options(const QueryOptions& options) {
     const auto at = LOCKSTEP_TRY(parse_endpoint(address));
     made.others.push_back({at.host, at.port});
   }
-  if (made.others.empty()) return fail(ErrorCode::usage, "--connect names no address; write HOST:PORT[,HOST:PORT...]");
+  if (made.others.empty()) return fail(ErrorCode::usage, "--connect requires HOST:PORT[,HOST:PORT...]");
   made.host = made.others.front().host;
   made.port = made.others.front().port;
   made.others.erase(made.others.begin());
@@ -44,7 +44,7 @@ struct Target {
   std::uint32_t message_type = 0;
 };
 
-/// What the words stand for; else what there is instead.
+/// Resolves the actor and query names. Errors list the valid names.
 Result<Target> target_of(const Application& application, const QueryOptions& options) {
   const std::size_t slash = options.actor.rfind('/');
   const std::string name = options.actor.substr(0, slash);
@@ -54,25 +54,25 @@ Result<Target> target_of(const Application& application, const QueryOptions& opt
   const auto actor = std::ranges::find(application.actors(), name, &ActorType::name);
   if (actor == application.actors().end())
     return fail(ErrorCode::usage,
-                fmt::format("no actor type '{}'; there are {}", name,
+                fmt::format("unknown actor type '{}'; available types: {}", name,
                             names_of(application.actors(), [](const ActorType& each) { return each.name; })));
   if (!key)
     return fail(ErrorCode::usage,
-                fmt::format("'{}' names no actor; write {}/KEY, as in {}/0", options.actor, name, name));
+                fmt::format("invalid actor '{}'; use {}/KEY, such as {}/0", options.actor, name, name));
   const auto handler = std::ranges::find(actor->handlers, options.message, &Handler::message_name);
   if (handler != actor->handlers.end() && handler->is_query())
     return Target{{actor->id, 0, *key}, handler->message_type};
   std::vector<Handler> queries;
   std::ranges::copy_if(actor->handlers, std::back_inserter(queries), &Handler::is_query);
   return fail(ErrorCode::usage,
-              fmt::format("{} is no query of {}{}; its queries are {}", options.message, name,
-                          handler != actor->handlers.end() ? ", but a request, which may change it" : "",
+              fmt::format("{} is not a query of {}{}; available queries: {}", options.message, name,
+                          handler != actor->handlers.end() ? " (it is a request that can modify state)" : "",
                           names_of(queries, [](const Handler& each) { return each.message_name; })));
 }
 
 Error error_of(const ClientError& error, const QueryOptions& options) {
   if (error.trap == TrapKind::no_actor)
-    return {ErrorCode::incomplete, fmt::format("{} is not there: no message has reached it yet", options.actor)};
+    return {ErrorCode::incomplete, fmt::format("{} does not exist: it has not received a message yet", options.actor)};
   return {ErrorCode::io, fmt::format("{}: {}", options.connect, error.message)};
 }
 
@@ -81,8 +81,7 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
   const auto target = LOCKSTEP_TRY(target_of(application, options));
   const auto schema = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
   if (schema.name(target.message_type).empty())
-    return fail(ErrorCode::usage, fmt::format("this program has no schema of {}, and so cannot make it from JSON; give "
-                                              "the actor a `using Schema` (docs/guides/first-application.md)",
+    return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to the actor (see docs/guides/first-application.md)",
                                               options.message));
   const auto payload = LOCKSTEP_TRY(schema.encode(target.message_type, options.fields));
 
@@ -100,7 +99,7 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
   if (options.json)
     print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(fields)}});
   else
-    fmt::print("{}\n", reply->is_empty() ? "no answer" : fmt::format("{} {}", name, fields));
+    fmt::print("{}\n", reply->is_empty() ? "no reply" : fmt::format("{} {}", name, fields));
   return {};
 }
 

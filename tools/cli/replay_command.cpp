@@ -26,25 +26,25 @@ struct Replayed {
   JournalPosition from;
   std::uint64_t compared = 0;
   std::uint64_t missing = 0;
-  std::uint64_t equal_up_to = 0;  ///< the last batch at which what was recorded was found again
-  std::string not_compared = {};  ///< why something could not be compared with what was recorded; empty: all could
+  std::uint64_t equal_up_to = 0;  ///< Last batch that matched the hash log.
+  std::string not_compared = {};  ///< Reason for an incomplete comparison, or empty.
   std::optional<Finding> tail;
-  bool journal_ends_before = false;  ///< before the batch that was to stop it: all there is was executed
+  bool journal_ends_before = false;  ///< The journal ended before the requested stop.
   double seconds = 0;
 };
 
-/// What the pool's slabs and the progress bar need to know of a journal.
-struct Measure {
-  std::uint32_t largest_bytes = 0;  ///< of one batch
+/// Journal statistics for sizing the batch pool and the progress bar.
+struct JournalStats {
+  std::uint32_t largest_bytes = 0;  ///< Largest batch payload.
   std::uint64_t last_seq = 0;
   bool has_skips = false;
-  std::optional<Error> corruption_after;  ///< behind all that is to be executed
+  std::optional<Error> corruption_after;  ///< Corruption after the replayed range.
 };
 
-/// With `stop_before_seq`, damage of what is not executed is only named.
-Result<Measure> measure(PosixDisk& disk, const std::string& data, std::uint64_t from, std::uint64_t stop_before_seq) {
+/// Scans the journal. Corruption from `stop_before_seq` on is recorded but is not an error.
+Result<JournalStats> measure(PosixDisk& disk, const std::string& data, std::uint64_t from, std::uint64_t stop_before_seq) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, from));
-  Measure measured;
+  JournalStats measured;
   for (;;) {
     const auto batch = reader.next();
     const bool enough = stop_before_seq != 0 && reader.position().seq + 1 >= stop_before_seq;
@@ -58,24 +58,24 @@ Result<Measure> measure(PosixDisk& disk, const std::string& data, std::uint64_t 
   return measured;
 }
 
-/// What the live run recorded, and what of it cannot be read, in words.
+/// The hash log and a description of any unreadable part.
 struct Recorded {
   HashLogContent content;
   std::string unreadable;
-  std::uint64_t durable_index = 0;  ///< the last batch that is recorded as one that was durable
+  std::uint64_t durable_index = 0;  ///< Last batch recorded as durable.
 };
 
-/// Without a hash log, or with one that cannot be read at all, there is only nothing to compare with.
+/// Reads the hash log. A missing or corrupt file yields no entries rather than an error.
 Result<Recorded> recorded_by_live_run(PosixDisk& disk, const std::string& data) {
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, data));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, data));
   const auto there = LOCKSTEP_TRY(has_hash_log(disk, data));
   if (!there) return Recorded{};
   const auto root = LOCKSTEP_TRY(last_durable_root(disk, data, state.cluster_id, state.replica_id));
   const std::uint64_t durable_index = root ? root->index : 0;
   auto content = read_hash_log(disk, data);
-  const bool tells_nothing = !content && (content.error().code == ErrorCode::corrupt ||  //
+  const bool is_unreadable = !content && (content.error().code == ErrorCode::corrupt ||  //
                                           content.error().code == ErrorCode::incomplete);
-  if (tells_nothing)
+  if (is_unreadable)
     return Recorded{.content = {}, .unreadable = content.error().message, .durable_index = durable_index};
   if (!content) return std::unexpected(content.error());
   const std::string path = fmt::format("{}/{}", data, hash_log_name);
@@ -84,28 +84,26 @@ Result<Recorded> recorded_by_live_run(PosixDisk& disk, const std::string& data) 
   return Recorded{std::move(*content), std::move(unreadable), durable_index};
 }
 
-/// A history that ends before what was recorded as durable has lost it.
+/// Fails if the journal ends before a batch that was recorded as durable.
 Result<void> check_end(const Recorded& live, const std::string& data, std::uint64_t last_batch) {
   if (live.durable_index <= last_batch) return {};
   return fail(ErrorCode::corrupt,
-              fmt::format("{}: the journal ends at batch {}, and {} has a root of batch {}, which was durable when it "
-                          "was recorded: acknowledged batches are lost; restore the directory from a backup or from "
-                          "another replica",
+              fmt::format("{}: the journal ends at batch {}, but {} records batch {} as durable: acknowledged batches are lost; restore the directory from a backup or from another replica",
                           data, last_batch, hash_log_name, live.durable_index));
 }
 
-/// Why a comparison that found no difference is still not one of all that was replayed; empty: it is.
+/// Returns the reason the comparison is incomplete, or "" if it is complete.
 std::string why_incomplete(const Recorded& live, const RecordedRoots& recorded, std::uint64_t last_batch,
                            bool to_the_end) {
   const std::vector<HashEntry>& entries = live.content.entries;
   if (!live.unreadable.empty() && recorded.last_equal_batch() < last_batch) return live.unreadable;
   if (to_the_end && !entries.empty() && entries.back().index > last_batch)
-    return fmt::format("roots are recorded up to batch {}, and the journal ends at batch {}", entries.back().index,
+    return fmt::format("hashes are recorded up to batch {}, but the journal ends at batch {}", entries.back().index,
                        last_batch);
-  return recorded.compared() == 0 ? "there is nothing recorded to compare with" : "";
+  return recorded.compared() == 0 ? "no recorded hashes to compare with" : "";
 }
 
-/// Null when none is wanted.
+/// Returns null without --log.
 Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& options, Execution& execution) {
   if (options.log_file.empty()) return nullptr;
   auto opened = ActorLog::open(options.log_file, options.executors, RecordLogOptions::WhenFull::block);
@@ -121,17 +119,16 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   if (!genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", options.data));
   if (genesis->application != application.digest())
     return fail(ErrorCode::incompatible,
-                fmt::format("{}: written by other actors than this program has (application {:016x}, here {:016x}); "
-                            "replay it with the program that wrote it",
+                fmt::format("{}: written by a different application ({:016x}; this program is {:016x}); replay it with the program that wrote it",
                             options.data, genesis->application, application.digest()));
   const auto measured = LOCKSTEP_TRY(measure(disk, options.data, start.position.index + 1, options.stop_before_seq));
   if (measured.corruption_after)
-    fmt::print(stderr, "note: what is executed is sound, but behind it: {}\n", measured.corruption_after->message);
+    fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", measured.corruption_after->message);
   const auto live = LOCKSTEP_TRY(recorded_by_live_run(disk, options.data));
   RecordedRoots recorded(live.content);
   if (options.stop_before_seq != 0 && options.stop_before_seq <= start.position.seq)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: the history begins behind seq {}, with the snapshot of batch {}", options.data,
+                fmt::format("{}: cannot stop that early: replay starts after seq {}, from the snapshot of batch {}", options.data,
                             start.position.seq, start.position.index));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, start.position.index + 1));
 
@@ -171,7 +168,7 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   replayed.compared = recorded.compared();
   replayed.missing = recorded.not_recorded();
   replayed.equal_up_to = recorded.last_equal_batch();
-  // Stopped at a wish, an execution ends where there is more.
+  // A partial replay is expected to end before the hash log does.
   const bool to_the_end = options.mode == ReplayCommandOptions::Mode::verify && options.stop_before_seq == 0;
   if (to_the_end) LOCKSTEP_TRY(check_end(live, options.data, run->last.index));
   replayed.not_compared = why_incomplete(live, recorded, run->last.index, to_the_end);
@@ -181,7 +178,7 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
 void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
   const ReplayResult& run = replayed.run;
   if (replayed.from.index != 0)
-    fmt::print("from the snapshot of batch {}: the journal does not reach back to its first batch\n",
+    fmt::print("starting from the snapshot of batch {}: the journal no longer starts at batch 1\n",
                with_separators(replayed.from.index));
   fmt::print("replayed {} batches, {} messages on {} executors{} in {:.2f} s ({:.2f} M/s), {} traps\n",
              with_separators(run.last.index - replayed.from.index), with_separators(run.end.seq - replayed.from.seq),
@@ -190,14 +187,14 @@ void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.final_state.root.short_hex(),
              run.final_state.effects.short_hex(), run.final_state.chain.short_hex(), run.final_state.batch);
   if (replayed.journal_ends_before)
-    fmt::print("executed to the end of the journal, which is at seq {}, before seq {}\n", with_separators(run.end.seq),
+    fmt::print("reached the end of the journal at seq {}, before seq {}\n", with_separators(run.end.seq),
                with_separators(options.stop_before_seq));
   if (replayed.tail) fmt::print("note: {}\n", describe(*replayed.tail));
   if (options.mode != ReplayCommandOptions::Mode::verify) return;
-  fmt::print("{} of {} checkpoints were recorded by the live run, and are equal in roots, effects and chain\n",
+  fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
              replayed.compared, replayed.compared + replayed.missing);
   if (!replayed.not_compared.empty())
-    fmt::print("INCOMPLETE: equal up to batch {}, not compared behind it: {}\n", with_separators(replayed.equal_up_to),
+    fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n", with_separators(replayed.equal_up_to),
                replayed.not_compared);
 }
 
@@ -221,7 +218,7 @@ void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
                      {"seconds", replayed.seconds}};
   if (options.mode == ReplayCommandOptions::Mode::until) out["journal_ends_before"] = replayed.journal_ends_before;
   if (options.mode == ReplayCommandOptions::Mode::verify) {
-    out["checkpoints"] = replayed.compared + replayed.missing;  // the one of the end is among them
+    out["checkpoints"] = replayed.compared + replayed.missing;  // Includes the final state.
     out["verdict"] = replayed.not_compared.empty() ? "equal" : "incomplete";
     if (!replayed.not_compared.empty()) out["reason"] = replayed.not_compared;
   }

@@ -24,9 +24,8 @@
 namespace lockstep {
 namespace {
 
-/// What tells others that the node serves. It is opened before anything else is made, so that a path that cannot be
-/// written is refused while there is nothing to be taken back, and it appears in one step, so that whoever waits for it
-/// never reads half of it.
+/// Signals that the node is serving. The file is opened before startup so that a bad path fails early. It is published
+/// by rename, so readers never see partial content.
 class ReadyFile {
  public:
   [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
@@ -85,11 +84,11 @@ std::string addresses(const Node& node) {
   return text;
 }
 
-/// A node in this process: opened, and opened again when it wants that.
-class Serving {
+/// Runs a node and reopens it when required.
+class NodeSupervisor {
  public:
-  /// `ready`, if somebody waits for it, is written when clients are served.
-  Serving(const Application& application, const ServeOptions& options, const StopSignals& signals,
+  /// `ready`, if given, is written once the node serves clients.
+  NodeSupervisor(const Application& application, const ServeOptions& options, const StopSignals& signals,
           std::optional<ReadyFile> ready)
       : application_(application),
         options_(options),
@@ -97,11 +96,11 @@ class Serving {
         signals_(signals),
         ready_(std::move(ready)) {}
 
-  /// Opens the node and lets it go. One that mends its journal first is ready when it is opened the next time.
+  /// Opens and starts the node. A node in repair mode becomes ready only after it is reopened.
   [[nodiscard]] Result<void> start();
-  /// Somebody wanted an end while it was starting.
+  /// Returns true if a signal interrupted startup.
   [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
-  /// Until a signal comes, or the node has ended by itself.
+  /// Runs until a signal arrives or the node fails.
   [[nodiscard]] Result<void> serve();
   [[nodiscard]] Result<void> stop();
 
@@ -113,16 +112,16 @@ class Serving {
   const ServeOptions& options_;
   NodeConfig config_;
   const StopSignals& signals_;
-  std::optional<ReadyFile> ready_;  ///< until it has been written
+  std::optional<ReadyFile> ready_;  ///< Reset once written.
   SystemClock clock_;
   std::unique_ptr<Node> node_;
   bool stopped_at_start_ = false;
 };
 
-Result<void> Serving::start() {
-  // Clients are refused at their own limit, and never take the place of another member.
-  const io::ReactorOptions room{.max_connections = config_.max_connections + cluster::PeerMesh::most_connections};
-  const auto make_reactor = [&] { return io::make_reactor(config_.io, room); };
+Result<void> NodeSupervisor::start() {
+  // Reserve extra connections so that clients cannot crowd out peers.
+  const io::ReactorOptions reactor_options{.max_connections = config_.max_connections + cluster::PeerMesh::max_peer_connections};
+  const auto make_reactor = [&] { return io::make_reactor(config_.io, reactor_options); };
   std::optional<Progress> progress;
   const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
     if (!progress) progress.emplace("recovering", "messages", last_seq);
@@ -138,12 +137,12 @@ Result<void> Serving::start() {
   return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_page(*node_)) : Result<void>{};
 }
 
-Result<void> Serving::serve() {
-  constexpr long look_every_ms = 200;
-  while (!signals_.wait(look_every_ms)) {
+Result<void> NodeSupervisor::serve() {
+  constexpr long poll_interval_ms = 200;
+  while (!signals_.wait(poll_interval_ms)) {
     if (node_->failed()) break;
     if (!node_->wants_reopening()) continue;
-    log(LogLevel::info, "node", "the directory is opened anew");
+    log(LogLevel::info, "node", "reopening the data directory");
     keep_addresses();
     LOCKSTEP_TRY(stop());
     node_.reset();
@@ -152,16 +151,16 @@ Result<void> Serving::serve() {
   return {};
 }
 
-/// Who was told where the node is finds it there again.
-void Serving::keep_addresses() {
+/// Saves the bound ports so that the reopened node keeps its addresses.
+void NodeSupervisor::keep_addresses() {
   if (serves_clients()) config_.listen = node_->native_endpoint().text();
   if (node_->resp_endpoint().port != 0) config_.resp = node_->resp_endpoint().text();
   if (node_->admin_endpoint().port != 0) config_.admin = node_->admin_endpoint().text();
 }
 
-Result<void> Serving::stop() {
+Result<void> NodeSupervisor::stop() {
   if (node_->failed())
-    log(LogLevel::error, "node", "stopped, nothing was acknowledged since: {}", node_->failure().message);
+    log(LogLevel::error, "node", "stopping after a fatal error; nothing was acknowledged after it: {}", node_->failure().message);
   else
     log(LogLevel::info, "node", "stopping");
   return node_->stop();
@@ -178,14 +177,14 @@ ExitCode serve_command(const Application& application, const ServeOptions& optio
     if (!opened) return report(opened.error());
     ready_file.emplace(std::move(*opened));
   }
-  Serving serving(application, options, signals, std::move(ready_file));
-  auto done = serving.start();
-  if (done) done = serving.serve();
-  if (!done && serving.stopped_at_start()) {
+  NodeSupervisor supervisor(application, options, signals, std::move(ready_file));
+  auto done = supervisor.start();
+  if (done) done = supervisor.serve();
+  if (!done && supervisor.stopped_at_start()) {
     log(LogLevel::info, "node", "stopped while recovering: {}", done.error().message);
     return ExitCode::equal;
   }
-  if (done) done = serving.stop();
+  if (done) done = supervisor.stop();
   if (!done) return report(done.error());
   log(LogLevel::info, "node", "stopped");
   return ExitCode::equal;

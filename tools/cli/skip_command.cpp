@@ -15,11 +15,11 @@
 namespace lockstep {
 namespace {
 
-/// What a node on this directory would halt before.
-Result<std::optional<std::uint64_t>> deadly_seq(Disk& disk, const std::string& directory) {
+/// Returns the sequence number of the poison message, if any.
+Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto skips = LOCKSTEP_TRY(read_skips(disk, directory));
-  const auto crash_markers = LOCKSTEP_TRY(CrashMarkers::look(disk, directory));
+  const auto crash_markers = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
   const auto poison = crash_markers.poison(skips);
   return poison ? std::optional(poison->seq) : std::nullopt;
 }
@@ -28,18 +28,18 @@ Result<std::optional<std::uint64_t>> deadly_seq(Disk& disk, const std::string& d
 
 ExitCode skip_command(const SkipOptions& options) {
   PosixDisk disk;
-  const auto deadly = deadly_seq(disk, options.data);
-  if (!deadly) return report(deadly.error());
+  const auto poison_seq = find_poison_seq(disk, options.data);
+  if (!poison_seq) return report(poison_seq.error());
   std::vector<Finding> findings;
-  const auto seq = append_skip(disk, options.data, options.seq, *deadly, SystemClock().real_ns(), {}, &findings);
+  const auto seq = append_skip(disk, options.data, options.seq, *poison_seq, SystemClock().real_ns(), {}, &findings);
   if (!seq) return report(seq.error());
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (options.json) {
     print_json_line(
-        {{"schema", "lockstep.skip/1"}, {"data", options.data}, {"skipped_seq", options.seq}, {"order_seq", *seq}});
+        {{"schema", "lockstep.skip/1"}, {"data", options.data}, {"skipped_seq", options.seq}, {"skip_record_seq", *seq}});
     return ExitCode::equal;
   }
-  fmt::print("{}: seq {} will be passed over, with all that it would have caused; the order stands at seq {}\n",
+  fmt::print("{}: seq {} and all its effects will be skipped; the skip record is at seq {}\n",
              options.data, options.seq, *seq);
   return ExitCode::equal;
 }

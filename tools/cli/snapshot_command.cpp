@@ -22,14 +22,14 @@ namespace {
 
 constexpr const char* schema = "lockstep.snapshot/1";
 
-/// A snapshot's file as list and verify show it.
+/// The result of inspecting one snapshot file.
 struct Found {
   std::string path;
   std::optional<SnapshotHeader> header;
   std::optional<Error> error;
 };
 
-Found look_at(Disk& disk, const std::string& path) {
+Found inspect_snapshot(Disk& disk, const std::string& path) {
   auto reader = SnapshotReader::open(disk, path);
   if (!reader) return {path, std::nullopt, reader.error()};
   return {path, reader->header(), std::nullopt};
@@ -50,12 +50,12 @@ Found verify(Disk& disk, const std::string& path) {
   return found;
 }
 
-/// The snapshots of a directory, newest first, or the one file.
+/// Returns the snapshots in a directory, newest first, or `at` itself if it is a snapshot file.
 Result<std::vector<std::string>> paths_of(Disk& disk, const std::string& at) {
   if (at.ends_with(".snp")) return std::vector<std::string>{at};
   const auto found = list_snapshots(disk, at);
   if (!found)
-    return fail(found.error().code, fmt::format("{}; name a node's data directory, or the file of a snapshot (*.snp)",
+    return fail(found.error().code, fmt::format("{}; specify a data directory or a snapshot file (*.snp)",
                                                 found.error().message));
   std::vector<std::string> paths;
   for (const std::uint64_t index : *found) paths.push_back(at + "/" + snapshot_name(index));
@@ -112,38 +112,37 @@ Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::st
   if (!body) return std::unexpected(body.error());
   auto page = nlohmann::json::parse(*body, nullptr, false);
   if (!page.is_object() || page.value("schema", "") != schema)
-    return fail(ErrorCode::incomplete, fmt::format("{}: the answer is not that of a lockstep node", at));
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not from a lockstep node", at));
   return page;
 }
 
-/// Asks, then looks until the wish is done with or the time is up.
+/// Requests a snapshot and polls until it completes or the timeout expires.
 Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   const auto at = LOCKSTEP_TRY(parse_endpoint(options.admin));
   const auto deadline = std::chrono::steady_clock::now() + std::chrono::milliseconds(options.timeout_ms);
   auto page = parse_page(admin_post(at, "/snapshot", options.timeout_ms), options.admin);
   if (!page) return page;
-  if (!page->contains("asked")) return fail(ErrorCode::unsupported, page->value("failure", ""));
-  const auto wish = page->at("asked").get<std::uint64_t>();
-  while (page->value("done", std::uint64_t{0}) < wish) {
+  if (!page->contains("requested")) return fail(ErrorCode::unsupported, page->value("failure", ""));
+  const auto request_id = page->at("requested").get<std::uint64_t>();
+  while (page->value("done", std::uint64_t{0}) < request_id) {
     if (std::chrono::steady_clock::now() > deadline)
       return fail(
           ErrorCode::incomplete,
-          fmt::format("{}: no snapshot within {} ms; it will be taken at the next checkpoint. Of an idle cluster "
-                      "ask the member that leads, too: it makes one",
+          fmt::format("{}: no snapshot within {} ms; it will be taken at the next checkpoint; if the cluster is idle, also request a snapshot on the leader to force a checkpoint",
                       options.admin, options.timeout_ms));
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     page = parse_page(admin_get(at, "/snapshot", options.timeout_ms), options.admin);
     if (!page) return page;
   }
   if (const std::string failure = page->value("failure", ""); !failure.empty())
-    return fail(ErrorCode::full, fmt::format("{}: the snapshot was given up: {}", options.admin, failure));
+    return fail(ErrorCode::full, fmt::format("{}: the snapshot was abandoned: {}", options.admin, failure));
   return page;
 }
 
 }  // namespace
 
 ExitCode snapshot_list_command(const SnapshotOptions& options) {
-  return show(options, look_at, "not verified");
+  return show(options, inspect_snapshot, "not verified");
 }
 
 ExitCode snapshot_verify_command(const SnapshotOptions& options) {
@@ -167,7 +166,7 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
   PosixDisk disk;
   if (disk.list(options.snapshot))
     return report({ErrorCode::usage,
-                   fmt::format("{} is a directory; name the file of a snapshot (*.snp) in it", options.snapshot)});
+                   fmt::format("{} is a directory; specify a snapshot file (*.snp)", options.snapshot)});
   SnapshotRestore restore{options.snapshot, options.data, std::nullopt};
   if (!options.journal.empty()) restore.journal = options.journal;
   const auto header = restore_directory(disk, restore);
@@ -182,7 +181,7 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
   } else {
     fmt::print("{}: batch {}, seq {}, root {}, chain {}{}\n", options.data, with_separators(header->index),
                with_separators(header->seq), header->root.short_hex(), header->chain.short_hex(),
-               restore.journal ? ", and the journal behind it" : "");
+               restore.journal ? ", plus the later journal batches" : "");
   }
   return ExitCode::equal;
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StopSignals: SIGTERM and SIGINT, blocked in every thread started behind it and taken by the one that waits for them.
+/// Blocks SIGTERM and SIGINT in the calling thread and in threads it starts later, so that only wait() receives them.
 
 #include <csignal>
 #include <ctime>
@@ -16,7 +16,7 @@ class StopSignals {
     sigaddset(&set_, SIGINT);
     pthread_sigmask(SIG_BLOCK, &set_, nullptr);
   }
-  /// Whether one came within `timeout_ms`.
+  /// Returns true if a signal arrives within `timeout_ms`.
   [[nodiscard]] bool wait(long timeout_ms) const {
     const timespec timeout{timeout_ms / 1000, timeout_ms % 1000 * 1'000'000};
     return sigtimedwait(&set_, nullptr, &timeout) > 0;

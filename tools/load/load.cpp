@@ -18,7 +18,7 @@ namespace {
 
 using Workers = std::vector<std::unique_ptr<LoadWorker>>;
 
-/// From the last connection's hello to the first plan: time for the threads to start.
+/// Delay before the first request, so that worker threads can start.
 constexpr std::int64_t head_start_ns = 1'000'000;
 
 Result<void> validate(const LoadOptions& options) {
@@ -27,9 +27,9 @@ Result<void> validate(const LoadOptions& options) {
   if (options.depth == 0) return fail(ErrorCode::usage, "depth must be at least 1");
   if (options.requests == 0) return fail(ErrorCode::usage, "requests must be at least 1");
   if (!std::isfinite(options.rate) || options.rate < 0)
-    return fail(ErrorCode::usage, "rate must be a number of requests per second, or 0 for as fast as answers come");
+    return fail(ErrorCode::usage, "rate must be a positive number of requests per second, or 0 for unlimited");
   if (options.warmup >= options.requests)
-    return fail(ErrorCode::usage, "warmup must be less than requests, or nothing is measured");
+    return fail(ErrorCode::usage, "warmup must be less than requests");
   return {};
 }
 

@@ -13,19 +13,18 @@ namespace {
 
 constexpr std::chrono::seconds connect_timeout{20};
 
-/// Why a first frame that is no hello_ok came. A node that cannot take a session now says so; only one that speaks
-/// another version, or is none, will never take this one.
+/// Converts a failed handshake reply to an error: `incompatible` for a protocol mismatch, otherwise `busy` (retryable).
 Error rejection_of(const client::Frame& frame) {
   if (frame.header.kind == wire::FrameKind::goodbye) return {ErrorCode::busy, "the node is stopping"};
   wire::ErrorBody body;
   if (frame.header.kind != wire::FrameKind::error || frame.payload.size() < sizeof body)
-    return {ErrorCode::incompatible, "what answers there is not a lockstep node"};
+    return {ErrorCode::incompatible, "server is not a lockstep node"};
   std::memcpy(&body, frame.payload.data(), sizeof body);
   const auto text = frame.payload.subspan(sizeof body);
   const bool never = body.code == wire::WireError::version || body.code == wire::WireError::malformed;
   return {
       never ? ErrorCode::incompatible : ErrorCode::busy,
-      fmt::format("the node refuses: {}", std::string_view(reinterpret_cast<const char*>(text.data()), text.size()))};
+      fmt::format("connection rejected: {}", std::string_view(reinterpret_cast<const char*>(text.data()), text.size()))};
 }
 
 }  // namespace
@@ -37,7 +36,7 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options) {
   LoadConnection connection(std::move(*socket));
   if (auto handshake_done = connection.send_handshake(deadline, options.depth); !handshake_done)
     return fail(handshake_done.error().code,
-                fmt::format("saying hello to {}:{}: {}", options.host, options.port, handshake_done.error().message));
+                fmt::format("handshake with {}:{} failed: {}", options.host, options.port, handshake_done.error().message));
   return connection;
 }
 
@@ -60,12 +59,11 @@ Result<void> LoadConnection::send_handshake(client::Deadline deadline, std::uint
       planned_ns_.assign(std::bit_ceil(std::size_t{depth_} * 2), unused);
       return {};
     }
-    if (over_) return fail(ErrorCode::io, *over_);
+    if (fatal_error_) return fail(ErrorCode::io, *fatal_error_);
     if (!socket_.wait(!flushed, deadline))
       return fail(
           ErrorCode::io,
-          fmt::format("no answer within {} s; is its disk full (its log and /status say so), or is it something "
-                      "else than a lockstep node?",
+          fmt::format("no reply within {} s; check that the server is a lockstep node and that its disk is not full (see its log or /status)",
                       connect_timeout.count()));
   }
 }
@@ -83,8 +81,8 @@ void LoadConnection::send(const LoadRequest& request, std::int64_t planned_ns) {
   ++in_flight_;
 }
 
-void LoadConnection::say_goodbye() {
-  if (over_ || in_flight_ != 0) return;
+void LoadConnection::send_goodbye() {
+  if (fatal_error_ || in_flight_ != 0) return;
   wire::FrameHeader header;
   header.kind = wire::FrameKind::goodbye;
   append(header, {});
@@ -99,10 +97,10 @@ void LoadConnection::append(const wire::FrameHeader& frame, std::span<const std:
 }
 
 bool LoadConnection::flush() {
-  while (!over_ && written_ != output_.size()) {
+  while (!fatal_error_ && written_ != output_.size()) {
     const auto wrote = socket_.write(std::as_bytes(std::span(output_)).subspan(written_));
     if (!wrote)
-      over_ = wrote.error();
+      fatal_error_ = wrote.error();
     else if (*wrote == 0)
       return false;
     else
@@ -114,12 +112,12 @@ bool LoadConnection::flush() {
 }
 
 void LoadConnection::receive() {
-  if (over_) return;
+  if (fatal_error_) return;
   const auto got = socket_.read(reader_.space());
   if (got)
     reader_.added(*got);
   else
-    over_ = got.error();
+    fatal_error_ = got.error();
 }
 
 std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
@@ -134,8 +132,8 @@ std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
     }
     const bool is_mine = request >= oldest_ && request < next_ && planned_ns_[slot(request)] != unused;
     if (!is_mine) {
-      if (!over_ && frame->header.kind != wire::FrameKind::reply)
-        over_ = response.text.empty() ? "the node is stopping" : std::string(response.text);
+      if (!fatal_error_ && frame->header.kind != wire::FrameKind::reply)
+        fatal_error_ = response.text.empty() ? "the node is stopping" : std::string(response.text);
       continue;
     }
     response.planned_ns = std::exchange(planned_ns_[slot(request)], unused);

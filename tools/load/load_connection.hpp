@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LoadConnection: one connection of a load run: its socket, what waits to be written, and when each request in flight
-/// was planned. Request numbers are dense, as a session's are; a request is not sent while one a whole window older is
-/// unanswered. One thread.
+/// One load generator connection. Tracks the scheduled time of each in-flight request. Request numbers are consecutive
+/// and stay within the node's reply window. Not thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -22,29 +21,29 @@ class LoadConnection {
   [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options);
 
   [[nodiscard]] bool can_send() const {
-    return !over_ && in_flight_ < depth_ && next_ - oldest_ < window_ && planned_ns_[slot(next_)] == unused;
+    return !fatal_error_ && in_flight_ < depth_ && next_ - oldest_ < window_ && planned_ns_[slot(next_)] == unused;
   }
   void send(const LoadRequest& request, std::int64_t planned_ns);
-  /// Writes what the kernel takes; false when some is left.
+  /// Writes buffered output without blocking. Returns false if some remains.
   bool flush();
-  /// Ends the session; once all is answered.
-  void say_goodbye();
+  /// Closes the session if no requests are in flight.
+  void send_goodbye();
 
   struct Reply {
     std::int64_t planned_ns = 0;
     bool is_reply = false;
-    wire::ErrorBody error;  ///< if it is none
-    std::string_view text;  ///< of the error
+    wire::ErrorBody error;  ///< Set if is_reply is false.
+    std::string_view text;  ///< Error message.
   };
-  /// Reads what has arrived, and the answers in it one by one.
+  /// Reads available bytes. Call next_reply() to parse them.
   void receive();
   [[nodiscard]] std::optional<Reply> next_reply();
 
   [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
   [[nodiscard]] int descriptor() const { return socket_.descriptor(); }
-  /// The connection has ended, and why.
-  [[nodiscard]] bool is_over() const { return over_.has_value(); }
-  [[nodiscard]] const std::string& reason() const { return *over_; }
+  /// Returns true if the connection has closed. reason() gives the cause.
+  [[nodiscard]] bool is_closed() const { return fatal_error_.has_value(); }
+  [[nodiscard]] const std::string& reason() const { return *fatal_error_; }
 
  private:
   explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
@@ -59,12 +58,12 @@ class LoadConnection {
   std::string output_;
   std::size_t written_ = 0;
   std::uint32_t depth_ = 0;
-  std::uint32_t window_ = 0;  ///< as the node's reply_window
+  std::uint32_t window_ = 0;  ///< The node's reply_window.
   std::uint32_t in_flight_ = 0;
   std::uint64_t next_ = 1;
-  std::uint64_t oldest_ = 1;  ///< in flight, or next_
+  std::uint64_t oldest_ = 1;  ///< Oldest in-flight request, or next_ if none.
   std::vector<std::int64_t> planned_ns_;
-  std::optional<std::string> over_;
+  std::optional<std::string> fatal_error_;
 };
 
 }  // namespace lockstep

@@ -26,18 +26,18 @@ double microseconds(std::uint64_t ns) {
 
 std::string load_text(const LoadOptions& options, const LoadResult& result) {
   std::string text =
-      fmt::format("{} answers at {:.0f}/s over {} connections, ", result.replied, result.rate(), options.connections);
-  text += options.rate > 0 ? fmt::format("planned at {:.0f}/s\n", options.rate)
+      fmt::format("{} replies at {:.0f}/s over {} connections, ", result.replied, result.rate(), options.connections);
+  text += options.rate > 0 ? fmt::format("target rate {:.0f}/s\n", options.rate)
                            : fmt::format("closed loop, {} in flight each\n", options.depth);
-  text += "latency from plan, us:";
+  text += "latency from scheduled send, us:";
   for (const Percentile& p : percentiles)
     text += fmt::format(" {} {:.1f} ", p.name, microseconds(result.latency_ns.percentile(p.percent)));
   text += fmt::format(" max {:.1f}\n", microseconds(result.latency_ns.max()));
   if (result.rejected + result.trapped != 0)
-    text += fmt::format("{} refused, {} trapped; the first: {}\n", result.rejected, result.trapped, result.first_error);
+    text += fmt::format("{} rejected, {} trapped; first error: {}\n", result.rejected, result.trapped, result.first_error);
   if (!result.complete())
     text += fmt::format(
-        "INCOMPLETE: of {} requests {} were answered, {} refused, {} trapped, {} lost and {} never sent: {}\n",
+        "INCOMPLETE: {} requests, {} succeeded, {} rejected, {} trapped, {} lost and {} never sent: {}\n",
         options.requests, result.replied, result.rejected, result.trapped, result.lost, result.unsent, result.ended_by);
   return text;
 }

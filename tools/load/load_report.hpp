@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What a load run is told as: a few lines for people, one JSON object for programs. Pure functions.
+/// Formats load generator results as text or JSON.
 
 #include <string>
 
@@ -9,10 +9,10 @@
 
 namespace lockstep {
 
-/// Rate, percentiles from p50 to p99.99 in microseconds, and what went wrong; several lines.
+/// Formats throughput, latency percentiles in microseconds, and errors.
 [[nodiscard]] std::string load_text(const LoadOptions& options, const LoadResult& result);
 
-/// The same as one JSON object; latencies in nanoseconds.
+/// Formats the result as a JSON object with latencies in nanoseconds.
 [[nodiscard]] std::string load_json(const LoadOptions& options, const LoadResult& result);
 
 }  // namespace lockstep

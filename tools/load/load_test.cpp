@@ -19,7 +19,7 @@ using namespace lockstep::testing;
 
 namespace {
 
-/// Deposits; every `rejected_every`th is for an actor type that does not exist.
+/// Generates deposits. One in `rejected_every` targets an unknown actor type.
 class Deposits final : public Workload {
  public:
   explicit Deposits(std::uint64_t rejected_every = 0) : builder_(1024), rejected_every_(rejected_every) {}
@@ -41,7 +41,7 @@ WorkloadFactory deposits(std::uint64_t rejected_every = 0) {
   return [=](std::uint32_t) { return std::make_unique<Deposits>(rejected_every); };
 }
 
-/// Why a run does not begin whose hello is answered with `answer`.
+/// Returns the error from run_load() when the server responds to the handshake with `reply`.
 Error rejection_after(const std::string& reply) {
   const int listener = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
   sockaddr_in at{};
@@ -78,22 +78,22 @@ std::string error_frame(wire::WireError code, const std::string& text) {
 
 }  // namespace
 
-TEST_CASE("a node that takes no session now is told from one that never will, and from what is no node") {
+TEST_CASE("handshake errors distinguish a busy node from an incompatible server") {
   const Error later = rejection_after(error_frame(wire::WireError::overload, "try again later"));
   CHECK(later.code == ErrorCode::busy);
-  CHECK(later.message.find("the node refuses: try again later") != std::string::npos);
+  CHECK(later.message.find("connection rejected: try again later") != std::string::npos);
   const Error never = rejection_after(error_frame(wire::WireError::version, "no version in common"));
   CHECK(never.code == ErrorCode::incompatible);
   wire::FrameHeader goodbye;
   goodbye.kind = wire::FrameKind::goodbye;
   const std::string frame(reinterpret_cast<const char*>(&goodbye), sizeof goodbye);
   CHECK(rejection_after(frame).code == ErrorCode::busy);
-  const Error stranger = rejection_after(std::string(sizeof goodbye, '\0'));
-  CHECK(stranger.code == ErrorCode::incompatible);
-  CHECK(stranger.message.find("not a lockstep node") != std::string::npos);
+  const Error other_protocol = rejection_after(std::string(sizeof goodbye, '\0'));
+  CHECK(other_protocol.code == ErrorCode::incompatible);
+  CHECK(other_protocol.message.find("not a lockstep node") != std::string::npos);
 }
 
-TEST_CASE("a closed loop sends every request once and measures each but the warm-up") {
+TEST_CASE("a closed loop sends every request once and excludes warm-up from latency") {
   ServedFixture node;
   LoadOptions options;
   options.port = node.port();
@@ -111,7 +111,7 @@ TEST_CASE("a closed loop sends every request once and measures each but the warm
   CHECK(result->rate() > 0);
 }
 
-TEST_CASE("an open loop keeps to its plan") {
+TEST_CASE("an open loop does not exceed the target rate") {
   ServedFixture node;
   LoadOptions options;
   options.port = node.port();
@@ -121,17 +121,17 @@ TEST_CASE("an open loop keeps to its plan") {
   const auto result = run_load(options, deposits());
   REQUIRE(result.has_value());
   CHECK(result->replied == 200);
-  CHECK(result->elapsed_ns >= 199 * 500'000);  // the last plan is 99.5 ms after the first
+  CHECK(result->elapsed_ns >= 199 * 500'000);  // The schedule spans 99.5 ms.
 }
 
-TEST_CASE("requests that a stall held up are charged from their plans") {
+TEST_CASE("latency during a stall is measured from the scheduled send time") {
   ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 400;
-  options.rate = 4'000;  // 100 ms of plans
+  options.rate = 4'000;  // The schedule spans 100 ms.
   options.connections = 1;
-  options.depth = 1;  // a loop that waits for answers would see one slow request
+  options.depth = 1;  // A closed loop would record only one slow request.
   node.set_silent(true);
   std::thread end_of_stall([&] {
     std::this_thread::sleep_for(std::chrono::milliseconds(60));
@@ -144,7 +144,7 @@ TEST_CASE("requests that a stall held up are charged from their plans") {
   CHECK(result->latency_ns.percentile(75) > 1'000'000);
 }
 
-TEST_CASE("refusals are counted beside answers") {
+TEST_CASE("rejections are counted separately from replies") {
   ServedFixture node;
   LoadOptions options;
   options.port = node.port();
@@ -154,7 +154,7 @@ TEST_CASE("refusals are counted beside answers") {
   CHECK(result->rejected == 100);
   CHECK(result->replied == 900);
   CHECK(result->complete());
-  CHECK(result->first_error.find("receives") != std::string::npos);
+  CHECK(result->first_error.find("no handler matches") != std::string::npos);
   const auto report = nlohmann::json::parse(load_json(options, *result));
   CHECK(report["schema"] == "lockstep.bench/1");
   CHECK(report["rejected"] == 100);
@@ -163,7 +163,7 @@ TEST_CASE("refusals are counted beside answers") {
   CHECK(load_text(options, *result).find("p99.9") != std::string::npos);
 }
 
-TEST_CASE("what a node that stops never answers is counted as lost") {
+TEST_CASE("requests in flight when the node stops are counted as lost") {
   ServedFixture node;
   node.set_silent(true);
   LoadOptions options;
@@ -186,19 +186,19 @@ TEST_CASE("what a node that stops never answers is counted as lost") {
   CHECK_FALSE(result->complete());
   CHECK_FALSE(result->ended_by.empty());
   const std::string text = load_text(options, *result);
-  CHECK(text.find("of 100 requests 0 were answered, 0 refused, 0 trapped, 16 lost and 84 never sent") !=
+  CHECK(text.find("100 requests, 0 succeeded, 0 rejected, 0 trapped, 16 lost and 84 never sent") !=
         std::string::npos);
   CHECK(nlohmann::json::parse(load_json(options, *result))["unsent"] == 84);
 }
 
-TEST_CASE("patience runs while an answer is owed, not between two plans") {
+TEST_CASE("the reply timeout runs only while requests are in flight") {
   ServedFixture node;
   LoadOptions options;
   options.port = node.port();
   options.requests = 3;
   options.connections = 1;
-  options.rate = 4;  // 250 ms apart
-  options.patience_ns = 100'000'000;
+  options.rate = 4;  // One request every 250 ms.
+  options.reply_timeout_ns = 100'000'000;
   const auto patient = run_load(options, deposits());
   REQUIRE(patient.has_value());
   CHECK(patient->replied == 3);
@@ -209,10 +209,10 @@ TEST_CASE("patience runs while an answer is owed, not between two plans") {
   CHECK(silent->lost == 1);
   CHECK(silent->unsent == 2);
   CHECK_FALSE(silent->disconnected);
-  CHECK(silent->ended_by == "no answer within 0.1 s");
+  CHECK(silent->ended_by == "no reply within 0.1 s");
 }
 
-TEST_CASE("options that cannot be, and nobody at the address, are errors") {
+TEST_CASE("invalid options and unreachable addresses are errors") {
   LoadOptions options;
   options.connections = 0;
   CHECK(run_load(options, deposits()).error().code == ErrorCode::usage);

@@ -17,7 +17,7 @@
 namespace lockstep {
 namespace {
 
-/// Frames gathered before they are written, so that a deep pipeline does not wait in this process.
+/// Maximum frames buffered per flush. Bounds client-side queueing in deep pipelines.
 constexpr int sends_per_flush = 32;
 constexpr std::int64_t longest_wait_ns = 100'000'000;
 
@@ -54,13 +54,13 @@ void LoadWorker::run(std::int64_t start_ns) {
   while (!is_done()) {
     const std::int64_t now_ns = steady_ns();
     const std::int64_t next_plan_ns = send_due(now_ns);
-    if (in_flight() != 0 && now_ns - silent_since_ns_ > options_.patience_ns) {
-      for (Member& member : members_) count_out(member);
+    if (in_flight() != 0 && now_ns - silent_since_ns_ > options_.reply_timeout_ns) {
+      for (Member& member : members_) retire(member);
       break;
     }
     wait(next_plan_ns);
   }
-  for (Member& member : members_) member.connection.say_goodbye();
+  for (Member& member : members_) member.connection.send_goodbye();
 }
 
 std::int64_t LoadWorker::plan_ns(std::uint64_t index) const {
@@ -78,7 +78,7 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
         next_plan_ns = std::min(next_plan_ns, planned_ns);
         break;
       }
-      // Warm-up requests carry a plan before the start: they are answered, not measured.
+      // A negated timestamp marks a warm-up request, whose latency is not recorded.
       const bool measured = member.next_index >= options_.warmup;
       const std::int64_t timed_from_ns = interval_ns_ == 0 ? now_ns : planned_ns;
       if (in_flight() == 0) silent_since_ns_ = now_ns;
@@ -89,12 +89,12 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
       if (++gathered % sends_per_flush == 0) watch(i, !member.connection.flush());
     }
     if (member.is_writable && gathered % sends_per_flush != 0) watch(i, !member.connection.flush());
-    if (member.connection.is_over()) count_out(member);
+    if (member.connection.is_closed()) retire(member);
   }
   return next_plan_ns;
 }
 
-/// Asks to be told when a connection that took no more can be written again; its next requests wait until then.
+/// Enables or disables EPOLLOUT. The connection sends no new requests while waiting for it.
 void LoadWorker::watch(std::size_t index, bool for_write) {
   Member& member = members_[index];
   if (member.is_writable != for_write) return;
@@ -120,7 +120,7 @@ void LoadWorker::receive(Member& member) {
   member.connection.receive();
   const std::int64_t now_ns = steady_ns();
   while (const auto reply = member.connection.next_reply()) count(*reply, now_ns);
-  if (member.connection.is_over()) count_out(member);
+  if (member.connection.is_closed()) retire(member);
 }
 
 void LoadWorker::count(const LoadConnection::Reply& reply, std::int64_t now_ns) {
@@ -135,30 +135,29 @@ void LoadWorker::count(const LoadConnection::Reply& reply, std::int64_t now_ns) 
   if (result_.first_error.empty()) result_.first_error = reply.text;
 }
 
-/// What a connection that has ended, or a run without patience, still owed.
-void LoadWorker::count_out(Member& member) {
-  if (std::exchange(member.is_counted_out, true)) return;
+/// Retires a closed or timed-out connection and counts its in-flight requests as lost.
+void LoadWorker::retire(Member& member) {
+  if (std::exchange(member.is_retired, true)) return;
   result_.lost += member.connection.in_flight();
   const bool had_all = member.connection.in_flight() == 0 && member.next_index >= options_.requests;
   if (!had_all) {
-    result_.disconnected |= member.connection.is_over();
+    result_.disconnected |= member.connection.is_closed();
     if (result_.ended_by.empty())
-      result_.ended_by = member.connection.is_over()
+      result_.ended_by = member.connection.is_closed()
                              ? member.connection.reason()
-                             : fmt::format("no answer within {:g} s", static_cast<double>(options_.patience_ns) / 1e9);
+                             : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
   }
   member.next_index = options_.requests;
   ::epoll_ctl(epoll_, EPOLL_CTL_DEL, member.connection.descriptor(), nullptr);
 }
 
-/// What was sent and is still waited for.
 std::uint64_t LoadWorker::in_flight() const {
   return result_.sent - result_.replied - result_.rejected - result_.trapped - result_.lost;
 }
 
 bool LoadWorker::is_done() const {
   return std::ranges::all_of(members_, [&](const Member& member) {
-    return member.is_counted_out || (member.next_index >= options_.requests && member.connection.in_flight() == 0);
+    return member.is_retired || (member.next_index >= options_.requests && member.connection.in_flight() == 0);
   });
 }
 

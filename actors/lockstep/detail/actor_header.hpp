@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorHeader: what the framework keeps of an actor in the actor's own image, in front of its root object: who it is,
-/// its clock, its counters, its timers. So it is hashed, snapshotted and undone with the state. Only
-/// code that runs in a step of the actor's executor writes it.
+/// ActorHeader holds the framework's per-actor data: address, clock, counters and timers. It precedes the root object
+/// in the arena, so it is hashed, snapshotted and rolled back with the state. Only the actor's executor writes it,
+/// within a step (see WriteBarrier).
 ///
 ///     image:  ArenaHeader | ActorHeader 64 | root object | blocks ...
 ///                          ^ Arena::first_block
@@ -19,13 +19,13 @@ namespace lockstep {
 
 struct ActorHeader {
   Address self = {};
-  std::int64_t last_now_ns = 0;   ///< now() of the last handler that was not undone
-  std::uint64_t invocations = 0;  ///< handlers that were not undone; keys random()
-  std::uint64_t sends = 0;        ///< messages to actors, and replies; orders what one sender sends
-  std::uint64_t timers_made = 0;  ///< the next timer's serial number
-  Link timer_slots = {};          ///< array of TimerSlot
+  std::int64_t last_now_ns = 0;   ///< now() of the last successful handler.
+  std::uint64_t invocations = 0;  ///< Successful handler calls; an input to random().
+  std::uint64_t sends = 0;        ///< Sends and replies so far; orders this actor's messages.
+  std::uint64_t timers_created = 0;  ///< Source of timer serial numbers.
+  Link timer_slots = {};          ///< Array of TimerSlot.
   std::uint32_t timer_capacity = 0;
-  std::uint32_t free_timer_slot = 0;  ///< 1 + index of the first free slot; 0 when all are taken
+  std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;
 };
 static_assert(sizeof(ActorHeader) == 64 && std::is_trivially_copyable_v<ActorHeader>);

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorType: what the runtime knows of a user's actor type, as constant tables of function pointers made at compile
-/// time. Nothing is registered and nothing is virtual. `actor_type<A>` also checks A, each rule with a message that
-/// names the rule and the remedy. Any thread.
+/// ActorType is the type-erased description of an actor type: constant tables of function pointers, built at compile
+/// time. `actor_type<A>` also validates A with static_asserts.
 
 #include <concepts>
 #include <cstddef>
@@ -20,7 +19,7 @@
 
 namespace lockstep {
 
-/// How one message reaches one actor type. Exactly one of `handle` and `answer` is set.
+/// Dispatches one message type to one actor type. Exactly one of `handle` and `reply` is set.
 struct Handler {
   std::uint32_t message_type = 0;
   const char* message_name = nullptr;
@@ -28,7 +27,7 @@ struct Handler {
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
 
-  /// Answered on executed state, not journaled.
+  /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
 };
 
@@ -36,12 +35,12 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  std::uint64_t layout = 0;                            ///< layout_digest of the state
-  std::uint64_t arena_bytes = 0;                       ///< capacity of each actor's arena
-  void (*construct)(std::byte* root) = nullptr;        ///< into zeroes
-  void (*start)(std::byte* root, Context&) = nullptr;  ///< null when the type has none
+  std::uint64_t layout = 0;                            ///< layout_digest() of the state.
+  std::uint64_t arena_bytes = 0;                       ///< Arena capacity per actor.
+  void (*construct)(std::byte* root) = nullptr;        ///< Requires zeroed memory.
+  void (*start)(std::byte* root, Context&) = nullptr;  ///< Null if the type has no start().
   std::span<const Handler> handlers;
-  std::span<const std::uint32_t> sends;  ///< message types it may send; empty when it sends nothing
+  std::span<const std::uint32_t> sends;  ///< Ids of the message types in Sends.
 };
 
 inline constexpr std::uint64_t default_arena_bytes = 16U << 20U;
@@ -53,7 +52,7 @@ concept Handles = requires(A& actor, const M& message, Context& cx) {
   { actor.on(message, cx) } -> std::same_as<void>;
 };
 template <class A, class M>
-concept Replies = requires(const A& actor, const M& message, Query& query) {
+concept HandlesQuery = requires(const A& actor, const M& message, Query& query) {
   { actor.on(message, query) } -> std::same_as<void>;
 };
 template <class A>
@@ -71,13 +70,12 @@ concept HasName = requires {
 
 template <class A, class M>
 consteval bool check_handler() {
-  static_assert(Handles<A, M> || Replies<A, M>,
+  static_assert(Handles<A, M> || HandlesQuery<A, M>,
                 "lockstep: a message listed in Receives has no handler; add `void on(const Message&, "
                 "lockstep::Context&)`, or `void on(const Message&, lockstep::Query&) const` for a query");
-  static_assert(!(Handles<A, M> && Replies<A, M>),
-                "lockstep: a message has both a handler and a query handler; a query is not journaled, so give the "
-                "query a message of its own");
-  return Handles<A, M> != Replies<A, M>;
+  static_assert(!(Handles<A, M> && HandlesQuery<A, M>),
+                "lockstep: a message has both a handler and a query handler; queries are not journaled, so use a separate message type for the query");
+  return Handles<A, M> != HandlesQuery<A, M>;
 }
 
 template <class A>
@@ -102,15 +100,15 @@ void reply(const std::byte* root, const std::byte* payload, Query& query) {
 
 template <class A, class M>
 consteval Handler handler() {
-  Handler made{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
+  Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
-      made.handle = handle<A, M>;
+      result.handle = handle<A, M>;
     } else {
-      made.reply = reply<A, M>;
+      result.reply = reply<A, M>;
     }
   }
-  return made;
+  return result;
 }
 
 template <class A, class List>
@@ -138,8 +136,7 @@ struct IdTable<Sends<>> {
 template <class A>
 consteval bool check_actor() {
   static_assert(HasName<A>,
-                "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, "
-                "since addresses in the journal are made from it");
+                "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, because journaled addresses derive from it");
   static_assert(HasReceives<A>,
                 "lockstep: an actor type lists no messages; add `using Receives = lockstep::Receives<...>;`");
   return HasName<A> && HasReceives<A>;
@@ -149,7 +146,7 @@ template <class A>
 consteval std::uint64_t arena_bytes_of() {
   if constexpr (requires { A::arena_bytes; }) {
     static_assert(A::arena_bytes >= 4096 && A::arena_bytes % 4096 == 0 && A::arena_bytes <= std::uint64_t{1} << 36,
-                  "lockstep: arena_bytes is 4096 to 64 GiB, a multiple of 4096");
+                  "lockstep: arena_bytes must be a multiple of 4096 between 4 KiB and 64 GiB");
     return A::arena_bytes;
   } else {
     return default_arena_bytes;
@@ -158,19 +155,19 @@ consteval std::uint64_t arena_bytes_of() {
 
 template <class A>
 consteval ActorType make_actor_type() {
-  ActorType made;
+  ActorType result;
   if constexpr (check_actor<A>()) {
-    made.id = name_id(A::name);
-    made.root_bytes = static_cast<std::uint32_t>(sizeof(A));
-    made.name = A::name;
-    made.arena_bytes = arena_bytes_of<A>();
-    if constexpr (check_state<A>()) made.layout = layout_digest<A>();
-    made.construct = construct<A>;
-    if constexpr (Starts<A>) made.start = start<A>;
-    made.handlers = HandlerTable<A, typename A::Receives>::value;
-    if constexpr (HasSends<A>) made.sends = IdTable<typename A::Sends>::value;
+    result.id = name_id(A::name);
+    result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
+    result.name = A::name;
+    result.arena_bytes = arena_bytes_of<A>();
+    if constexpr (check_state<A>()) result.layout = layout_digest<A>();
+    result.construct = construct<A>;
+    if constexpr (Starts<A>) result.start = start<A>;
+    result.handlers = HandlerTable<A, typename A::Receives>::value;
+    if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
   }
-  return made;
+  return result;
 }
 
 }  // namespace detail

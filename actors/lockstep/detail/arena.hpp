@@ -1,17 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Arena: the one place an actor's state lies: a contiguous image that is the same bytes at every address, in every
-/// process, with every compiler. Links are counted from the image's start in 16-byte units, never addresses. Memory is
-/// zeroed when allocated and when freed, and free lists live in the image, so its bytes are a function of the actor's
-/// history alone.
+/// An arena stores one actor's state as a contiguous, position-independent byte image. Blocks refer to each other by
+/// offset (Link). Unused memory is zero and the free lists are part of the image. The bytes therefore depend only on
+/// the messages that the actor has handled, not on the process or compiler.
 ///
-/// Every write to the image is announced by before_write(), the write barrier: it keeps the old bytes, so that a
-/// trapped handler can be undone, and marks the 4 KiB pages, for hashing and snapshots. Containers call it; users do
-/// not.
+/// Containers call before_write() before every write. It saves the old bytes so that a trapped handler can be rolled
+/// back, and marks 4 KiB pages dirty for hashing and snapshots. Application code does not call it.
 ///
-/// The object itself is a handle: where the image lies in this process. Belongs to the executor that owns the actor's
-/// shard. Limits: 4096 bytes to 64 GiB of capacity, in whole pages; 4 GiB a block.
+/// An Arena object is a non-owning handle, used only by the executor that owns the actor's shard. Capacity is 4 KiB to
+/// 64 GiB, in whole pages. A block is at most 4 GiB.
 
 #include <cstddef>
 #include <cstdint>
@@ -25,27 +23,27 @@ namespace lockstep {
 
 inline constexpr std::size_t page_bytes = 4096;
 
-/// A place in an arena: 16-byte units from the image's start; 0 is null (the image's own header is there).
+/// An offset into an arena, in 16-byte units. 0 is null, because the header occupies that offset.
 struct Link {
   std::uint32_t units = 0;
   friend bool operator==(const Link&, const Link&) = default;
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The first 512 bytes of an image; the first block allocated (the actor's root object) follows.
+/// The first 512 bytes of an image. The block with the actor's root object follows.
 ///
-///       0  layout | zero | capacity_bytes         what the image is
-///      16  high_water_bytes | allocated_bytes     beyond the high-water mark all is zero
+///       0  layout | zero | capacity_bytes
+///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
 ///      32  blocks | zero
-///      64  free_blocks[112]                       one list a size class: the link of its first block; a free block
-///                                                 holds the link of the next in its first 4 bytes, else zeroes
+///      64  free_blocks[112]                       One free list per size class. A free block is zero except for
+///                                                 the link to the next block in its first 4 bytes.
 struct ArenaHeader {
-  std::uint32_t layout;  ///< ArenaHeader::current_layout
+  std::uint32_t layout;  ///< Equals current_layout.
   std::uint32_t zero;
-  std::uint64_t capacity_bytes;    ///< as declared; a multiple of 4096
-  std::uint64_t high_water_bytes;  ///< never shrinks, except by undo
-  std::uint64_t allocated_bytes;   ///< of blocks in use, rounded up to their classes
-  std::uint64_t blocks;            ///< in use
+  std::uint64_t capacity_bytes;    ///< A multiple of 4096.
+  std::uint64_t high_water_bytes;  ///< Decreases only on undo.
+  std::uint64_t allocated_bytes;   ///< Sum of the size classes of live blocks.
+  std::uint64_t blocks;            ///< Number of live blocks.
   std::uint64_t zeros[3];
   Link free_blocks[size_class_count];
 
@@ -55,68 +53,68 @@ static_assert(sizeof(ArenaHeader) == 512 && offsetof(ArenaHeader, capacity_bytes
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 32 && offsetof(ArenaHeader, free_blocks) == 64);
 
-/// Which pages changed since somebody last looked: a bit a page, and a bit an arena so that a shard can find those that
-/// changed. Cleared by the reader of the marks.
+/// Dirty bitmaps: one bit per page, and one bit per arena so that a shard can find its dirty arenas. The reader clears
+/// them.
 struct PageMarks {
-  std::uint64_t* pages;  ///< capacity / 4096 bits, rounded up to words
+  std::uint64_t* pages;  ///< capacity / 4096 bits, rounded up to whole words.
   std::uint64_t* arenas;
-  std::uint64_t arena_bit;  ///< set in *arenas with the first page
+  std::uint64_t arena_bit;  ///< Set in *arenas when a page becomes dirty.
 };
 
 class Arena {
  public:
-  /// A handle on `memory`: either zeroes, which become an empty image of `capacity_bytes`, or the image of an arena of
-  /// that capacity, whose pages are then all marked. Memory must be aligned to 64 and be zero beyond the image.
+  /// Attaches to `memory`, which holds either zeros or an existing image of this capacity, and marks the image's pages
+  /// dirty. `memory` must be 64-byte aligned and zero after the image.
   Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barrier, PageMarks marks);
 
-  /// Whether `image` could be that of an arena of this capacity: what to ask of bytes from outside the process.
+  /// Returns true if the header of `image` matches its size and this capacity. Use it to validate external input.
   [[nodiscard]] static bool is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes);
 
-  /// The arena of the handler that this thread is running; containers find their memory through it.
+  /// Returns the arena of the handler running on this thread. Containers use it to resolve links.
   [[nodiscard]] static Arena& current() {
-    LOCKSTEP_ASSERT(current_ != nullptr, "a container of the SDK was used outside of a handler");
+    LOCKSTEP_ASSERT(current_ != nullptr, "lockstep containers must be used inside a handler");
     return *current_;
   }
-  /// Sets what current() gives on this thread, null for none; returns what it gave before.
+  /// Sets this thread's current arena, which may be null, and returns the previous one.
   static Arena* set_current(Arena* arena) {
     Arena* const before = current_;
     current_ = arena;
     return before;
   }
 
-  /// Zeroed memory of at least `bytes`, aligned to 16. Throws TrapError{arena_exhausted} at the declared capacity.
+  /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Throws TrapError{arena_exhausted} if full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
-  /// Gives memory back and zeroes it. `bytes` is what allocate() was asked for. A block above 4096 bytes that is older
-  /// than the step becomes free at the step's end: so undo need not keep its bytes. Never throws, see
-  /// WriteBarrier::raised(). A null link is ignored.
+  /// Zeroes and frees a block. `bytes` must be the size passed to allocate(). A block larger than 4096 bytes that
+  /// predates the step is freed at commit, which keeps it out of the undo log. Ignores a null link. Failures are
+  /// reported by WriteBarrier::raised().
   void free(Link link, std::uint32_t bytes) noexcept;
 
   [[nodiscard]] std::byte* at(Link link) { return base_ + offset_of(link); }
   [[nodiscard]] const std::byte* at(Link link) const { return base_ + offset_of(link); }
-  /// The link of an address inside the image that is a multiple of 16 from its start.
+  /// Returns the link for a 16-byte aligned address in the image.
   [[nodiscard]] Link link_to(const void* address) const { return link_at(offset_of(address)); }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) < capacity_; }
 
-  /// Must precede each write to [address, address + bytes). Outside the image (a container on the stack) it does
-  /// nothing. Throws TrapError{write_budget}; so a destructor may free() but not write.
+  /// Must be called before each write to [address, address + bytes). Ignores addresses outside the arena, such as the
+  /// stack. Throws TrapError{write_budget}, so destructors may call free() but must not write.
   void before_write(void* address, std::size_t bytes) {
     const std::uint64_t offset = offset_of(address);
-    if (offset >= undo_limit_) {  // younger than the step: undo zeroes it as a whole; or not of this image
+    if (offset >= undo_limit_) {  // Outside the arena, or new in this step and simply zeroed on undo.
       if (offset < capacity_) mark(offset, bytes);
       return;
     }
-    if (!barrier_->keeps(address, bytes)) keep(offset, bytes);
+    if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Begins a step of the barrier in this arena with what every handler may write, [address, address + bytes), which
-  /// was allocated before: before_write() of it, in one go. False when the budget does not suffice.
+  /// Begins a step and saves the already allocated range that every handler may write. Returns false if that exceeds
+  /// the write budget.
   [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
 
-  /// The image's bytes up to its high-water mark: what is hashed, snapshotted and compared.
+  /// Returns the bytes up to the high-water mark. These are hashed and snapshotted.
   [[nodiscard]] std::span<const std::byte> image() const { return {base_, header().high_water_bytes}; }
   [[nodiscard]] const ArenaHeader& header() const { return *reinterpret_cast<const ArenaHeader*>(base_); }
   [[nodiscard]] std::uint64_t capacity_bytes() const { return capacity_; }
-  /// Where the first block of every image lies: the actor's root object.
+  /// The block that holds the actor's root object.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
 
  private:
@@ -131,7 +129,7 @@ class Arena {
   }
   [[nodiscard]] static std::uint64_t offset_of(Link link) { return std::uint64_t{link.units} << 4; }
   [[nodiscard]] static Link link_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
-  [[nodiscard]] ArenaHeader& own_header() { return *reinterpret_cast<ArenaHeader*>(base_); }
+  [[nodiscard]] ArenaHeader& mutable_header() { return *reinterpret_cast<ArenaHeader*>(base_); }
   [[nodiscard]] Link& next_of(Link block) { return *reinterpret_cast<Link*>(at(block)); }
 
   void mark_page(std::uint64_t page) {
@@ -148,9 +146,9 @@ class Arena {
     for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
   }
 
-  void keep(std::uint64_t offset, std::size_t bytes);
-  void keep_rarely(std::uint64_t offset, std::size_t bytes);
-  [[nodiscard]] bool keep_units(std::uint64_t offset, std::size_t bytes);
+  void save_for_undo(std::uint64_t offset, std::size_t bytes);
+  void save_for_undo_slow(std::uint64_t offset, std::size_t bytes);
+  [[nodiscard]] bool save_units(std::uint64_t offset, std::size_t bytes);
   [[nodiscard]] bool join();
   [[nodiscard]] bool is_final() const { return undo_limit_ == 0; }
   Link take_free_block(std::uint32_t size_class, std::uint32_t bytes);
@@ -164,7 +162,7 @@ class Arena {
 
   std::byte* base_;
   std::uint64_t capacity_;
-  std::uint64_t undo_limit_ = not_joined;  // the high-water mark when the arena joined the step; 0 in a final step
+  std::uint64_t undo_limit_ = not_joined;  // High-water mark on joining the step; 0 in a FinalStep.
   WriteBarrier* barrier_;
   PageMarks marks_;
 };
@@ -193,12 +191,12 @@ class CurrentArena {
   Arena* before_;
 };
 
-/// A step of the executor's own, between handlers: it is never undone. While this lives, writes to the arena mark pages
-/// as ever, but nothing is kept of what they overwrite, so no budget bounds them. Makes the arena the current one.
+/// A scope for the executor's own writes between handlers, which are never rolled back. They mark pages dirty but
+/// bypass the undo log and the write budget. Also makes the arena current.
 class FinalStep {
  public:
   explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {
-    LOCKSTEP_ASSERT(arena.barrier_->arena_ == nullptr, "a final step began within another step");
+    LOCKSTEP_ASSERT(arena.barrier_->arena_ == nullptr, "a FinalStep must not begin inside another step");
     arena.barrier_->arena_ = &arena;
     arena.undo_limit_ = 0;
   }

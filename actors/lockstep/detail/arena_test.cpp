@@ -26,21 +26,19 @@ using lockstep::WriteBarrier;
 
 namespace {
 
-/// Writes as a container does: announce, then store.
+/// Stores a value through the write barrier, as a container does.
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
   std::byte* const address = arena.at(block) + at;
   arena.before_write(address, sizeof value);
   std::memcpy(address, &value, sizeof value);
 }
 
-/// A random history of what containers do: blocks of many sizes come, change and go. Two of the same seed make the same
-/// moves, whatever their arenas' addresses are.
-class History {
+/// Randomly allocates, writes and frees blocks. The operations depend only on the seed.
+class RandomWorkload {
  public:
-  History(StandaloneArena& fixture, std::uint64_t seed) : fixture_(&fixture), random_(seed) {}
+  RandomWorkload(StandaloneArena& fixture, std::uint64_t seed) : fixture_(&fixture), random_(seed) {}
 
-  /// One handler of up to 40 operations; false when it trapped. Like the executor, undoes those that trap, and some
-  /// others.
+  /// Simulates a handler of up to 40 operations. Rolls back on a trap, and also at random. Returns false on a trap.
   bool step() {
     fixture_->use();
     const std::vector<Block> before = blocks_;
@@ -75,15 +73,15 @@ class History {
 
   void operate() {
     Arena& arena = Arena::current();
-    const std::uint64_t what = random_() % 8;
-    if (blocks_.empty() || what < 3) {
+    const std::uint64_t choice = random_() % 8;
+    if (blocks_.empty() || choice < 3) {
       const std::uint64_t magnitude = random_() % 15 + 1;
       const auto bytes = static_cast<std::uint32_t>(random_() % (std::uint64_t{1} << magnitude));
       blocks_.push_back({arena.allocate(bytes), bytes});
       return;
     }
     Block& block = blocks_[random_() % blocks_.size()];
-    if (what < 5) {
+    if (choice < 5) {
       const Block gone = std::exchange(block, blocks_.back());
       blocks_.pop_back();
       arena.free(gone.link, gone.bytes);
@@ -91,7 +89,7 @@ class History {
     }
     if (block.bytes == 0) return;
     const std::uint64_t at = random_() % block.bytes;
-    const std::uint64_t length = random_() % std::min<std::uint64_t>(block.bytes - at, what == 7 ? 10'000 : 16) + 1;
+    const std::uint64_t length = random_() % std::min<std::uint64_t>(block.bytes - at, choice == 7 ? 10'000 : 16) + 1;
     arena.before_write(arena.at(block.link) + at, length);
     std::memset(arena.at(block.link) + at, static_cast<int>(random_() & 255), length);
   }
@@ -105,19 +103,19 @@ bool equal(std::span<const std::byte> one, std::span<const std::byte> other) {
   return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
 }
 
-/// What of a page lies below the image's end.
+/// Returns one page, clipped to the end of the image.
 std::span<const std::byte> page_of(std::span<const std::byte> image, std::uint64_t page) {
   const std::size_t from = std::min<std::size_t>(page * page_bytes, image.size());
   return image.subspan(from, std::min<std::size_t>(page_bytes, image.size() - from));
 }
 
 constexpr std::array<std::byte, page_bytes> zero_page{};
-constexpr std::uint64_t history_capacity = 96 * page_bytes;  // little enough to be used up now and then
-constexpr std::size_t history_budget = 24'000;
+constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough to run out occasionally.
+constexpr std::size_t workload_budget = 24'000;
 
 }  // namespace
 
-TEST_CASE("memory is zeroed, aligned to 16, and starts behind the header") {
+TEST_CASE("allocations are zeroed, 16-byte aligned and placed after the header") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   CHECK(&Arena::current() == &arena);
@@ -132,7 +130,7 @@ TEST_CASE("memory is zeroed, aligned to 16, and starts behind the header") {
   CHECK(arena.link_to(arena.at(again)) == again);
 }
 
-TEST_CASE("undo restores writes, growth, frees and reuse bit by bit") {
+TEST_CASE("undo exactly reverts writes, growth, frees and block reuse") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link root = arena.allocate(64);
@@ -158,55 +156,55 @@ TEST_CASE("undo restores writes, growth, frees and reuse bit by bit") {
   CHECK(fixture.is_zero_beyond_image());
 }
 
-TEST_CASE("equal histories give equal bytes and equal traps at any two addresses") {
+TEST_CASE("the same operations produce the same image and traps at different addresses") {
   for (std::uint64_t seed = 1; seed <= 8; ++seed) {
-    StandaloneArena one(history_capacity, history_budget);
-    StandaloneArena other(history_capacity, history_budget);
-    History first(one, seed);
-    History second(other, seed);
+    StandaloneArena one(workload_capacity, workload_budget);
+    StandaloneArena other(workload_capacity, workload_budget);
+    RandomWorkload first(one, seed);
+    RandomWorkload second(other, seed);
     int traps = 0;
     for (int step = 0; step < 300; ++step) {
-      const bool went_well = first.step();
-      REQUIRE(went_well == second.step());
-      traps += went_well ? 0 : 1;
+      const bool succeeded = first.step();
+      REQUIRE(succeeded == second.step());
+      traps += succeeded ? 0 : 1;
     }
     CHECK(traps > 0);
     CHECK(one.has_image(other.copy_image()));
   }
 }
 
-TEST_CASE("undo at any point leaves the image and all beyond it as before the step") {
+TEST_CASE("undo after random operations restores the image and zeroes the memory after it") {
   for (std::uint64_t seed = 100; seed < 104; ++seed) {
-    StandaloneArena fixture(history_capacity, history_budget);
-    History history(fixture, seed);
+    StandaloneArena fixture(workload_capacity, workload_budget);
+    RandomWorkload workload(fixture, seed);
     for (int step = 0; step < 200; ++step) {
-      history.step();
+      workload.step();
       const auto before = fixture.copy_image();
-      History doomed = history;
+      RandomWorkload uncommitted = workload;
       for (int more = 0; more < 3; ++more) {
-        // Steps that are never committed: undo comes after all of the handler's operations, or where it trapped.
+        // Roll back whether or not the operations trap.
         try {
-          doomed.operate_many();
+          uncommitted.operate_many();
         } catch (const TrapError&) {
         }
         fixture.undo();
         REQUIRE(fixture.has_image(before));
-        doomed = history;
-        doomed.reseed(seed * 1000 + static_cast<std::uint64_t>(step * 10 + more));
+        uncommitted = workload;
+        uncommitted.reseed(seed * 1000 + static_cast<std::uint64_t>(step * 10 + more));
       }
     }
     CHECK(fixture.is_zero_beyond_image());
   }
 }
 
-TEST_CASE("every page that a step changed is marked, and its arena too") {
+TEST_CASE("a step marks every changed page and its arena dirty") {
   for (std::uint64_t seed = 200; seed < 204; ++seed) {
-    StandaloneArena fixture(history_capacity, history_budget);
-    History history(fixture, seed);
+    StandaloneArena fixture(workload_capacity, workload_budget);
+    RandomWorkload workload(fixture, seed);
     for (int step = 0; step < 200; ++step) {
       const auto before = fixture.copy_image();
       fixture.clear_marks();
-      history.step();
+      workload.step();
       const auto after = fixture.copy_image();
       for (std::uint64_t page = 0; page * page_bytes < after.size(); ++page) {
         const auto was = page_of(before, page);
@@ -219,20 +217,20 @@ TEST_CASE("every page that a step changed is marked, and its arena too") {
   }
 }
 
-TEST_CASE("an image goes on at another address after a plain copy") {
-  StandaloneArena one(history_capacity, history_budget);
-  StandaloneArena other(history_capacity, history_budget);
-  History first(one, 7);
-  History second(other, 7);
+TEST_CASE("an image remains usable after being copied to another address") {
+  StandaloneArena one(workload_capacity, workload_budget);
+  StandaloneArena other(workload_capacity, workload_budget);
+  RandomWorkload first(one, 7);
+  RandomWorkload second(other, 7);
   for (int step = 0; step < 100; ++step) first.step(), second.step();
-  StandaloneArena moved(one.copy_image(), history_capacity, history_budget);
+  StandaloneArena moved(one.copy_image(), workload_capacity, workload_budget);
   CHECK(moved.is_marked(0));
   first.move_to(moved);
   for (int step = 0; step < 100; ++step) CHECK(first.step() == second.step());
   CHECK(moved.has_image(other.copy_image()));
 }
 
-TEST_CASE("freed blocks are reused by class, large ones from the next step on") {
+TEST_CASE("freed blocks are reused by size class, large blocks only after commit") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link large = arena.allocate(50'000);
@@ -252,7 +250,7 @@ TEST_CASE("freed blocks are reused by class, large ones from the next step on") 
   CHECK(arena.allocate(50'000) == fresh);
 }
 
-TEST_CASE("an arena is exhausted at its declared capacity, to the byte") {
+TEST_CASE("an arena is exhausted exactly at its capacity") {
   StandaloneArena fixture(page_bytes);
   Arena& arena = fixture.arena();
   CHECK(arena.allocate(3'584) == Arena::first_block);
@@ -264,14 +262,14 @@ TEST_CASE("an arena is exhausted at its declared capacity, to the byte") {
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(UINT32_MAX)), TrapError);
 }
 
-TEST_CASE("a handler may overwrite as much as the write budget holds, and a free beyond it traps without throwing") {
-  StandaloneArena fixture(history_capacity, 8'192);
+TEST_CASE("exceeding the write budget traps, and free does so without throwing") {
+  StandaloneArena fixture(workload_capacity, 8'192);
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
   const Link small = arena.allocate(4'000);
   fixture.commit();
   const auto before = fixture.copy_image();
-  arena.before_write(arena.at(block), 8'112);  // 64 to join, 16 for the entry itself
+  arena.before_write(arena.at(block), 8'112);  // Plus 64 for the enter entry and 16 for the trailer.
   CHECK(fixture.barrier().used_bytes() == 8'192);
   std::memset(arena.at(block), 1, 8'112);
   CHECK_THROWS_AS(arena.before_write(arena.at(block) + 9'000, 1), TrapError);
@@ -286,7 +284,7 @@ TEST_CASE("a handler may overwrite as much as the write budget holds, and a free
   CHECK(fixture.has_image(before));
 }
 
-TEST_CASE("the same range costs budget once, as does the root object of a step") {
+TEST_CASE("repeated writes to the last range or the root object use no extra write budget") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link root = arena.allocate(64);
@@ -299,7 +297,7 @@ TEST_CASE("the same range costs budget once, as does the root object of a step")
   CHECK(fixture.barrier().used_bytes() == used);
 }
 
-TEST_CASE("memory younger than the step costs no budget") {
+TEST_CASE("writes to memory allocated in the same step use no write budget") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
@@ -308,7 +306,7 @@ TEST_CASE("memory younger than the step costs no budget") {
   CHECK(fixture.barrier().used_bytes() == used);
 }
 
-TEST_CASE("a final step leaves and marks what a step would have, and no budget bounds it") {
+TEST_CASE("a FinalStep produces the same image and dirty pages as a normal step without using write budget") {
   constexpr std::uint32_t large_bytes = 3 * page_bytes;
   StandaloneArena fixture;
   StandaloneArena final_fixture(StandaloneArena::default_capacity_bytes, WriteBarrier::min_log_bytes);
@@ -344,12 +342,12 @@ TEST_CASE("a final step leaves and marks what a step would have, and no budget b
     CHECK(final_fixture.is_marked(page) == fixture.is_marked(page));
   }
   store(final_fixture.arena(), blocks[2], 0, 1);
-  CHECK(final_fixture.barrier().used_bytes() != 0);  // the next step is one like any other
+  CHECK(final_fixture.barrier().used_bytes() != 0);  // Undo logging has resumed.
   final_fixture.undo();
   CHECK(final_fixture.has_image(image));
 }
 
-TEST_CASE("a write outside the image does nothing, before and after the arena joined the step") {
+TEST_CASE("before_write ignores addresses outside the arena") {
   StandaloneArena fixture;
   std::uint64_t elsewhere = 0;
   fixture.arena().before_write(&elsewhere, sizeof elsewhere);
@@ -361,7 +359,7 @@ TEST_CASE("a write outside the image does nothing, before and after the arena jo
   CHECK_FALSE(fixture.arena().contains(&elsewhere));
 }
 
-TEST_CASE("a barrier undoes several arenas that took turns in one step") {
+TEST_CASE("undo reverts interleaved writes to several arenas") {
   StandaloneArena fixture;
   StandaloneArena second;
   std::vector<std::uint64_t> marks(4);
@@ -374,11 +372,11 @@ TEST_CASE("a barrier undoes several arenas that took turns in one step") {
   fixture.commit();
   const auto host_before = fixture.copy_image();
   const std::vector<std::byte> guest_before(guest.image().begin(), guest.image().end());
-  for (std::uint64_t turn = 1; turn < 5; ++turn) {
-    store(host, in_host, 8, turn);
-    store(guest, in_guest, 16, turn);
-    store(host, host.allocate(64), 0, turn);
-    store(guest, guest.allocate(64), 0, turn);
+  for (std::uint64_t iteration = 1; iteration < 5; ++iteration) {
+    store(host, in_host, 8, iteration);
+    store(guest, in_guest, 16, iteration);
+    store(host, host.allocate(64), 0, iteration);
+    store(guest, guest.allocate(64), 0, iteration);
     guest.free(guest.allocate(8), 8);
   }
   fixture.undo();
@@ -390,7 +388,7 @@ TEST_CASE("a barrier undoes several arenas that took turns in one step") {
   CHECK(*reinterpret_cast<const std::uint64_t*>(guest.at(in_guest)) == 1);
 }
 
-TEST_CASE("bytes that are no image of this capacity are told apart") {
+TEST_CASE("is_image rejects a wrong size or capacity") {
   StandaloneArena fixture;
   static_cast<void>(fixture.arena().allocate(100));
   auto image = fixture.copy_image();
@@ -401,10 +399,10 @@ TEST_CASE("bytes that are no image of this capacity are told apart") {
   CHECK_FALSE(Arena::is_image(image, StandaloneArena::default_capacity_bytes));
 }
 
-TEST_CASE("a fixed history gives the bytes it always gave, with every compiler") {
-  StandaloneArena fixture(history_capacity, history_budget);
-  History history(fixture, 42);
-  for (int step = 0; step < 300; ++step) history.step();
-  // Whoever changes this changes the state hashes of every journal: raise ArenaHeader::current_layout.
+TEST_CASE("a fixed workload produces the golden image hash") {
+  StandaloneArena fixture(workload_capacity, workload_budget);
+  RandomWorkload workload(fixture, 42);
+  for (int step = 0; step < 300; ++step) workload.step();
+  // A change here invalidates the state hashes of every journal. Increment ArenaHeader::current_layout with it.
   CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "ab465ea05177ce0862bb619a078a5f57");
 }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EffectStage: where the effects of the handler in execution wait, in memory taken once, until the handler is done.
-/// Then the executor flushes them, or drops them if it trapped. Limits are counted here, from the
-/// configuration in the history, so that a trap is the same on every machine.
+/// EffectStage buffers the running handler's effects in preallocated memory. The executor flushes them when the handler
+/// returns, or drops them if it traps. The limits come from the genesis record, so every replica traps at the same
+/// point. Each executor owns one stage. Not thread-safe.
 ///
-/// An effect is an EffectHeader and its payload, zeros up to a multiple of 16; the same bytes are hashed into the
-/// history's effects and travel to the receiving executor. One thread; belongs to an executor.
+/// An effect is an EffectHeader and a payload, zero-padded to a multiple of 16 bytes. The same bytes are added to the
+/// effects hash and passed to the receiving executor.
 ///
 ///      0        4      5        6      8              12       16          24           32        40
 ///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
@@ -35,30 +35,30 @@
 namespace lockstep {
 
 enum class EffectKind : std::uint8_t {
-  nothing = 0,    ///< tells a client that its request has no reply
-  reply = 1,      ///< to the client whose request is the cause
-  send = 2,       ///< to an actor
-  trap = 3,       ///< the handler had no effect but this one
-  rejection = 4,  ///< tells a client that its request did not run, or cannot be answered again; detail says why
-  session = 5,    ///< tells a client's connection what became of its session; detail is the event
+  nothing = 0,    ///< The client's request completed without a reply.
+  reply = 1,      ///< Reply to the originating client.
+  send = 2,       ///< Message to an actor.
+  trap = 3,       ///< Replaces all effects of a trapped handler.
+  rejection = 4,  ///< The request did not run, or its reply is no longer cached; `detail` is the reason.
+  session = 5,    ///< Session notification for a client; `detail` is the event.
 };
 
 struct EffectHeader {
-  std::uint32_t length = 0;  ///< payload bytes
+  std::uint32_t length = 0;  ///< Payload size in bytes.
   EffectKind kind = EffectKind::reply;
   std::uint8_t detail = 0;
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;
-  std::uint32_t origin = 0;        ///< the shard that the session's request came to: it answers the client
-  std::uint64_t cause_seq = 0;     ///< seq of the record, or first seq of the batch for timers, that it all began with
-  std::int64_t cause_time_ns = 0;  ///< stamp of that cause
-  std::uint64_t session = 0;       ///< whose request is the cause; 0 is nobody's
+  std::uint32_t origin = 0;        ///< Shard that received the request and replies to the client.
+  std::uint64_t cause_seq = 0;     ///< Sequence number of the originating record; for a timer, the batch's first.
+  std::int64_t cause_time_ns = 0;  ///< Timestamp of the originating record or timer.
+  std::uint64_t session = 0;       ///< Session of the originating request, or 0.
   std::uint64_t request = 0;
-  std::uint32_t sender_type = 0;  ///< who emitted it
-  std::uint32_t target_type = 0;  ///< the receiving actor; nobody for what goes to a client
+  std::uint32_t sender_type = 0;
+  std::uint32_t target_type = 0;  ///< 0 if addressed to a client.
   std::uint64_t sender_key = 0;
   std::uint64_t target_key = 0;
-  std::uint64_t counter = 0;  ///< of a send or a reply: the sender's send counter
+  std::uint64_t counter = 0;  ///< The sender's send counter, for sends and replies.
 
   [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
   [[nodiscard]] Address target() const { return {target_type, 0, target_key}; }
@@ -77,33 +77,32 @@ static_assert(offsetof(EffectHeader, session) == 32 && offsetof(EffectHeader, se
 static_assert(offsetof(EffectHeader, sender_key) == 56 && offsetof(EffectHeader, counter) == 72);
 static_assert(std::has_unique_object_representations_v<EffectHeader>);
 
-/// The running hash over effects, with one more: XXH3-128 of its bytes, seeded with the low half of the hash so far,
-/// whose high half is added to the result's.
+/// Returns the running hash `effects` extended by one effect.
 [[nodiscard]] inline Digest chain_effect(const Digest& effects, std::span<const std::byte> effect) {
   Digest chained = xxh3_128(effect, effects.low);
   chained.high += effects.high;
   return chained;
 }
 
-/// Bytes an effect takes in the stage and on its way.
+/// Returns the size of an effect, including header and padding.
 [[nodiscard]] constexpr std::size_t effect_bytes(std::size_t payload_bytes) {
   return sizeof(EffectHeader) + ((payload_bytes + 15) & ~std::size_t{15});
 }
 
-/// What a handler may do before it traps; part of the history.
+/// Per-handler limits, stored in the genesis record. Exceeding one traps the handler.
 struct EffectLimits {
-  std::uint32_t handler_effects = 1024;           ///< replies, sends and timers
-  std::uint32_t handler_effect_bytes = 1U << 20;  ///< of their headers and payloads
-  std::uint32_t message_bytes = 256U << 10;       ///< of one payload
+  std::uint32_t handler_effects = 1024;           ///< Number of replies, sends and timers.
+  std::uint32_t handler_effect_bytes = 1U << 20;  ///< Total size of headers and payloads.
+  std::uint32_t message_bytes = 256U << 10;       ///< Size of one payload.
 };
 
-/// What is left to a shard in this batch.
+/// A shard's remaining allowance in the current batch.
 struct EffectBudget {
   std::uint64_t effects = 0;
   std::uint64_t bytes = 0;
 };
 
-/// A timer that the handler set: the executor's index of deadlines learns of it when the handler is done.
+/// A new timer, added to the executor's deadline index when the handler returns.
 struct StagedTimer {
   std::int64_t deadline_ns = 0;
   std::uint64_t id = 0;
@@ -117,7 +116,7 @@ class EffectStage {
         block_(static_cast<std::byte*>(::operator new(limits.handler_effect_bytes, std::align_val_t{64}))),
         timers_(new StagedTimer[limits.handler_effects]) {}
 
-  /// Empties the stage for the next handler, whose shard has `budget` left.
+  /// Resets the stage for the next handler. `budget` is its shard's remaining allowance.
   void begin(const EffectBudget& budget) {
     budget_ = budget;
     used_bytes_ = 0;
@@ -126,8 +125,8 @@ class EffectStage {
     raised_ = TrapKind::none;
   }
 
-  /// Adds an effect whose payload is an `M` and whose header begins as `header`, which needs no length and no message
-  /// type; the staged header, to be completed before the next effect. Throws TrapError at a limit.
+  /// Stages an `M` with a copy of `header`, filling in the length and message type. Returns the copy, which the caller
+  /// must complete before adding another effect. Throws TrapError if a limit is exceeded.
   template <Message M, class... Args>
   EffectHeader& add(const EffectHeader& header, const Args&... args) {
     count_one();
@@ -148,7 +147,7 @@ class EffectStage {
     }
   }
 
-  /// The bytes of an `M`, valid until the next effect: for a timer, which keeps them in the actor's arena.
+  /// Encodes a timer's message without staging it. The bytes are valid until the next effect.
   template <Message M, class... Args>
   [[nodiscard]] std::span<const std::byte> encode(const Args&... args) {
     try {
@@ -158,26 +157,26 @@ class EffectStage {
     }
   }
 
-  /// Counts a timer as an effect and remembers it for the index.
+  /// Stages a timer, which counts as one effect.
   void add_timer(const StagedTimer& timer) {
     count_one();
     timers_[timer_count_++] = timer;
   }
 
-  /// Ends the handler, whatever it catches: the executor asks raised().
+  /// Traps the handler. raised() reports the trap even if the handler catches the exception.
   [[noreturn]] void raise(TrapKind kind) {
     if (raised_ == TrapKind::none) raised_ = kind;
     throw TrapError{raised_};
   }
 
-  /// Adds an effect that no handler made: what the executor itself says. It counts against no limit but the block.
+  /// Stages an effect generated by the executor. Only the buffer size limits it.
   void add_bytes(const EffectHeader& header, std::span<const std::byte> payload) {
     LOCKSTEP_ASSERT(lockstep::effect_bytes(payload.size()) <= limits_.handler_effect_bytes - used_bytes_,
-                    "an effect outgrew the stage");
+                    "effect must fit in the staging buffer");
     fill(stage(header, payload.size()), payload);
   }
 
-  /// All that was staged makes way for one effect of kind `trap`.
+  /// Replaces all staged effects with one `trap` effect.
   void replace_by_trap(EffectHeader header, TrapKind kind) {
     header.kind = EffectKind::trap;
     header.trap = kind;
@@ -197,7 +196,7 @@ class EffectStage {
     void operator()(std::byte* block) const { ::operator delete(block, std::align_val_t{64}); }
   };
 
-  /// Room for one more effect of a handler; its payload is to be written.
+  /// Checks the size limits and reserves space for an effect. The caller writes the payload.
   EffectHeader& open(const EffectHeader& header, std::size_t payload_bytes) {
     if (payload_bytes > limits_.message_bytes) raise(TrapKind::effect_bytes);
     const std::size_t bytes = lockstep::effect_bytes(payload_bytes);

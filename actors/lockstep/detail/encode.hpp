@@ -1,23 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MessageBuilder: makes a message's bytes from one argument a field, in schema order. The bytes are a function of the
-/// arguments alone: nested strings, vectors and tables are built in field order whatever order a compiler evaluates
-/// arguments in, and a field that holds its default is written like any other.
+/// MessageBuilder encodes a message from one argument per field, in schema order. The encoding is deterministic: nested
+/// strings, vectors and tables are built in field order, and default values are written explicitly.
 ///
 ///     builder.encode<Order>(7u, "limit", std::span(legs));
 ///
-/// What a field takes:
-///   integer, float, enum, bool   the same kind of value, not wider than the field
-///   string                       anything that is a std::string_view; a received string
-///   [integer], [struct]          a contiguous range; a received vector
+/// Accepted arguments by field type:
+///   integer, float, enum, bool   a value of the same kind, no wider than the field
+///   string                       anything convertible to std::string_view, or a received string
+///   [integer], [struct]          a contiguous range, or a received vector
 ///   [string]                     a range of strings
-///   struct                       the struct, or a pointer to it that may be null
-///   table, union, [table]        a callable that is given the flatbuffers::FlatBufferBuilder and returns the offset
-/// A null pointer, or lockstep::absent, leaves a field out.
+///   struct                       the struct, or a pointer to it
+///   table, union, [table]        a callable that takes a flatbuffers::FlatBufferBuilder& and returns the offset
+/// A null pointer or lockstep::absent omits the field.
 ///
-/// It works in memory of its own, taken once: no allocation per message. One thread. A message above `max_bytes` is
-/// refused with TrapError{effect_bytes}.
+/// The builder allocates only in its constructor and is not thread-safe.
 
 #include <flatbuffers/flatbuffers.h>
 
@@ -40,13 +38,13 @@
 
 namespace lockstep {
 
-/// Leaves a string, vector, struct or table field out of a message.
+/// Omits a string, vector, struct or table field.
 struct Absent {};
 inline constexpr Absent absent{};
 
 namespace detail {
 
-/// Hands a FlatBufferBuilder one fixed block, once; to need more is to be above the limit.
+/// A FlatBuffers allocator with one fixed buffer. An attempt to grow the buffer traps.
 class FixedBlock final : public flatbuffers::Allocator {
  public:
   explicit FixedBlock(std::size_t bytes) : bytes_(bytes), block_(new std::byte[bytes]) {}
@@ -71,16 +69,16 @@ concept BuildsField = requires(T&& build, flatbuffers::FlatBufferBuilder& fbb) {
   { std::forward<T>(build)(fbb) } -> std::convertible_to<Field>;
 };
 
-/// The value categories a scalar field accepts: what cannot lose bits by width, and no mixing of kinds.
+/// A scalar argument must be of the same kind as the field and no wider.
 template <class Arg, class Field>
 concept ScalarFits = std::same_as<Arg, Field> ||
                      (std::is_integral_v<Arg> && std::is_integral_v<Field> && !std::same_as<Arg, bool> &&
                       !std::same_as<Field, bool> && sizeof(Arg) <= sizeof(Field)) ||
                      (std::is_floating_point_v<Arg> && std::is_floating_point_v<Field> && sizeof(Arg) <= sizeof(Field));
 
-/// How one parameter of a generated Create function is made from an argument.
+/// Converts an argument to a parameter of a generated Create function.
 template <class Field>
-struct FieldMaker {  // scalars and enums
+struct FieldMaker {  // Scalars and enums.
   template <class Arg>
   static constexpr bool accepts = ScalarFits<std::remove_cvref_t<Arg>, Field>;
   template <class Arg>
@@ -144,7 +142,7 @@ struct FieldMaker<flatbuffers::Offset<flatbuffers::String>> {
   }
 };
 
-/// Vectors. `Element` is what flatc calls it: a scalar, `const Struct*`, `Offset<String>` or `Offset<Table>`.
+/// Vectors. `Element` is flatc's element type: a scalar, `const Struct*`, `Offset<String>` or `Offset<Table>`.
 template <class Element>
 struct FieldMaker<flatbuffers::Offset<flatbuffers::Vector<Element>>> {
   using Field = flatbuffers::Offset<flatbuffers::Vector<Element>>;
@@ -223,7 +221,7 @@ struct CreateFunction<Result (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   template <class... Args>
   static Result build(Result (*create)(flatbuffers::FlatBufferBuilder&, Fields...), flatbuffers::FlatBufferBuilder& fbb,
                       const Args&... args) {
-    // Braces fix the order of evaluation; parentheses would leave it to the compiler.
+    // Braces guarantee left-to-right evaluation; parentheses do not.
     const std::tuple<Fields...> fields{FieldMaker<Fields>::make(fbb, args)...};
     return std::apply([&](const auto&... field) { return create(fbb, field...); }, fields);
   }
@@ -234,7 +232,7 @@ using CreateOf = std::remove_const_t<decltype(M::Traits::Create)>;
 
 }  // namespace detail
 
-/// Whether `Args` are one value per field of `M`, in schema order.
+/// True if `Args` match the fields of `M` in schema order.
 template <class M, class... Args>
 inline constexpr bool encodable = [] {
   if constexpr (TableMessage<M>) {
@@ -268,7 +266,7 @@ struct StructLayout {
 
 }  // namespace detail
 
-/// Whether all messages `M` have one length: structs, and tables of no more than 32 scalars.
+/// True if every `M` has the same encoded size: a struct, or a table of at most 32 scalars.
 template <Message M>
 inline constexpr bool has_fixed_size = [] {
   if constexpr (TableMessage<M>) {
@@ -280,14 +278,15 @@ inline constexpr bool has_fixed_size = [] {
 
 class MessageBuilder {
  public:
-  /// `max_bytes` is the longest message; twice that and what one table's bookkeeping takes is reserved.
+  /// `max_bytes` is the maximum message size. Allocates twice that, plus scratch space.
   explicit MessageBuilder(std::size_t max_bytes) : max_bytes_(max_bytes), block_(2 * max_bytes + bookkeeping_bytes) {
     restart();
   }
   MessageBuilder(const MessageBuilder&) = delete;
   MessageBuilder& operator=(const MessageBuilder&) = delete;
 
-  /// The bytes of an `M`, valid until the next call. Throws TrapError{effect_bytes} above the limit.
+  /// Encodes an `M`. The bytes are valid until the next call. Throws TrapError{effect_bytes} if they exceed
+  /// `max_bytes`.
   template <Message M, class... Args>
   [[nodiscard]] std::span<const std::byte> encode(const Args&... args) {
     if constexpr (!detail::check_fields<M, Args...>()) {
@@ -311,8 +310,8 @@ class MessageBuilder {
     }
   }
 
-  /// Of messages of fixed size: bytes() is how long each is; write(to, fields...) writes one, and zeroes up to the next
-  /// multiple of 16, to `to`, which is 16-aligned.
+  /// Returns the encoder for a fixed-size message. Its bytes() returns the size. Its write(to, fields...) encodes to a
+  /// 16-byte aligned address and zero-pads to a multiple of 16.
   template <Message M>
     requires has_fixed_size<M>
   [[nodiscard]] const auto& layout_of() {
@@ -332,7 +331,7 @@ class MessageBuilder {
     if (in_use_) restart();
     return *fbb_;
   }
-  /// After a message that was given up half-way, the builder's state is not to be trusted.
+  /// Recreates the FlatBufferBuilder, which is inconsistent after an exception interrupts encoding.
   void restart() {
     fbb_.emplace(block_.bytes(), &block_);
     fbb_->ForceDefaults(true);

@@ -20,10 +20,10 @@ using namespace testing;
 
 constexpr std::size_t max_bytes = 65536;
 
-/// A message's bytes at an address aligned as in a batch.
+/// A copy of a message with the same alignment as in a batch.
 struct Payload {
   explicit Payload(std::span<const std::byte> from) : size(from.size()) {
-    LOCKSTEP_ASSERT(size <= sizeof bytes, "too long for a test");
+    LOCKSTEP_ASSERT(size <= sizeof bytes, "payload must fit in the test buffer");
     std::memcpy(bytes, from.data(), size);
   }
   [[nodiscard]] std::span<const std::byte> span() const { return {bytes, size}; }
@@ -36,15 +36,15 @@ Payload full_order(MessageBuilder& builder) {
   const std::vector<Level> levels{{100, 1}, {101, 2}};
   const std::array<std::uint32_t, 3> numbers{1, 2, 3};
   const auto legs = [](flatbuffers::FlatBufferBuilder& fbb) {
-    const std::array made{CreateLeg(fbb, 1, -1), CreateLeg(fbb, 2, -2)};
-    return fbb.CreateVector(made.data(), made.size());
+    const std::array offsets{CreateLeg(fbb, 1, -1), CreateLeg(fbb, 2, -2)};
+    return fbb.CreateVector(offsets.data(), offsets.size());
   };
   const auto first = [](flatbuffers::FlatBufferBuilder& fbb) { return CreateLeg(fbb, 3, -3); };
   return Payload(builder.encode<Order>(7u, -5, "memo", legs, levels, numbers, Side::Sell, levels[0], first, names, true,
                                        0.5, std::uint8_t{9}));
 }
 
-TEST_CASE("a table carries every kind of field") {
+TEST_CASE("every field type round-trips") {
   MessageBuilder builder(max_bytes);
   const Payload payload = full_order(builder);
   REQUIRE(verify<Order>(payload.span()));
@@ -65,13 +65,13 @@ TEST_CASE("a table carries every kind of field") {
   CHECK(order.small() == 9);
 }
 
-TEST_CASE("a received field is passed on as it is, and the bytes come out the same") {
+TEST_CASE("re-encoding received fields produces identical bytes") {
   MessageBuilder builder(max_bytes);
   const Payload payload = full_order(builder);
   const Order& order = decode<Order>(payload.bytes);
   const auto legs = [](flatbuffers::FlatBufferBuilder& fbb) {
-    const std::array made{CreateLeg(fbb, 1, -1), CreateLeg(fbb, 2, -2)};
-    return fbb.CreateVector(made.data(), made.size());
+    const std::array offsets{CreateLeg(fbb, 1, -1), CreateLeg(fbb, 2, -2)};
+    return fbb.CreateVector(offsets.data(), offsets.size());
   };
   const auto first = [](flatbuffers::FlatBufferBuilder& fbb) { return CreateLeg(fbb, 3, -3); };
   const Payload again(builder.encode<Order>(order.id(), order.amount(), order.memo(), legs, order.levels(),
@@ -81,8 +81,8 @@ TEST_CASE("a received field is passed on as it is, and the bytes come out the sa
   CHECK(std::memcmp(again.bytes, payload.bytes, payload.size) == 0);
 }
 
-TEST_CASE("strings are built in field order, whatever the compiler does with arguments") {
-  // The bytes that g++ and clang must both give: a builder fills its buffer from the end, so the first field lies last.
+TEST_CASE("strings are built in field order regardless of argument evaluation order") {
+  // g++ and clang must produce these bytes. FlatBuffers builds backwards, so the first field is stored last.
   MessageBuilder builder(max_bytes);
   const Payload payload(builder.encode<Do>(1u, 2u, 3u, "text"));
   CHECK(xxh3_64(payload.span()) == 5828911491869535753ULL);
@@ -94,13 +94,13 @@ TEST_CASE("strings are built in field order, whatever the compiler does with arg
   CHECK(at("second") < at("first"));
 }
 
-TEST_CASE("a field that holds its default is written like any other") {
+TEST_CASE("default values are written explicitly") {
   MessageBuilder builder(max_bytes);
   const std::size_t zeros = builder.encode<Leg>(0u, 0).size();
   CHECK(builder.encode<Leg>(1u, 1).size() == zeros);
 }
 
-/// What FlatBufferBuilder itself makes of a message.
+/// Returns the reference encoding from FlatBufferBuilder.
 template <class M, class... Fields>
 Payload built(Fields... fields) {
   flatbuffers::FlatBufferBuilder fbb;
@@ -109,7 +109,7 @@ Payload built(Fields... fields) {
   return Payload(std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize())));
 }
 
-/// What encode() and layout_of() make of it.
+/// Checks that encode() and layout_of() match the reference encoding.
 template <class M, class... Fields>
 void check_same_bytes(MessageBuilder& builder, Fields... fields) {
   REQUIRE(has_fixed_size<M>);
@@ -127,7 +127,7 @@ void check_same_bytes(MessageBuilder& builder, Fields... fields) {
   CHECK(written[end] == std::byte{0xEE});
 }
 
-TEST_CASE("a table of scalars has the bytes that FlatBufferBuilder gives it") {
+TEST_CASE("scalar table encoding matches FlatBufferBuilder") {
   MessageBuilder builder(max_bytes);
   for (const std::uint64_t value : {std::uint64_t{0}, std::uint64_t{1}, std::uint64_t{0x8000'0000'0000'0001}}) {
     const auto amount = static_cast<std::int64_t>(value);
@@ -141,24 +141,24 @@ TEST_CASE("a table of scalars has the bytes that FlatBufferBuilder gives it") {
   }
 }
 
-TEST_CASE("messages of fixed and of other sizes are made in turn, after one that was given up half-way too") {
+TEST_CASE("fixed-size and variable-size messages can alternate, even after a failed encode") {
   MessageBuilder builder(1024);
   const auto text = [&] { return Payload(builder.encode<Do>(1u, 2u, 3u, "text")); };
   const Payload first = text();
   check_same_bytes<Leg>(builder, std::uint64_t{1}, std::int64_t{2});
   CHECK_THROWS_AS(static_cast<void>(builder.encode<Do>(1u, 2u, 3u, std::string(100'000, 'x'))), TrapError);
-  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // whose layout is made here
+  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // The first use of Alarm builds its layout.
   const Payload again = text();
   REQUIRE(again.size == first.size);
   CHECK(std::memcmp(again.bytes, first.bytes, first.size) == 0);
 }
 
-TEST_CASE("a table of scalars above the limit is refused") {
+TEST_CASE("an oversized scalar table is rejected") {
   MessageBuilder builder(16);
   CHECK_THROWS_AS(static_cast<void>(builder.encode<Leg>(1u, 1)), TrapError);
 }
 
-TEST_CASE("absent fields are left out") {
+TEST_CASE("absent fields are omitted") {
   MessageBuilder builder(max_bytes);
   const Level* const no_level = nullptr;
   const Payload payload(builder.encode<Order>(1u, 1, absent, absent, absent, absent, Side::Buy, no_level, absent,
@@ -168,7 +168,7 @@ TEST_CASE("absent fields are left out") {
   CHECK(decode<Order>(payload.bytes).best() == nullptr);
 }
 
-TEST_CASE("a struct is its own bytes") {
+TEST_CASE("a struct is encoded as its raw bytes") {
   MessageBuilder builder(max_bytes);
   const Payload payload(builder.encode<Level>(-3, 8u));
   REQUIRE(verify<Level>(payload.span()));
@@ -177,7 +177,7 @@ TEST_CASE("a struct is its own bytes") {
   CHECK_FALSE(verify<Level>(payload.span().first(payload.size - 1)));
 }
 
-TEST_CASE("a message above the limit is refused, and the next one is made as ever") {
+TEST_CASE("the builder remains usable after rejecting an oversized message") {
   MessageBuilder builder(1024);
   const std::size_t bytes = builder.encode<Do>(1u, 2u, 3u, "text").size();
   for (const std::size_t length : {std::size_t{1024}, std::size_t{100'000}, std::size_t{10'000'000}}) {
@@ -187,7 +187,7 @@ TEST_CASE("a message above the limit is refused, and the next one is made as eve
   }
 }
 
-TEST_CASE("arguments that could lose bits or mix kinds are not accepted") {
+TEST_CASE("narrowing or mismatched argument types are rejected") {
   CHECK(encodable<Leg, std::uint64_t, std::int64_t>);
   CHECK(encodable<Leg, unsigned, int>);
   CHECK_FALSE(encodable<Leg, std::uint64_t>);
@@ -197,7 +197,7 @@ TEST_CASE("arguments that could lose bits or mix kinds are not accepted") {
   CHECK_FALSE(encodable<Leg, std::uint64_t, Side>);
 }
 
-TEST_CASE("tables that share children are refused before they cost time") {
+TEST_CASE("verify rejects shared subtables that would take exponential time") {
   flatbuffers::FlatBufferBuilder fbb;
   auto node = CreateNode(fbb);
   for (int depth = 0; depth < 15; ++depth) node = CreateNode(fbb, node, node);
@@ -206,7 +206,7 @@ TEST_CASE("tables that share children are refused before they cost time") {
   CHECK_FALSE(verify<Node>(bomb.span()));
 }
 
-TEST_CASE("tables that nest too deep are refused") {
+TEST_CASE("verify rejects tables nested deeper than max_message_depth") {
   const auto nested = [](unsigned depth) {
     flatbuffers::FlatBufferBuilder fbb;
     auto node = CreateNode(fbb);
@@ -218,14 +218,14 @@ TEST_CASE("tables that nest too deep are refused") {
   CHECK_FALSE(verify<Node>(nested(max_message_depth + 1).span()));
 }
 
-TEST_CASE("every cut of a message is refused or reads in bounds") {
+TEST_CASE("a truncated message is either rejected or safe to read") {
   MessageBuilder builder(max_bytes);
   const Payload payload = full_order(builder);
   for (std::size_t size = 0; size < payload.size; ++size) {
-    // A copy of its own size, so that a sanitizer sees any read beyond it.
+    // Use an exact-size copy so that a sanitizer detects any overread.
     const std::vector<std::byte> cut(payload.bytes, payload.bytes + size);
     if (!verify<Order>(cut)) continue;
-    CHECK(size > payload.size - 8);  // only padding is gone
+    CHECK(size > payload.size - 8);  // Only padding was removed.
     CHECK(decode<Order>(cut.data()).memo()->string_view() == "memo");
   }
 }

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Fields: walks the fields of an aggregate at compile time, without macros in user code and without registration: it
-/// counts what braces take, then takes the object apart with structured bindings (the technique of Boost.PFR). Works
-/// for aggregates without bases, of up to `max_fields` fields; C arrays count as one field, up to `max_initialisers`
-/// scalars in all (lockstep::Array has no such limit); bit-fields do not compile. persistent.hpp turns a type it cannot
-/// walk into an error that says so. Pure functions; any thread.
+/// Compile-time reflection over an aggregate's fields, using the Boost.PFR technique: count the brace initialisers,
+/// then apply structured bindings. Supports up to `max_fields` fields, without base classes or bit-fields. A C array is
+/// one field, but each element counts towards `max_initialisers`; lockstep::Array avoids that limit. persistent.hpp
+/// reports unsupported types.
 
 #include <cstddef>
 #include <type_traits>
@@ -23,13 +22,13 @@ struct TypeList {
 
 namespace detail {
 
-struct AnyField {  // stands for a value of whatever type a field has; never evaluated
+struct AnyField {  // Converts to any type; never evaluated.
   template <class T>
   constexpr operator T() const noexcept;
 };
 
 template <class Derived>
-struct AnyBase {  // converts only to a base class of Derived
+struct AnyBase {  // Converts only to a base class of Derived.
   template <class T>
     requires(std::is_base_of_v<T, Derived> && !std::is_same_v<T, Derived>)
   constexpr operator T() const noexcept;
@@ -49,7 +48,7 @@ consteval bool takes_braces(std::index_sequence<I...>) {
   return requires { T{AnyFieldAt<I>{}...}; };
 }
 
-/// How many values braces around T take when C arrays are spelled out; one more than the limit if there are more.
+/// Returns the number of initialisers T accepts, counting each C array element. Stops at max_initialisers + 1.
 template <class T, std::size_t N = 0>
 consteval std::size_t initialiser_count() {
   if constexpr (N <= max_initialisers && takes_braces<T>(std::make_index_sequence<N + 1>{})) {
@@ -69,8 +68,8 @@ template <class T, std::size_t At, std::size_t Inside, std::size_t After>
 inline constexpr bool nested_fits = takes_nested<T>(std::make_index_sequence<At>{}, std::make_index_sequence<Inside>{},
                                                     std::make_index_sequence<After>{});
 
-/// How many of the `Total` initialisers the field at initialiser `At` takes: the extent of a C array, else 1. A nested
-/// aggregate also takes inner braces, but leaves room behind it for all but one of the rest; an array does not.
+/// Returns the number of initialisers consumed by the field at position `At`: the extent of a C array, otherwise 1.
+/// Nested aggregates also accept inner braces, so arrays are detected by how many initialisers can follow.
 template <class T, std::size_t Total, std::size_t At, std::size_t Extent = 2>
 consteval std::size_t initialisers_of_field() {
   if constexpr (At + Extent > Total || !nested_fits<T, At, Extent, 0>) {
@@ -95,7 +94,7 @@ consteval std::size_t count_fields() {
 
 }  // namespace detail
 
-/// The number of fields of an aggregate; above max_fields if it cannot be walked.
+/// The number of fields in an aggregate. Exceeds max_fields if the aggregate is too large.
 template <class T>
 inline constexpr std::size_t field_count = [] {
   constexpr std::size_t total = detail::initialiser_count<std::remove_cv_t<T>>();
@@ -106,7 +105,7 @@ inline constexpr std::size_t field_count = [] {
   }
 }();
 
-/// Calls `visit(field...)` with a reference to each field, in order of declaration, and returns what it returns.
+/// Returns `visit(fields...)`, passing the fields by reference in declaration order.
 template <class T, class Visit>
 constexpr decltype(auto) with_fields(T& object, Visit&& visit) {
   constexpr std::size_t n = field_count<T>;

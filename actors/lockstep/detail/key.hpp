@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keys of Map and HashMap: integers, enums, small aggregates of them with operator<=>, Fixed, and String, which is
-/// looked up by std::string_view without making a String. The hash is a function of the key's value alone, the same in
-/// every process and build (never std::hash). Internal to the containers; pure functions.
+/// Key traits for Map and HashMap. A key is an integer, an enum, a Fixed, a small aggregate of these with operator<=>,
+/// or a String (looked up by std::string_view). Unlike std::hash, the hash is the same in every process and build.
 
 #include <concepts>
 #include <cstdint>
@@ -16,8 +15,7 @@
 
 namespace lockstep::detail {
 
-/// The high and low half of a 128-bit product folded: each input bit reaches each output bit. The step of wyhash and
-/// rapidhash: https://github.com/wangyi-fudan/wyhash.
+/// XORs the halves of a 128-bit product. This is the mixing step of wyhash: https://github.com/wangyi-fudan/wyhash.
 [[nodiscard]] constexpr std::uint64_t fold_multiply(std::uint64_t a, std::uint64_t b) {
   __extension__ using Wide = unsigned __int128;
   const Wide product = static_cast<Wide>(a) * b;
@@ -31,7 +29,7 @@ namespace lockstep::detail {
 template <class K>
 struct KeyTraits {
   static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
-                "lockstep: keys of a map are integers, enums, Fixed, small aggregates of them, or String");
+                "lockstep: a map key must be an integer, an enum, a Fixed, a small aggregate of these, or a String");
   using Arg = std::conditional_t<sizeof(K) <= 16, K, const K&>;
 
   [[nodiscard]] static Arg view(const K& key) { return key; }

@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LogSink: where the lines of Context::log() go; LogLine: one of them, made without allocating.
+/// LogSink receives the output of Context::log() on the executor's thread. LogLine formats a line without allocating:
 ///
+///     <seq> <actor type>/<key> <text>
 ///     4711 bank.Branch/7 rejected: account 12 has 30, wanted 50
-///     │    │           │ └ the handler's text; control bytes became blanks, beyond the bound it ends in "..."
-///     │    └ actor type└ key
-///     └ seq of the cause: lines sorted by it are in the order of history
 ///
-/// The executor's thread; a line lives on its stack.
+/// Sorting by seq gives journal order. Control characters become spaces. A truncated line ends in "...".
 
 #include <fmt/format.h>
 
@@ -27,8 +25,7 @@ inline constexpr std::size_t max_log_line_bytes = 512;
 
 class LogSink {
  public:
-  /// A line with its newline. What becomes of it must never reach the handler: this neither blocks, allocates, nor
-  /// throws.
+  /// Writes a newline-terminated line. Must not block, allocate or throw, because logging must not affect the handler.
   virtual void write(std::string_view line) = 0;
 
  protected:
@@ -39,34 +36,33 @@ class LogLine {
  public:
   LogLine(std::uint64_t seq, const char* actor_name, std::uint64_t key) { add("{} {}/{} ", seq, actor_name, key); }
 
-  /// A text that cannot be formatted becomes a note of that: whether lines are kept anywhere must not decide whether a
-  /// handler traps.
+  /// Appends formatted text, or a placeholder if formatting throws. Enabling the log must never cause a trap.
   template <class... Args>
   void add(fmt::format_string<Args...> format, Args&&... args) {
-    const std::size_t room = max_log_line_bytes - 1 - size_;
+    const std::size_t available = max_log_line_bytes - 1 - size_;
     try {
-      const auto added = fmt::format_to_n(bytes_.data() + size_, room, format, std::forward<Args>(args)...);
+      const auto added = fmt::format_to_n(bytes_.data() + size_, available, format, std::forward<Args>(args)...);
       finish_text(added.size);
     } catch (...) {
-      finish_text(fmt::format_to_n(bytes_.data() + size_, room, "(a text that cannot be formatted)").size);
+      finish_text(fmt::format_to_n(bytes_.data() + size_, available, "(formatting failed)").size);
     }
   }
 
-  /// Ends the line; last.
+  /// Returns the line with its newline. Call it after the last add().
   [[nodiscard]] std::string_view text() {
     bytes_[size_] = '\n';
     return {bytes_.data(), size_ + 1};
   }
 
  private:
-  /// `bytes` were wanted behind the last text; what there was no room for is missing.
+  /// Sanitises the text just appended and marks any truncation. `bytes` is its untruncated size.
   void finish_text(std::size_t bytes) {
-    constexpr std::string_view cut = "...";
+    constexpr std::string_view ellipsis = "...";
     const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);
     std::replace_if(
         bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
         [](char byte) { return static_cast<unsigned char>(byte) < ' '; }, ' ');
-    if (end != size_ + bytes) std::ranges::copy(cut, bytes_.begin() + static_cast<std::ptrdiff_t>(end - cut.size()));
+    if (end != size_ + bytes) std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
     size_ = end;
   }
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MapIterator: walks a Map's entries in key order, both ways. It gives out a MapEntry that takes part in structured
-/// bindings; on a map that is not const, the first access to an entry of a leaf announces a write of the leaf's values.
-/// Any insert or erase invalidates it.
+/// MapIterator traverses a Map in key order, in either direction. A mutable iterator saves all of a leaf's values for
+/// undo on its first access to that leaf. Any insert or erase invalidates the iterator.
 
 #include <iterator>
 
@@ -11,7 +10,7 @@
 
 namespace lockstep {
 
-/// An entry as seen from outside: `auto& [key, value] : map`, or it->key(), it->value(). `V` is const on a const map.
+/// A reference to an entry. Supports structured bindings, key() and value(). `V` is const for a const map.
 template <class K, class V>
 class MapEntry {
  public:
@@ -51,9 +50,9 @@ class MapIterator {
 
   reference operator*() const {
     if constexpr (!std::is_const_v<V>) {
-      if (announced_ != leaf_) {
-        detail::announce(Layout::values(leaf_), leaf_->count);
-        announced_ = leaf_;
+      if (recorded_leaf_ != leaf_) {
+        detail::record_write(Layout::values(leaf_), leaf_->count);
+        recorded_leaf_ = leaf_;
       }
     }
     entry_ = {Layout::keys(leaf_) + index_, Layout::values(leaf_) + index_};
@@ -85,7 +84,7 @@ class MapIterator {
   }
 
  private:
-  /// Only the end lies behind its leaf's last entry.
+  /// Advances to the next leaf if needed, so that only end() points past a leaf's last entry.
   void normalise() {
     if (leaf_ == nullptr || index_ < leaf_->count || leaf_->next.is_null()) return;
     leaf_ = detail::block_at<detail::MapNode>(leaf_->next);
@@ -94,7 +93,7 @@ class MapIterator {
 
   detail::MapNode* leaf_ = nullptr;
   std::uint32_t index_ = 0;
-  mutable detail::MapNode* announced_ = nullptr;
+  mutable detail::MapNode* recorded_leaf_ = nullptr;
   mutable MapEntry<K, V> entry_;
 };
 

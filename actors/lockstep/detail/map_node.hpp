@@ -1,36 +1,36 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MapNode: the blocks of a Map's B+tree. Entries lie in leaves, which are chained; inner nodes hold children and, of
-/// each child but the first, a lower bound of its keys (strings: a copy of their own).
+/// The nodes of Map's B+tree. Doubly linked leaves hold the entries. An inner node holds child links and a separator
+/// key (a lower bound) for each child except the first. String separators are independent copies.
 ///
 ///     leaf    | count, level 0, prev, next | keys[leaf_capacity]      | values[leaf_capacity] |
 ///     inner   | count, level,   0,    0    | keys[inner_capacity - 1] | children[inner_capacity] |
 ///
-/// About 512 bytes: a search touches few cache lines, and an insert logs few old bytes for undo. Slots without an entry
-/// are zero. Internal to Map.
+/// Nodes are about 512 bytes, so a search touches few cache lines and an insert needs little undo log. Unused slots are
+/// zero.
 
 #include "lockstep/detail/key.hpp"
 
 namespace lockstep::detail {
 
 struct MapNode {
-  std::uint32_t count = 0;  ///< entries of a leaf, children of an inner node
-  std::uint32_t level = 0;  ///< 0 is a leaf
-  Link prev;                ///< leaves only, in key order
+  std::uint32_t count = 0;  ///< Entries in a leaf, or children in an inner node.
+  std::uint32_t level = 0;  ///< 0 for a leaf.
+  Link prev;                ///< Sibling links; leaves only.
   Link next;
 };
 static_assert(sizeof(MapNode) == 16);
 
-/// How a Map's nodes are laid out, and the moves of entries within and between them. Callers announce nodes first.
+/// Node layout and operations that move entries. Callers must first save the affected nodes for undo.
 template <class K, class V>
 struct MapLayout {
   static constexpr std::size_t target_bytes = 512;
-  static constexpr std::uint32_t least_entries = 4;
+  static constexpr std::uint32_t min_entries = 4;
 
   static consteval std::uint32_t fit(std::size_t bytes, std::size_t entry_bytes) {
     const std::size_t entries = bytes / entry_bytes;
-    return entries < least_entries ? least_entries : static_cast<std::uint32_t>(entries);
+    return entries < min_entries ? min_entries : static_cast<std::uint32_t>(entries);
   }
   static constexpr std::size_t align_up(std::size_t bytes, std::size_t alignment) {
     return (bytes + alignment - 1) / alignment * alignment;
@@ -39,8 +39,8 @@ struct MapLayout {
   static constexpr std::uint32_t leaf_capacity = fit(target_bytes - 2 * sizeof(MapNode), sizeof(K) + sizeof(V));
   static constexpr std::uint32_t inner_capacity =
       fit(target_bytes - 2 * sizeof(MapNode) + sizeof(K), sizeof(K) + sizeof(Link));
-  static constexpr std::uint32_t leaf_least = std::max(1U, leaf_capacity / 4);
-  static constexpr std::uint32_t inner_least = std::max(2U, inner_capacity / 4);
+  static constexpr std::uint32_t leaf_min_count = std::max(1U, leaf_capacity / 4);
+  static constexpr std::uint32_t inner_min_count = std::max(2U, inner_capacity / 4);
 
   static constexpr std::size_t keys_at = align_up(sizeof(MapNode), alignof(K));
   static constexpr std::size_t values_at = align_up(keys_at + leaf_capacity * sizeof(K), alignof(V));
@@ -55,10 +55,10 @@ struct MapLayout {
   }
   static std::size_t bytes(const MapNode* node) { return node->level == 0 ? leaf_bytes : inner_bytes; }
   static std::uint32_t capacity(const MapNode* node) { return node->level == 0 ? leaf_capacity : inner_capacity; }
-  static std::uint32_t least(const MapNode* node) { return node->level == 0 ? leaf_least : inner_least; }
-  static void announce_node(MapNode* node) { Arena::current().before_write(node, bytes(node)); }
+  static std::uint32_t min_count(const MapNode* node) { return node->level == 0 ? leaf_min_count : inner_min_count; }
+  static void record_node_write(MapNode* node) { Arena::current().before_write(node, bytes(node)); }
 
-  /// A new node, announced.
+  /// Allocates a node that is ready for writing.
   static Link make(std::uint32_t level) {
     const Link link = allocate_block(level == 0 ? leaf_bytes : inner_bytes);
     auto* const node = block_at<MapNode>(link);
@@ -67,8 +67,7 @@ struct MapLayout {
     return link;
   }
 
-  /// How many of `count` sorted keys are less than `key` (or, with `or_equal`, not greater). The loop has no branch
-  /// that depends on keys.
+  /// Returns the number of sorted keys less than `key` (or equal to it, with `or_equal`). Does not branch on keys.
   template <bool or_equal>
   static std::uint32_t rank(const K* first, std::uint32_t count, KeyArg<K> key) {
     using Traits = KeyTraits<K>;
@@ -79,16 +78,16 @@ struct MapLayout {
         return Traits::less(Traits::view(at), key);
       }
     };
-    // What is left at the end is compared as a whole, and before that the last key of each window: no comparison waits
-    // for another. A key that is compared by a call is not worth it.
+    // Binary search narrows the range to a few windows. Linear scans then find the window and the key within it,
+    // because independent comparisons pipeline well. Keys that are expensive to compare use only binary search.
     constexpr bool is_cheap = std::is_integral_v<K> || std::is_enum_v<K>;
     constexpr std::uint32_t window = is_cheap ? 8 : 1;
-    constexpr std::uint32_t most_windows = is_cheap ? 8 : 1;
+    constexpr std::uint32_t max_windows = is_cheap ? 8 : 1;
     std::uint32_t at = 0;
     std::uint32_t left = count;
-    while (left > window * most_windows) {
+    while (left > window * max_windows) {
       const std::uint32_t half = left / 2;
-      at += half * static_cast<std::uint32_t>(before(first[at + half - 1]));  // a product: "?:" became a branch
+      at += half * static_cast<std::uint32_t>(before(first[at + half - 1]));  // "?:" compiles to a branch.
       left -= half;
     }
     std::uint32_t passed = 0;
@@ -99,11 +98,11 @@ struct MapLayout {
       for (std::uint32_t i = 0; i < count; ++i) at += static_cast<std::uint32_t>(before(first[i]));
       return at;
     }
-    at = std::min(at, count - window);  // a whole window: what precedes the place found is less and counts
+    at = std::min(at, count - window);  // Keep the window in bounds. Any extra keys are smaller and get counted.
     return at + count_before(first + at, before, std::make_integer_sequence<std::uint32_t, window>());
   }
 
-  /// Shifts what lies at `index` and behind by one place, and leaves that place zero.
+  /// Shifts the elements from `index` right by one and zeroes the vacated slot.
   template <class T>
   static void open_gap(T* first, std::uint32_t count, std::uint32_t index) {
     relocate(first + index + 1, first + index, count - index);
@@ -114,14 +113,14 @@ struct MapLayout {
     relocate(first + index, first + index + 1, count - index - 1);
     zero(first + count - 1, 1);
   }
-  /// Moves elements to zeroed places that do not overlap.
+  /// Moves elements to zeroed, non-overlapping slots and zeroes the source.
   template <class T>
   static void move_out(T* to, T* from, std::uint32_t count) {
     relocate(to, from, count);
     zero(from, count);
   }
 
-  /// Moves a leaf's entries from `first` on to `right`, which is new.
+  /// Moves the entries from index `first` onwards to the empty leaf `right`.
   static void split_leaf(MapNode* left, MapNode* right, std::uint32_t first) {
     const std::uint32_t moved = left->count - first;
     move_out(keys(right), keys(left) + first, moved);
@@ -129,7 +128,7 @@ struct MapLayout {
     left->count = first;
     right->count = moved;
   }
-  /// Moves an inner node's children from `first` on to `right`, which is new, and the key between to `separator`.
+  /// Moves the children from index `first` onwards to the empty node `right`, and the dividing key to `separator`.
   static void split_inner(MapNode* left, MapNode* right, std::uint32_t first, K* separator) {
     const std::uint32_t moved = left->count - first;
     move_out(separator, keys(left) + first - 1, 1);
@@ -139,7 +138,7 @@ struct MapLayout {
     right->count = moved;
   }
 
-  /// Appends all of `right` to `left`; the separator (inner nodes: used up) lay between them.
+  /// Appends `right` to `left`. Merging inner nodes consumes `separator`.
   static void merge(MapNode* left, MapNode* right, K* separator) {
     if (left->level == 0) {
       move_out(keys(left) + left->count, keys(right), right->count);
@@ -153,7 +152,7 @@ struct MapLayout {
     right->count = 0;
   }
 
-  /// Moves the first `moved` of `right` to the end of `left`. Inner nodes: rotates through the separator.
+  /// Moves the first `moved` entries of `right` to the end of `left`. Inner nodes rotate through `separator`.
   static void move_left(MapNode* left, MapNode* right, std::uint32_t moved, K* separator) {
     const std::uint32_t rest = right->count - moved;
     if (left->level == 0) {
@@ -171,7 +170,7 @@ struct MapLayout {
     right->count = rest;
   }
 
-  /// Moves the last `moved` of `left` to the front of `right`. Inner nodes: rotates through the separator.
+  /// Moves the last `moved` entries of `left` to the front of `right`. Inner nodes rotate through `separator`.
   static void move_right(MapNode* left, MapNode* right, std::uint32_t moved, K* separator) {
     const std::uint32_t rest = left->count - moved;
     if (left->level == 0) {

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Message: what actors receive, send and reply: a type that flatc made from a schema (with `flatc_args` of the root
-/// meson.build). A table grows with its schema; a struct has a fixed layout and costs least. A message's bytes are read
-/// where they lie, 16-aligned; nothing is copied or parsed.
+/// A message is a FlatBuffers table or struct, generated with `flatc_args` from the root meson.build. Tables support
+/// schema evolution. Structs have a fixed layout and are faster. Messages are read in place, at 16-byte alignment.
 ///
-/// Pure functions; any thread. Bytes from outside pass verify() once, at the perimeter; decode() trusts them.
+/// The perimeter calls verify() once on external input. decode() performs no checks.
 
 #include <flatbuffers/flatbuffers.h>
 
@@ -26,11 +25,11 @@ concept Named = requires {
 };
 }  // namespace detail
 
-/// A `table` of a schema.
+/// A FlatBuffers `table`.
 template <class M>
 concept TableMessage = std::is_base_of_v<flatbuffers::Table, M> && detail::Named<M> && requires { M::Traits::Create; };
 
-/// A `struct` of a schema.
+/// A FlatBuffers `struct`.
 template <class M>
 concept StructMessage = !std::is_base_of_v<flatbuffers::Table, M> && std::is_trivially_copyable_v<M> &&
                         detail::Named<M> && requires { typename M::Traits::type; };
@@ -38,25 +37,24 @@ concept StructMessage = !std::is_base_of_v<flatbuffers::Table, M> && std::is_tri
 template <class M>
 concept Message = TableMessage<M> || StructMessage<M>;
 
-/// Stable over builds, compilers and machines, since it comes from the schema's names.
+/// The hash of the message's fully qualified name. It is stable across builds, compilers and machines.
 template <Message M>
 inline constexpr std::uint32_t message_id = name_id(M::GetFullyQualifiedName());
 
-/// How deep tables may nest. With the bound on tables it makes verifying linear in the size: buffers whose tables share
-/// children cost exponential time otherwise.
+/// Maximum table nesting depth. Together with the table count limit, it keeps verification linear even if tables share
+/// children.
 inline constexpr flatbuffers::uoffset_t max_message_depth = 16;
 
-/// Whether `payload` (16-aligned) can be read as an `M` without leaving it. Nested buffers (`nested_flatbuffer`) are
-/// opaque bytes here.
+/// Returns true if the 16-byte aligned `payload` is safe to read as an `M`. Does not verify `nested_flatbuffer` fields.
 template <Message M>
 [[nodiscard]] bool verify(std::span<const std::byte> payload) {
   if constexpr (StructMessage<M>) {
     return payload.size() == sizeof(M);
   } else {
-    constexpr std::size_t least_table_bytes = 8;
+    constexpr std::size_t min_table_bytes = 8;
     flatbuffers::Verifier::Options limits;
     limits.max_depth = max_message_depth;
-    limits.max_tables = static_cast<flatbuffers::uoffset_t>(payload.size() / least_table_bytes);
+    limits.max_tables = static_cast<flatbuffers::uoffset_t>(payload.size() / min_table_bytes);
     limits.check_nested_flatbuffers = false;
     if (payload.size() >= FLATBUFFERS_MAX_BUFFER_SIZE) return false;
     flatbuffers::Verifier verifier(reinterpret_cast<const std::uint8_t*>(payload.data()), payload.size(), limits);
@@ -64,7 +62,7 @@ template <Message M>
   }
 }
 
-/// Reads a payload that has been verified, or that encode() made.
+/// Returns a view of a payload that passed verify() or came from encode().
 template <Message M>
 [[nodiscard]] const M& decode(const std::byte* payload) {
   if constexpr (StructMessage<M>) {

@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Persistent: which types may be an actor's state. State is bytes in an arena that are hashed, snapshotted, compared
-/// and replayed, so a type qualifies when its bytes are a function of its value: integers, enums, bool, fixed arrays,
-/// the SDK's containers, and aggregates of these without padding. `check_state<T>()` is a list of static_asserts, one
-/// rule each, whose messages name the rule and what to use instead. `layout_digest<T>()` is what two binaries compare
-/// before one reads the other's state. All of it happens at compile time.
+/// Compile-time checks of actor state types. State is hashed and snapshotted as raw bytes, so its representation must
+/// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and unpadded aggregates of these qualify.
+/// `check_state<T>()` enforces the rules. `layout_digest<T>()` detects layout differences between binaries.
 ///
-/// It cannot see an address stored in an integer; replay at another base catches that.
+/// The checks cannot detect an address stored in an integer. Replay at a different base address detects that.
 
 #include <array>
 #include <chrono>
@@ -24,14 +22,17 @@
 
 namespace lockstep {
 
-/// Opt-in for float and double in T and in whatever T holds: `template <> inline constexpr bool
-/// lockstep::allow_floating_point<Pricing> = true;`. What it costs: every replica must run the same binary, built with
-/// -ffp-contract=off, and no function of libm, whose results depend on the CPU. long double stays forbidden.
+/// Allows float and double in T and its members:
+///
+///     template <> inline constexpr bool lockstep::allow_floating_point<Pricing> = true;
+///
+/// Every replica must then run the same binary, built with -ffp-contract=off. Handlers must avoid libm, whose results
+/// depend on the CPU. long double is never allowed.
 template <class T>
 inline constexpr bool allow_floating_point = false;
 
-/// What a container tells of itself; specialised beside each container. `kind` carries a version of the byte layout,
-/// `parameter` a number that is part of the type, `Elements` the types it holds.
+/// Specialised for each container. `kind` is its name and layout version, `parameter` is a numeric template argument,
+/// and `Elements` lists the element types.
 template <class T>
 struct ContainerTraits;
 
@@ -61,7 +62,7 @@ struct ContainerTraits<std::chrono::time_point<Clock, Duration>> {
   using Elements = TypeList<Duration>;
 };
 
-/// Why a type cannot be state.
+/// The reason a type is not valid actor state.
 enum class StateFault {
   none,
   floating_point,
@@ -121,13 +122,13 @@ consteval StateFault class_fault() {
   } else if constexpr (field_count<T> > max_fields) {
     return StateFault::too_many_fields;
   } else if constexpr (field_count<T> == 0) {
-    return StateFault::none;  // a stateless actor: one byte, never written
+    return StateFault::none;  // An empty struct's single byte is never written.
   } else {
     return sum_of_sizes(FieldTypes<T>{}) == sizeof(T) ? StateFault::none : StateFault::padding;
   }
 }
 
-/// What is wrong with T itself, whatever its fields and elements are.
+/// Checks T itself, without recursing into fields or elements.
 template <class T>
 consteval StateFault own_fault() {
   using Value = std::remove_cv_t<T>;
@@ -153,7 +154,7 @@ consteval auto parts_of() {
   }
 }
 
-/// The first fault in T or in anything it holds; `Seen` are the types it lies in, since a tree's node holds nodes.
+/// Returns the first fault in T or its members. `Seen` lists the enclosing types, to terminate on recursive types.
 template <class T, bool Floats, class... Seen>
 consteval StateFault fault_of();
 
@@ -179,11 +180,11 @@ consteval StateFault fault_of() {
 
 }  // namespace detail
 
-/// A type that may be state.
+/// A type that is valid actor state.
 template <class T>
 concept Persistent = detail::fault_of<T, false>() == StateFault::none;
 
-/// A type that may be a container's element: as above, or a float that only an actor that opted in can reach.
+/// A valid container element. Floats are accepted here and checked with the enclosing actor.
 template <class T>
 concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 
@@ -192,45 +193,36 @@ namespace detail {
 template <StateFault Fault>
 consteval bool explain() {
   static_assert(Fault != StateFault::floating_point,
-                "lockstep: state holds a float or double, whose results differ between CPUs and compilers; use "
-                "lockstep::Fixed or an integer of small units, or opt in with lockstep::allow_floating_point");
+                "lockstep: state contains a float or double, whose results differ between CPUs and compilers; use lockstep::Fixed or a scaled integer, or opt in with lockstep::allow_floating_point");
   static_assert(Fault != StateFault::long_double,
-                "lockstep: state holds a long double, whose size, padding and results differ between machines; use "
-                "lockstep::Fixed or an integer of small units");
+                "lockstep: state contains a long double, whose size, padding and results differ between machines; use lockstep::Fixed or a scaled integer");
   static_assert(Fault != StateFault::plain_char,
-                "lockstep: state holds a plain char or wchar_t, whose sign or size differs between machines; use "
-                "std::int8_t or std::uint8_t for numbers and lockstep::String for text");
+                "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use std::int8_t or std::uint8_t for numbers and lockstep::String for text");
   static_assert(Fault != StateFault::pointer,
-                "lockstep: state holds a pointer, and addresses differ between replicas; keep a key, an index or a "
-                "lockstep::Pool handle instead");
+                "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a lockstep::Pool handle instead");
   static_assert(Fault != StateFault::reference,
-                "lockstep: state holds a reference, or a field without a default value; addresses differ between "
-                "replicas, and state starts from nothing: keep a key, an index or a lockstep::Pool handle instead");
+                "lockstep: state contains a reference, or a field that is not default-constructible; store a key, an index or a lockstep::Pool handle instead");
   static_assert(Fault != StateFault::virtual_function,
-                "lockstep: state has virtual functions, and so a hidden pointer; use an enum field and a switch");
+                "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch");
   static_assert(Fault != StateFault::std_container,
-                "lockstep: state holds a std container, which keeps addresses and allocates outside the arena; use "
-                "lockstep::Vector, String, Map, HashMap, Ring, Pool, Optional or Array");
+                "lockstep: state contains a std container, which stores pointers and allocates outside the arena; use lockstep::Vector, String, Map, HashMap, Ring, Pool, Optional or Array");
   static_assert(Fault != StateFault::opaque_class,
-                "lockstep: state holds a class with constructors or private fields, which cannot be checked field by "
-                "field; make it a plain aggregate, or use one of lockstep's containers");
+                "lockstep: state contains a class with constructors or private fields, which cannot be inspected; make it a plain aggregate, or use a lockstep container");
   static_assert(Fault != StateFault::base_class,
-                "lockstep: state has a base class, so its fields cannot be walked; make the base a field");
+                "lockstep: state has a base class, so its fields cannot be inspected; make the base a field");
   static_assert(Fault != StateFault::union_type,
-                "lockstep: state holds a union, whose unused bytes would poison the state hash; use an enum and "
-                "separate fields");
+                "lockstep: state contains a union, whose unused bytes make the state hash nondeterministic; use an enum and separate fields");
   static_assert(Fault != StateFault::too_many_fields,
                 "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
                 "structs and use lockstep::Array for fixed arrays");
   static_assert(Fault != StateFault::padding,
-                "lockstep: the actor has padding bytes, which would poison the state hash; reorder or "
-                "widen its fields");
+                "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its fields");
   static_assert(Fault != StateFault::alignment,
-                "lockstep: state is aligned to more than 16 bytes, which an arena cannot give; drop the alignas");
+                "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas");
   return Fault == StateFault::none;
 }
 
-/// Names in the compiler's trace where the fault is: field `Index` (or element type `Index`) of `Owner`.
+/// Checks one field or element type. `Owner` and `Index` identify it in the compiler's diagnostics.
 template <class Owner, std::size_t Index, class T, bool Floats, class... Seen>
 consteval bool check_part();
 
@@ -255,14 +247,14 @@ consteval bool check_part() {
 
 }  // namespace detail
 
-/// Refuses to compile, with a message that names the rule and the remedy, unless T may be an actor's state.
+/// Fails to compile, with an explanation, unless T is valid actor state.
 template <class T>
 consteval bool check_state() {
   return detail::check_part<T, 0, T, false>();
 }
 
-/// As check_state, of what a container holds, wherever the container lies: also on a handler's stack. Floats pass,
-/// since only the actor tells whether it opted in.
+/// Like check_state(), for container elements, even on the stack. Accepts floats, because the opt-in belongs to the
+/// enclosing type.
 template <class T>
 consteval bool check_element() {
   return detail::check_part<T, 0, T, true>();
@@ -270,7 +262,7 @@ consteval bool check_element() {
 
 namespace detail {
 
-constexpr std::uint64_t fold(std::uint64_t digest, std::uint64_t token) {  // FNV-1a, 64 bits
+constexpr std::uint64_t fold(std::uint64_t digest, std::uint64_t token) {  // 64-bit FNV-1a.
   for (int shift = 0; shift < 64; shift += 8) digest = (digest ^ ((token >> shift) & 0xFF)) * 1099511628211ULL;
   return digest;
 }
@@ -314,7 +306,7 @@ consteval std::uint64_t fold_type(std::uint64_t digest) {
 
 }  // namespace detail
 
-/// A digest of T's layout: kinds, sizes and order of its fields and elements, at every depth; names are not part of it.
+/// Returns a recursive hash of the kinds, sizes and order of T's fields and elements. Names do not affect it.
 template <class T>
   requires PersistentElement<T>
 consteval std::uint64_t layout_digest() {

@@ -12,7 +12,7 @@
 
 #include "lockstep/address.hpp"
 
-// The refusals with their messages are in tests/compile_fail; here is which type has which fault, and the digest.
+// Tests fault classification and layout digests. tests/compile_fail checks the compiler messages.
 
 namespace {
 
@@ -148,7 +148,7 @@ TEST_SUITE("persistent") {
     CHECK(arrays.word == 2);
   }
 
-  TEST_CASE("types whose bytes are a function of their value are state") {
+  TEST_CASE("types with a deterministic representation are Persistent") {
     CHECK(Persistent<std::uint64_t>);
     CHECK(Persistent<bool>);
     CHECK(Persistent<Color>);
@@ -162,7 +162,7 @@ TEST_SUITE("persistent") {
     CHECK(lockstep::check_state<Arrays>());
   }
 
-  TEST_CASE("each fault is told apart, at any depth") {
+  TEST_CASE("each StateFault is detected, including in nested types") {
     CHECK(fault<Inner> == StateFault::padding);
     CHECK(fault<Nested> == StateFault::padding);
     CHECK(fault<Double> == StateFault::floating_point);

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ScalarTable: the bytes of a table all of whose fields are scalars. A message holds its defaults like any other value
-/// (encode.hpp), so two messages of such a type differ in nothing but the values. FlatBufferBuilder makes one, whose
-/// bytes are then copied and filled in: the same bytes, at a tenth of the instructions.
-///
-/// Made once per message type, then constant; any thread.
+/// ScalarTable is a fast encoder for tables with only scalar fields. Defaults are always written, so all messages of
+/// such a type share one layout. FlatBufferBuilder builds a template once, and write() copies it and fills in the
+/// values. This takes about a tenth of the instructions. Immutable and thread-safe.
 
 #include <flatbuffers/flatbuffers.h>
 
@@ -29,7 +27,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   using Create = Table (*)(flatbuffers::FlatBufferBuilder&, Fields...);
 
  public:
-  /// `fbb` is empty and writes defaults; it is left so.
+  /// `fbb` must be empty and have ForceDefaults set. It is left in that state.
   ScalarTable(Create create, flatbuffers::FlatBufferBuilder& fbb) {
     bytes_ = build(create, fbb, image_, Fields{}...);
     find_fields(create, fbb, std::index_sequence_for<Fields...>());
@@ -37,15 +35,15 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
 
   [[nodiscard]] std::size_t bytes() const { return bytes_; }
 
-  /// Writes bytes(), and zeroes up to the next multiple of 16, to `to`, which is 16-aligned.
+  /// Encodes a message at the 16-byte aligned address `to` and zero-pads it to a multiple of 16.
   template <class... Args>
   void write(std::byte* to, const Args&... values) const {
     for (std::uint32_t at = 0; at < bytes_; at += 16) std::memcpy(to + at, image_.data() + at, 16);
-    const std::uint16_t* place = places_.data();
-    (put(to + *place++, static_cast<Fields>(values)), ...);
+    const std::uint16_t* offset = offsets_.data();
+    (put(to + *offset++, static_cast<Fields>(values)), ...);
   }
 
-  /// More than any such table takes, with a vtable of some hundred fields that the schema has given up.
+  /// Upper bound on the encoded size, with vtable space for about 200 deprecated fields.
   static constexpr std::size_t max_bytes = 512 + 16 * sizeof...(Fields);
 
  private:
@@ -59,13 +57,13 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   static std::uint32_t build(Create create, flatbuffers::FlatBufferBuilder& fbb, Image& image, Fields... values) {
     fbb.Finish(create(fbb, values...));
     const std::size_t bytes = fbb.GetSize();
-    LOCKSTEP_ASSERT(bytes <= max_bytes, "a message's schema has hundreds of removed fields");
+    LOCKSTEP_ASSERT(bytes <= max_bytes, "message schema has too many deprecated fields");
     std::memcpy(image.data(), fbb.GetBufferPointer(), bytes);
     fbb.Clear();
     return static_cast<std::uint32_t>(bytes);
   }
 
-  /// A value all of whose bytes differ from zero's, where the type has one.
+  /// Returns a value in which every byte is nonzero.
   template <class Field>
   static Field distinct() {
     if constexpr (std::is_same_v<Field, bool>) {
@@ -77,7 +75,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
     }
   }
 
-  /// A field lies where the bytes change when only it is other than zero.
+  /// Finds each field's offset by setting only that field and comparing the result with the template.
   template <std::size_t... is>
   void find_fields(Create create, flatbuffers::FlatBufferBuilder& fbb, std::index_sequence<is...>) {
     const auto find_one = [&]<std::size_t i>(std::integral_constant<std::size_t, i>) {
@@ -85,14 +83,14 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
       build(create, fbb, image, (is == i ? distinct<Fields>() : Fields{})...);
       std::size_t at = 0;
       while (at < bytes_ && image[at] == image_[at]) ++at;
-      LOCKSTEP_ASSERT(at < bytes_, "a field is nowhere in its message");
-      places_[i] = static_cast<std::uint16_t>(at);
+      LOCKSTEP_ASSERT(at < bytes_, "every field must appear in the encoded message");
+      offsets_[i] = static_cast<std::uint16_t>(at);
     };
     (find_one(std::integral_constant<std::size_t, is>()), ...);
   }
 
   std::uint32_t bytes_ = 0;
-  std::array<std::uint16_t, sizeof...(Fields)> places_{};
+  std::array<std::uint16_t, sizeof...(Fields)> offsets_{};
   alignas(16) Image image_{};
 };
 

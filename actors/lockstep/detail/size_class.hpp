@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Size classes of the state arena: every block is rounded up to its class's size, and a freed block is reused by its
-/// class alone. Steps of 16 bytes up to 256, then four steps a doubling (at most a quarter is slack). Part of the
-/// image's layout: a change here changes every state hash. Pure functions; any thread.
+/// Arena size classes. Blocks are rounded up to a class and reused only within it. Classes are 16 bytes apart up to
+/// 256, then four per power of two, which wastes at most 25%. Changing them changes every state hash.
 
 #include <bit>
 #include <cstdint>
@@ -12,15 +11,15 @@ namespace lockstep {
 
 inline constexpr std::uint32_t size_class_count = 112;
 
-/// The class of a block of `bytes`; 0 bytes count as 1.
+/// Returns the size class for `bytes`, treating 0 as 1.
 [[nodiscard]] constexpr std::uint32_t size_class(std::uint32_t bytes) {
   const std::uint32_t last_unit = bytes == 0 ? 0 : (bytes - 1) >> 4;
   if (last_unit < 16) return last_unit;
-  const auto width = static_cast<std::uint32_t>(std::bit_width(last_unit));  // 5 and more
+  const auto width = static_cast<std::uint32_t>(std::bit_width(last_unit));  // At least 5.
   return 16 + (width - 5) * 4 + ((last_unit >> (width - 3)) & 3);
 }
 
-/// Bytes of a block of that class: the largest request that falls into it.
+/// Returns the block size of a class.
 [[nodiscard]] constexpr std::uint64_t class_bytes(std::uint32_t size_class) {
   if (size_class < 16) return (std::uint64_t{size_class} + 1) << 4;
   const std::uint32_t doubling = (size_class - 16) / 4;

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneArena: a stand-alone arena for tests of what lives in one: memory, marks and barrier of its own, and made
-/// current on this thread for its lifetime. commit() and undo() end a step as the executor does. Fixtures nest; the
-/// newest is the current one. One thread.
+/// StandaloneArena is an arena for tests that owns its memory, dirty bitmap and write barrier. It is the thread's
+/// current arena during its lifetime. If instances nest, the newest is current. Not thread-safe.
 
 #include <cstring>
 #include <memory>
@@ -25,7 +24,7 @@ class StandaloneArena {
                            std::size_t write_budget_bytes = default_budget_bytes)
       : StandaloneArena({}, capacity_bytes, write_budget_bytes) {}
 
-  /// An arena at another address that goes on from the bytes of this image.
+  /// Creates an arena from a copy of `image`.
   StandaloneArena(std::span<const std::byte> image, std::uint64_t capacity_bytes,
                   std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),
@@ -42,7 +41,7 @@ class StandaloneArena {
   [[nodiscard]] WriteBarrier& barrier() { return barrier_; }
   void commit() { barrier_.commit(); }
   void undo() { barrier_.undo(); }
-  /// Makes this one the current arena again, below a newer fixture.
+  /// Makes this arena current, even if a newer instance exists.
   void use() { Arena::set_current(&arena_); }
 
   [[nodiscard]] std::vector<std::byte> copy_image() const { return {arena_.image().begin(), arena_.image().end()}; }
@@ -50,7 +49,7 @@ class StandaloneArena {
     const std::span<const std::byte> image = arena_.image();
     return image.size() == expected.size() && std::memcmp(image.data(), expected.data(), image.size()) == 0;
   }
-  /// Whether all beyond the high-water mark is zero, as an image's owner may rely on.
+  /// Returns true if all memory above the high-water mark is zero.
   [[nodiscard]] bool is_zero_beyond_image() const {
     const std::span rest(memory_.get() + arena_.image().size(), memory_.get() + arena_.capacity_bytes());
     return rest.empty() || (rest[0] == std::byte{0} && std::memcmp(&rest[0], &rest[0] + 1, rest.size() - 1) == 0);

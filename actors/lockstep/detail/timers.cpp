@@ -18,14 +18,14 @@ TimerId ActorTimers::set(std::int64_t deadline_ns, std::uint32_t message_type, s
   arena_.before_write(&slot, sizeof slot);
   header_.free_timer_slot = slot.next_free;
   header_.timer_count += 1;
-  header_.timers_made += 1;
-  const TimerId id{header_.timers_made << slot_bits | index};
+  header_.timers_created += 1;
+  const TimerId id{header_.timers_created << slot_bits | index};
   slot = {id, deadline_ns, message_type, static_cast<std::uint32_t>(payload.size()), bytes, 0};
   return id;
 }
 
 bool ActorTimers::cancel(TimerId id) {
-  if (!holds(id)) return false;
+  if (!contains(id)) return false;
   const std::uint32_t index = slot_of(id);
   TimerSlot& slot = slots()[index];
   arena_.before_write(&header_, sizeof header_);
@@ -39,13 +39,13 @@ bool ActorTimers::cancel(TimerId id) {
 }
 
 std::optional<DueTimer> ActorTimers::find(TimerId id) const {
-  if (!holds(id)) return std::nullopt;
+  if (!contains(id)) return std::nullopt;
   const TimerSlot& slot = slots()[slot_of(id)];
   if (slot.length == 0) return DueTimer{slot.message_type, {}};
   return DueTimer{slot.message_type, {arena_.at(slot.payload), slot.length}};
 }
 
-bool ActorTimers::holds(TimerId id) const {
+bool ActorTimers::contains(TimerId id) const {
   return id != TimerId::none && slot_of(id) < header_.timer_capacity && slots()[slot_of(id)].id == id;
 }
 
@@ -61,7 +61,7 @@ void ActorTimers::grow() {
     std::memcpy(fresh, slots(), old_capacity * sizeof(TimerSlot));
     arena_.free(header_.timer_slots, old_capacity * static_cast<std::uint32_t>(sizeof(TimerSlot)));
   }
-  // Lowest index first, so that the free list hands slots out in order.
+  // Push in reverse so that slots are allocated in ascending order.
   for (std::uint32_t i = capacity; i > old_capacity; --i) {
     fresh[i - 1].next_free = header_.free_timer_slot;
     header_.free_timer_slot = i;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Timers of one actor, in its arena: an array of slots, free ones linked, each with its message's bytes in a block of
-/// its own. Set, cancel and take cost O(1). A TimerId is a serial number and the slot it is in, so ids grow in the
-/// order in which timers are made, and an id whose timer fired or was cancelled finds nothing.
+/// ActorTimers stores an actor's timers in its arena, as a slot array with a free list. Each payload has its own block.
+/// Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in creation order and a
+/// stale id never matches.
 ///
-/// Called within a step of the executor that owns the actor; every write goes through the arena's barrier.
+/// Only the actor's executor may use it, within a step. All writes go through the write barrier.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,20 +16,20 @@
 
 namespace lockstep {
 
-/// Names a timer of the actor that made it; may be kept in its state. 0 is none.
+/// Identifies a timer within its actor. May be stored in actor state.
 enum class TimerId : std::uint64_t { none = 0 };
 
 struct TimerSlot {
-  TimerId id = TimerId::none;  ///< none: the slot is free
+  TimerId id = TimerId::none;  ///< `none` if the slot is free.
   std::int64_t deadline_ns = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t length = 0;  ///< payload bytes
+  std::uint32_t length = 0;  ///< Payload size in bytes.
   Link payload;
-  std::uint32_t next_free = 0;  ///< of a free slot: 1 + index of the next
+  std::uint32_t next_free = 0;  ///< Index + 1 of the next free slot.
 };
 static_assert(sizeof(TimerSlot) == 32);
 
-/// What a due timer delivers; the payload is valid until the actor's image is next written.
+/// A timer's message. The payload is valid until the next write to the arena.
 struct DueTimer {
   std::uint32_t message_type = 0;
   std::span<const std::byte> payload;
@@ -41,12 +41,12 @@ class ActorTimers {
 
   /// Throws TrapError{arena_exhausted} or {write_budget}.
   TimerId set(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload);
-  /// Whether there was such a timer.
+  /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
-  /// What the timer holds, or nothing when it is no more.
+  /// Returns the timer's message, or nullopt if it has fired or was cancelled.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
-  /// Calls visit(deadline_ns, id) for each timer, in slot order: to build the executor's index of a restored image.
+  /// Calls visit(deadline_ns, id) for each timer in slot order. Used to rebuild the deadline index after a restore.
   template <class Visit>
   void for_each(Visit&& visit) const {
     for (std::uint32_t i = 0; i < header_.timer_capacity; ++i) {
@@ -61,7 +61,7 @@ class ActorTimers {
     return static_cast<std::uint32_t>(static_cast<std::uint64_t>(id) & ((1U << slot_bits) - 1));
   }
   [[nodiscard]] TimerSlot* slots() const { return reinterpret_cast<TimerSlot*>(arena_.at(header_.timer_slots)); }
-  [[nodiscard]] bool holds(TimerId id) const;
+  [[nodiscard]] bool contains(TimerId id) const;
   void grow();
 
   Arena& arena_;

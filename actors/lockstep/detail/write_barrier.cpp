@@ -7,8 +7,8 @@
 
 namespace lockstep {
 
-struct WriteBarrier::Later {
-  Later* previous_later;
+struct WriteBarrier::DeferredFree {
+  DeferredFree* previous_deferred;
   Arena* arena;
 };
 
@@ -16,39 +16,39 @@ WriteBarrier::WriteBarrier(std::span<std::byte> log)
     : top_(log.data()), begin_(log.data()), end_(log.data() + log.size()) {
   LOCKSTEP_ASSERT(log.size() >= min_log_bytes && log.size() < std::size_t{1} << 32 &&
                       reinterpret_cast<std::uintptr_t>(log.data()) % 16 == 0,
-                  "an undo log of this size or alignment");
+                  "undo log must be 16-byte aligned, at least 4 KiB and smaller than 4 GiB");
 }
 
-bool WriteBarrier::free_later(Arena& arena, Trailer block) {
-  block.kind = Kind::later;
-  block.payload = sizeof(Later) / 16;
+bool WriteBarrier::defer_free(Arena& arena, Trailer block) {
+  block.kind = Kind::deferred;
+  block.payload = sizeof(DeferredFree) / 16;
   std::byte* const payload = append(block);
   if (payload == nullptr) return false;
-  last_later_ = new (payload) Later{last_later_, &arena};
+  last_deferred_ = new (payload) DeferredFree{last_deferred_, &arena};
   return true;
 }
 
 void WriteBarrier::raise(TrapKind kind) {
-  note(kind);
+  record_trap(kind);
   throw TrapError{kind};
 }
 
-void WriteBarrier::note(TrapKind kind) {
+void WriteBarrier::record_trap(TrapKind kind) {
   if (raised_ == TrapKind::none) raised_ = kind;
 }
 
 void WriteBarrier::commit() {
-  LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a step that raised a trap was committed");
-  for (const Later* later = last_later_; later != nullptr; later = later->previous_later) {
-    static_assert(sizeof(Later) == 16, "its trailer follows at once");
-    const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(later + 1));
-    later->arena->push_free_block(block);
+  LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a trapped step must not be committed");
+  for (const DeferredFree* deferred = last_deferred_; deferred != nullptr; deferred = deferred->previous_deferred) {
+    static_assert(sizeof(DeferredFree) == 16, "the trailer must directly follow the payload");
+    const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(deferred + 1));
+    deferred->arena->push_free_block(block);
   }
   end_step();
 }
 
 void WriteBarrier::undo() {
-  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "a final step was undone");
+  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "a FinalStep must not be undone");
   Arena* arena = arena_;
   while (top_ != begin_) {
     const Trailer& entry = *std::launder(reinterpret_cast<const Trailer*>(top_ - sizeof(Trailer)));
@@ -63,13 +63,13 @@ void WriteBarrier::undo() {
       case Kind::push:
         arena->undo_push(entry, payload);
         break;
-      case Kind::later:
+      case Kind::deferred:
         break;
       case Kind::enter: {
         const Enter& joined = *std::launder(reinterpret_cast<const Enter*>(payload));
         arena->undo_growth(joined.high_water_bytes);
-        arena->own_header().allocated_bytes = joined.allocated_bytes;
-        arena->own_header().blocks = joined.blocks;
+        arena->mutable_header().allocated_bytes = joined.allocated_bytes;
+        arena->mutable_header().blocks = joined.blocks;
         arena = joined.previous;
         break;
       }
@@ -86,7 +86,7 @@ void WriteBarrier::end_step() {
   }
   top_ = begin_;
   last_enter_ = nullptr;
-  last_later_ = nullptr;
+  last_deferred_ = nullptr;
   first_ = last_ = {};
   raised_ = TrapKind::none;
 }

@@ -1,18 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// WriteBarrier: what is needed to take back the step in execution. A step is one handler, from one commit() or undo()
-/// to the next. It keeps the old bytes of every range that the step overwrites, in one log that is never enlarged;
-/// undo() replays it backwards and leaves every image as it was, allocator, high-water mark and freed bytes included.
-/// An arena joins the step by itself at its first write.
+/// WriteBarrier is the undo log for the current step. A step is one handler call and ends with commit() or undo(). The
+/// fixed-size log stores the old contents of each overwritten range. undo() applies it in reverse and restores every
+/// arena exactly, including allocator state. An arena joins the step on its first write.
 ///
-///     log:  | enter A | old bytes, trailer | trailer | old bytes, trailer | ...      (growing upwards,
-///                                                                                      read from the end)
+///     | enter A | old bytes, trailer | trailer | old bytes, trailer | ...
 ///
-/// The log's size is the write budget: a step that needs more ends in TrapError{write_budget}. What counts against it
-/// follows from the handler's writes alone, so the budget must be the same on every replica.
+/// The log size is the write budget. Exceeding it raises TrapError{write_budget}. Usage depends only on the handler's
+/// writes, and the budget must be the same on every replica.
 ///
-/// One executor owns one barrier; only its thread touches it.
+/// Each executor owns one barrier. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -25,11 +23,10 @@ namespace lockstep {
 
 class Arena;
 
-/// Keeps pages as they were at some moment: it is told of a page's first change since its mark was last cleared.
+/// A copy-on-write hook, called before a clean page becomes dirty.
 class PageObserver {
  public:
-  /// `page`, of the arena whose image starts at `image`, is about to change. Called within a step; may not write to
-  /// arenas.
+  /// Called within a step, before `page` changes in the arena starting at `image`. Must not write to any arena.
   virtual void before_change(const std::byte* image, const std::byte* page) = 0;
 
  protected:
@@ -38,25 +35,24 @@ class PageObserver {
 
 class WriteBarrier {
  public:
-  /// `log` must outlive the barrier, be aligned to 16, and hold at least `min_log_bytes`, less than 4 GiB.
+  /// `log` must outlive the barrier and be 16-byte aligned. Its size must be in [min_log_bytes, 4 GiB).
   explicit WriteBarrier(std::span<std::byte> log);
   WriteBarrier(const WriteBarrier&) = delete;
   WriteBarrier& operator=(const WriteBarrier&) = delete;
 
   static constexpr std::size_t min_log_bytes = 4096;
 
-  /// Ends the step and keeps its writes; large blocks that it freed are zeroed and become free now. A step in which a
-  /// trap was raised may not be committed, even if the handler swallowed the exception.
+  /// Ends the step, keeps its writes and performs the deferred frees of large blocks. Must not be called after a trap,
+  /// even if the handler caught the exception.
   void commit();
-  /// Ends the step as if it had never begun.
+  /// Ends the step and rolls back its writes.
   void undo();
 
-  /// The first trap that an arena raised in this step, or `none`. Freeing never throws (destructors call it): when the
-  /// budget does not suffice for it, it shows only here, so the executor asks after every handler.
+  /// Returns the first arena trap in this step, or `none`. The executor must check this after every handler, because
+  /// Arena::free() runs in destructors and cannot throw.
   [[nodiscard]] TrapKind raised() const { return raised_; }
-  /// Bytes of the budget that the step has used.
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
-  /// Who is told of pages before they change; null: nobody. Between steps.
+  /// Sets the page observer, which may be null. Call only between steps.
   void set_observer(PageObserver* observer) { observer_ = observer; }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
 
@@ -65,46 +61,46 @@ class WriteBarrier {
   friend class FinalStep;
 
   enum class Kind : std::uint16_t {
-    enter,  ///< an arena joins, or the log turns back to it: its counters, to be restored after all else of it
-    write,  ///< old bytes of a range
-    pop,    ///< a free block was taken: zero it and put it back
-    push,   ///< a block was freed: take it back, restore its bytes
-    later,  ///< a block will be freed at commit(): nothing to undo
+    enter,  ///< Switches to an arena and saves its counters.
+    write,  ///< Old contents of a range.
+    pop,    ///< A free block was allocated. Undo zeroes and frees it.
+    push,   ///< A block was freed. Undo reallocates and restores it.
+    deferred,  ///< A block will be freed at commit(). Undo ignores it.
   };
-  struct Trailer {          // all in 16-byte units
-    std::uint32_t at;       ///< where in the image
-    std::uint32_t payload;  ///< length of what precedes the trailer in the log
-    std::uint32_t dirty;    ///< what of a block may have been written since it was taken
+  struct Trailer {          // Offsets and sizes are in 16-byte units.
+    std::uint32_t at;       ///< Offset in the image.
+    std::uint32_t payload;  ///< Size of the log data before this trailer.
+    std::uint32_t dirty;    ///< Size of the block prefix that may be nonzero.
     Kind kind;
     std::uint16_t size_class;
   };
   static_assert(sizeof(Trailer) == 16);
   struct Enter {
-    Arena* previous;  ///< whom the entries before this one belong to
+    Arena* previous;  ///< Arena of the preceding entries.
     Enter* previous_enter;
     std::uint64_t high_water_bytes;
     std::uint64_t allocated_bytes;
     std::uint64_t blocks;
   };
-  struct Later;
+  struct DeferredFree;
   struct Range {
     std::uintptr_t begin = 0;
     std::size_t size = 0;
-    /// One comparison, so that a range elsewhere costs no misprediction whichever side it is on.
-    [[nodiscard]] bool holds(std::uintptr_t from, std::size_t bytes) const {
+    /// Unsigned wraparound rejects addresses on either side with one predictable comparison.
+    [[nodiscard]] bool contains(std::uintptr_t from, std::size_t bytes) const {
       return from - begin < size && bytes <= size - (from - begin);
     }
   };
 
-  /// Whether the old bytes of the range are known to be in the log already. Two ranges are remembered: the step's
-  /// first, which is the actor's root object, and the last.
-  [[nodiscard]] bool keeps(const void* address, std::size_t bytes) const {
+  /// Returns true if the range is known to be in the log. Checks only the step's first range (the root object) and the
+  /// most recent one.
+  [[nodiscard]] bool is_saved(const void* address, std::size_t bytes) const {
     const auto from = reinterpret_cast<std::uintptr_t>(address);
-    return first_.holds(from, bytes) || last_.holds(from, bytes);
+    return first_.contains(from, bytes) || last_.contains(from, bytes);
   }
   void remember(const void* address, std::size_t bytes) { last_ = {reinterpret_cast<std::uintptr_t>(address), bytes}; }
 
-  /// Room for the trailer's payload, before the trailer; null when the budget does not suffice.
+  /// Appends an entry and returns the space for its payload, or null if the log is full.
   [[nodiscard]] std::byte* append(const Trailer& trailer) {
     const std::size_t payload_bytes = std::size_t{trailer.payload} << 4;
     if (static_cast<std::size_t>(end_ - top_) < payload_bytes + sizeof trailer) return nullptr;
@@ -113,19 +109,19 @@ class WriteBarrier {
     top_ = payload + payload_bytes + sizeof trailer;
     return payload;
   }
-  /// False when the budget does not suffice.
+  /// Returns false if the log is full.
   [[nodiscard]] bool enter(Arena& arena);
-  [[nodiscard]] bool free_later(Arena& arena, Trailer block);
+  [[nodiscard]] bool defer_free(Arena& arena, Trailer block);
   [[noreturn]] void raise(TrapKind kind);
-  void note(TrapKind kind);
+  void record_trap(TrapKind kind);
   void end_step();
 
-  std::byte* top_;          // of the log in use
-  Arena* arena_ = nullptr;  // whom the entries at the top belong to
+  std::byte* top_;          // End of the used part of the log.
+  Arena* arena_ = nullptr;  // Arena of the newest entries.
   Range first_;
   Range last_;
-  Enter* last_enter_ = nullptr;  // heads of chains through the log
-  Later* last_later_ = nullptr;
+  Enter* last_enter_ = nullptr;  // Heads of linked lists within the log.
+  DeferredFree* last_deferred_ = nullptr;
   TrapKind raised_ = TrapKind::none;
   PageObserver* observer_ = nullptr;
   std::byte* begin_;

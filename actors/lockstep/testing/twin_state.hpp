@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TwinState: one actor's state kept twice, in arenas at different addresses, for randomised tests of containers. Every
-/// step runs on both; it is committed or undone on both; afterwards the images must be equal, byte by byte, and after
-/// an undo equal to what they were. One twin can be moved to another address at any time. Outside of a step
-/// nothing may allocate in the current arena, a model least of all. One thread.
+/// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. It runs each
+/// step on both and checks that the images are identical. It also checks that undo restores the previous image. Tests
+/// must not allocate in the arena outside a step. Not thread-safe.
 
 #include <doctest/doctest.h>
 
@@ -16,7 +15,7 @@
 
 namespace lockstep::testing {
 
-/// One operation of a random history, as data: what it means is up to the test.
+/// A random operation. Each test defines the meaning of the fields.
 struct Op {
   std::uint32_t kind;
   std::uint64_t key;
@@ -41,7 +40,7 @@ class TwinState {
     start_bytes_ = allocated_bytes(*twins_[0]);
   }
 
-  /// The state of the first twin, whose arena is made current: to compare it with a model.
+  /// Returns the first copy and makes its arena current.
   [[nodiscard]] const State& state() { return enter(*twins_[0]); }
 
   template <class Step>
@@ -62,13 +61,13 @@ class TwinState {
     REQUIRE(twins_[1]->has_image(twins_[0]->arena().image()));
   }
 
-  /// Goes on with the first twin's bytes at another address.
+  /// Moves the first copy to a new address.
   void relocate() {
     auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, budget_bytes);
     std::swap(twins_[0], moved);
   }
 
-  /// Whether nothing but the root object is allocated.
+  /// Returns true if only the root object is allocated.
   [[nodiscard]] bool owns_nothing() const { return allocated_bytes(*twins_[0]) == start_bytes_; }
 
  private:

@@ -1,29 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Client: a program's session with a node, over plain blocking calls: connect, ask, and read the answer as the message
-/// it is. It may be used by one thread at a time; make one per thread.
+/// Blocking client for the native protocol (lockstep/wire.hpp). Not thread-safe: create one per thread.
 ///
 ///     auto client = lockstep::Client::connect({.port = 7000});
-///     auto answer = client->request<Deposit>(lockstep::ref<Bank>(7), account, amount);
-///     if (answer && answer->as<Balance>()) use(answer->as<Balance>()->amount());
+///     auto reply = client->request<Deposit>(lockstep::ref<Bank>(7), account, amount);
+///     if (reply && reply->as<Balance>()) use(reply->as<Balance>()->amount());
 ///
-/// Many requests at once: send() queues one and returns its number, collect() waits for the answer to a number; answers
-/// may come in any order.
+/// To pipeline requests, call send() and pass the returned numbers to collect(). Replies may arrive in any order.
 ///
-/// A request runs once. When the connection is lost, the node is started again, or another node of a cluster leads or
-/// is to be tried since this one is silent, the call in hand connects anew, resumes the session and sends again what is
-/// unanswered; the node answers what it ran before with the answer it gave then. What a timeout left open stays in
-/// flight: collect() it later, or abandon() it. Only when the session itself is gone, after HelloOk's session_expiry_ms
-/// without a request reaching the node, do unanswered requests end as `unknown`; with none unanswered a new session
-/// takes its place unnoticed. A client that only asks queries has no session.
+/// Requests execute exactly once. After a disconnect, restart or failover, the client resumes its session and resends
+/// pending requests. The node returns the cached reply for duplicates. If collect() times out, the request stays in
+/// flight: collect() it later or abandon() it.
 ///
-/// A query is answered from a state in which is all that anybody was told before it was asked, by whichever member
-/// leads. Where older state will do, query_stale() asks the member that is spoken to, and no other has to be there:
+/// A session expires after HelloOk::session_expiry_ms without requests. Pending requests then fail as `unknown`. An
+/// idle session is replaced transparently. Queries do not need a session.
 ///
-///     auto answer = client->query_stale<GetBalance>(lockstep::ref<Bank>(7), account);
+/// Queries are linearizable and are served by the leader. query_stale() reads possibly stale state from the connected
+/// member and needs no quorum:
 ///
-/// Wire: lockstep/wire.hpp.
+///     auto reply = client->query_stale<GetBalance>(lockstep::ref<Bank>(7), account);
 
 #include <chrono>
 #include <cstddef>
@@ -51,49 +47,49 @@ struct NodeAddress {
 struct ClientOptions {
   std::string host = "127.0.0.1";
   std::uint16_t port = 0;
-  /// Of a cluster, the other members: they are tried in turn until one lets requests in, at first and whenever the one
-  /// in use is lost or leads no more.
+  /// Other cluster members. The client tries them in order when a node is unreachable or is not the leader.
   std::vector<NodeAddress> others = {};
-  std::chrono::milliseconds connect_timeout{2'000};   ///< for the connection and the hello together
-  std::chrono::milliseconds request_timeout{10'000};  ///< for one answer, lost connections and all
-  /// With others: a node that owes an answer and says nothing for so long, for it hangs or cannot be reached, is left
-  /// for the next. Where none of them lets requests in, the client comes back.
+  std::chrono::milliseconds connect_timeout{2'000};   ///< Includes the handshake.
+  std::chrono::milliseconds request_timeout{10'000};  ///< Per reply, including reconnects.
+  /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if `others`
+  /// is empty.
   std::chrono::milliseconds silence_timeout{2'000};
 };
 
 struct ClientError {
   enum class Kind {
-    unreachable,  ///< no connection came about at first; the message says why
-    timeout,      ///< no answer in time; the request is still in flight
-    closed,       ///< the connection was lost, and none came about in time; what is in flight still is
-    rejected,     ///< the node did not let it in (code says why); it did not run
-    trapped,      ///< it ran into a trap and was undone
-    reply_lost,   ///< it ran before, and its answer was too much for the node to keep
-    unknown,      ///< its session expired, or the node halted: whether it ran cannot be told
-    misuse,       ///< the call itself cannot be right: too large, or a number that is not in flight
+    unreachable,  ///< The initial connection failed.
+    timeout,      ///< No reply arrived in time. The request may still execute.
+    closed,       ///< Reconnecting failed. Pending requests stay in flight.
+    rejected,     ///< The request was not executed. See `code`.
+    trapped,      ///< The handler trapped and was rolled back.
+    reply_lost,   ///< The request executed, but its reply was too large to cache.
+    unknown,      ///< Outcome unknown: the session expired or the node halted.
+    misuse,       ///< The message is too large or the request is not in flight.
   };
   Kind kind = Kind::closed;
-  wire::WireError code{};          ///< of refused and trapped
-  TrapKind trap = TrapKind::none;  ///< of trapped
+  wire::WireError code{};          ///< Set for `rejected` and `trapped`.
+  TrapKind trap = TrapKind::none;  ///< Set for `trapped`.
   std::string message;
 };
 
 template <class T>
 using ClientResult = std::expected<T, ClientError>;
 
-/// What the node answered to one request.
+/// The reply to one request. Owns its payload.
 class Reply {
  public:
   Reply(std::uint64_t request, std::uint32_t message_type, std::span<const std::byte> payload);
 
   [[nodiscard]] std::uint64_t request() const { return request_; }
   [[nodiscard]] std::uint32_t message_type() const { return message_type_; }
-  /// The request ran, and its actor had nothing to say.
+  /// Returns true if the request executed but the actor sent no reply message.
   [[nodiscard]] bool is_empty() const { return message_type_ == 0; }
   [[nodiscard]] std::span<const std::byte> payload() const {
     return {reinterpret_cast<const std::byte*>(units_.get()), bytes_};
   }
-  /// The answer as an `M`; nullptr when it is another message, or not a valid one. Lives as long as this.
+  /// Returns the payload as `M`, or nullptr if it has another type or is invalid. The pointer is valid for the lifetime
+  /// of this Reply.
   template <Message M>
   [[nodiscard]] const M* as() const {
     if (message_type_ != message_id<M> || !verify<M>(payload())) return nullptr;
@@ -112,15 +108,15 @@ class Reply {
 
 class Client {
  public:
-  /// Connects and says hello.
+  /// Connects and performs the handshake.
   [[nodiscard]] static ClientResult<Client> connect(const ClientOptions& options);
   Client(Client&&) noexcept;
   Client& operator=(Client&&) noexcept;
-  /// Says goodbye without waiting for anything.
+  /// Sends a goodbye frame without blocking.
   ~Client();
 
-  /// Sends `M`, made from one value a field, and waits for its answer. A message that the actor answers as a query is
-  /// sent as one: it runs on committed state and is not journaled. What is not answered in time is abandoned.
+  /// Builds `M` from `fields`, sends it and waits for the reply. Abandons the request on timeout. If the actor handles
+  /// `M` as a query, it reads committed state and is not journaled.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<Reply> request(Ref<Actor> to, const Args&... fields) {
     const ClientResult<std::uint64_t> number = send<M>(to, fields...);
@@ -128,44 +124,43 @@ class Client {
     return collect_or_abandon(*number);
   }
 
-  /// Asks a query of the member that is spoken to, which answers from what it has executed: one that does not lead lags
-  /// behind, and one that is cut off from the others may do so for as long as that lasts. A node that stands alone
-  /// answers as it answers request().
+  /// Queries the connected member's local state. A follower may lag, without bound if it is partitioned. On a
+  /// standalone node this is equivalent to request().
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Args&... fields) {
     static_assert(is_query<M, Actor>,
-                  "lockstep: the actor does not answer this message as a query; only a query can do with older state");
+                  "lockstep: query_stale() requires a message that the actor handles as a query");
     const ClientResult<std::uint64_t> number = queue<M>(wire::flag_stale, to, fields...);
     if (!number) return std::unexpected(number.error());
     return collect_or_abandon(*number);
   }
 
-  /// Queues `M` and returns its number. It leaves with the next flush() or collect(), or when enough has gathered.
+  /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to its Receives, or send it another");
+                  "lockstep: the actor does not receive this message; add it to the actor's Receives list");
     return queue<M>(std::uint8_t{0}, to, fields...);
   }
-  /// A message that is encoded already; `flags` as in wire::FrameHeader.
+  /// Queues an already encoded message. See wire::FrameHeader for `flags`.
   [[nodiscard]] ClientResult<std::uint64_t> send_encoded(wire::FrameKind kind, const Address& to,
                                                          std::uint32_t message_type, std::span<const std::byte> payload,
                                                          std::uint8_t flags = 0);
 
-  /// Hands everything queued to the kernel.
+  /// Writes all queued requests to the socket.
   [[nodiscard]] ClientResult<void> flush();
-  /// Waits for the answer to `request`. Each can be collected once; a refusal or trap of it is the error. After a
-  /// timeout, or while the node is away, it may be tried again.
+  /// Waits for the reply to `request`. Each reply can be collected once. Rejections and traps are returned as errors.
+  /// The call can be retried after `timeout` or `closed`.
   [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
-  /// Waits for whichever answer comes next. `failed`, if given, is the number an error belongs to, or 0.
+  /// Waits for any reply. If given, `failed` receives the number of the failed request, or 0.
   [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed = nullptr);
 
-  /// Wants no answer to `request` any more; whether it runs is then unknown.
+  /// Stops tracking `request`. It may still execute.
   void abandon(std::uint64_t request);
 
-  /// Sent or queued, and not collected.
+  /// Returns the number of requests queued or sent but not yet collected.
   [[nodiscard]] std::size_t in_flight() const;
-  /// What the node said about itself and its limits.
+  /// Returns the node's handshake reply, which includes its limits.
   [[nodiscard]] const wire::HelloOk& node() const;
 
  private:

@@ -17,17 +17,17 @@ bool is_same(const Checkpoint& one, const Checkpoint& other) {
 
 void CheckpointAgreement::note_log_only(consensus::NodeId node, bool is_log_only) {
   if (is_log_only)
-    storing_.insert(node);
+    log_only_nodes_.insert(node);
   else
-    storing_.erase(node);
+    log_only_nodes_.erase(node);
 }
 
 AgreementVerdict CheckpointAgreement::note(consensus::NodeId node, const Checkpoint& checkpoint) {
-  // What is older than all that is remembered was judged, or is too old to be.
+  // Ignore checkpoints older than the retained window.
   if (batches_.size() >= kept && checkpoint.batch < batches_.begin()->first) return {};
   Batch& batch = batches_[checkpoint.batch];
   if (!batch.by_node.emplace(node, checkpoint).second) return {};
-  const AgreementVerdict verdict = judge(checkpoint.batch, batch, node);
+  const AgreementVerdict verdict = evaluate(checkpoint.batch, batch, node);
   while (batches_.size() > kept) batches_.erase(batches_.begin());
   return verdict;
 }
@@ -41,41 +41,41 @@ std::size_t CheckpointAgreement::count_equal(const Batch& batch, const Checkpoin
       batch.by_node, [&](const auto& known) { return is_voter(known.first) && is_same(known.second, checkpoint); }));
 }
 
-AgreementVerdict CheckpointAgreement::judge(std::uint64_t number, Batch& batch, consensus::NodeId newest) {
-  std::size_t most = 0;
+AgreementVerdict CheckpointAgreement::evaluate(std::uint64_t number, Batch& batch, consensus::NodeId newest) {
+  std::size_t highest = 0;
   const Checkpoint* majority = nullptr;
   for (const auto& [node, checkpoint] : batch.by_node) {
     const std::size_t count = count_equal(batch, checkpoint);
-    most = std::max(most, count);
+    highest = std::max(highest, count);
     if (is_majority(count)) majority = &checkpoint;
   }
   if (majority == nullptr) {
-    // One whose state was wrong, or whose program halted, executes nothing, and sides with nobody.
+    // Diverged and log-only voters report no further checkpoints, so they cannot complete a majority.
     const auto silent = static_cast<std::size_t>(std::ranges::count_if(voters_, [&](consensus::NodeId voter) {
-      return !batch.by_node.contains(voter) && !differing_.contains(voter) && !storing_.contains(voter);
+      return !batch.by_node.contains(voter) && !differing_.contains(voter) && !log_only_nodes_.contains(voter);
     }));
-    if (is_majority(most + silent) || batch.judged) return {};
-    batch.judged = true;
-    return {Agreement::nobody_knows, number, 0};
+    if (is_majority(highest + silent) || batch.decided) return {};
+    batch.decided = true;
+    return {Agreement::undecided, number, 0};
   }
   const auto own = batch.by_node.find(self_);
   if (own == batch.by_node.end()) return {};
   if (!is_same(own->second, *majority)) {
-    if (batch.judged) return {};
-    batch.judged = true;
+    if (batch.decided) return {};
+    batch.decided = true;
     return {Agreement::self_differs, number, 0, *majority};
   }
-  follow_differing(number, batch, *majority);
-  const bool was_judged = std::exchange(batch.judged, true);
+  update_diverged(number, batch, *majority);
+  const bool was_decided = std::exchange(batch.decided, true);
   agreed_batch_ = std::max(agreed_batch_, number);
   if (!is_same(batch.by_node.at(newest), *majority)) return {Agreement::other_differs, number, newest};
-  if (was_judged) return {};
+  if (was_decided) return {};
   for (const auto& [node, checkpoint] : batch.by_node)
     if (!is_same(checkpoint, *majority)) return {Agreement::other_differs, number, node};
   return {Agreement::agreed, number, 0};
 }
 
-void CheckpointAgreement::follow_differing(std::uint64_t number, const Batch& batch, const Checkpoint& majority) {
+void CheckpointAgreement::update_diverged(std::uint64_t number, const Batch& batch, const Checkpoint& majority) {
   for (const auto& [node, checkpoint] : batch.by_node) {
     const auto known = differing_.find(node);
     if (known != differing_.end() && known->second > number) continue;

@@ -20,18 +20,18 @@ Checkpoint at(std::uint64_t batch, std::uint64_t root) {
 
 }  // namespace
 
-TEST_CASE("two of three agree, and the third is not waited for") {
+TEST_CASE("two matching checkpoints of three reach agreement") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   CHECK(agreement.note(1, at(10, 7)).kind == Agreement::pending);
   CHECK(agreement.note(2, at(10, 7)).kind == Agreement::agreed);
   CHECK(agreement.agreed_batch() == 10);
-  CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // nothing new
+  CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // Already decided.
   CHECK(agreement.note(2, at(20, 8)).kind == Agreement::pending);
-  CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // this one is not there yet
+  CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // Node 1 has not reported yet.
   CHECK(agreement.note(1, at(20, 8)).kind == Agreement::agreed);
 }
 
-TEST_CASE("one against two is told by itself, and named by the others") {
+TEST_CASE("a diverged member and its peers both detect the divergence") {
   CheckpointAgreement right(1, {1, 2, 3});
   CheckpointAgreement wrong(3, {1, 2, 3});
   (void)right.note(1, at(10, 7));
@@ -50,45 +50,45 @@ TEST_CASE("one against two is told by itself, and named by the others") {
   CHECK(std::ranges::count(wrong.describe(10), '\n') == 3);
 }
 
-TEST_CASE("who differs is known until its last checkpoint that could be judged is the majority's again") {
+TEST_CASE("a peer stays marked as diverged until a newer checkpoint matches") {
   CheckpointAgreement agreement(1, {1, 2, 3});
-  const auto all_come_to = [&](std::uint64_t batch, std::uint64_t third) {
+  const auto report_all = [&](std::uint64_t batch, std::uint64_t third) {
     for (const consensus::NodeId node : {3U, 1U, 2U}) (void)agreement.note(node, at(batch, node == 3 ? third : 7));
   };
-  all_come_to(10, 99);
+  report_all(10, 99);
   CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 10}});
-  all_come_to(30, 98);
-  all_come_to(20, 7);  // of before, and told late
+  report_all(30, 98);
+  report_all(20, 7);  // An older checkpoint arrives late.
   CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 30}});
-  all_come_to(40, 7);
+  report_all(40, 7);
   CHECK(agreement.differing().empty());
 }
 
-TEST_CASE("where no majority can come about any more, nobody knows") {
+TEST_CASE("the verdict is undecided once a majority is impossible") {
   CheckpointAgreement agreement(2, {1, 2, 3});
   CHECK(agreement.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(agreement.note(2, at(10, 2)).kind == Agreement::pending);  // the third may side with either
-  CHECK(agreement.note(3, at(10, 3)).kind == Agreement::nobody_knows);
+  CHECK(agreement.note(2, at(10, 2)).kind == Agreement::pending);  // Node 3 may match either.
+  CHECK(agreement.note(3, at(10, 3)).kind == Agreement::undecided);
 
   CheckpointAgreement left(1, {1, 2, 3});
   for (const consensus::NodeId node : {1U, 2U, 3U}) (void)left.note(node, at(10, node == 3 ? 99 : 7));
   CHECK(left.note(1, at(20, 1)).kind == Agreement::pending);
-  CHECK(left.note(2, at(20, 2)).kind == Agreement::nobody_knows);  // the third is fenced, and will say nothing
+  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Node 3 is fenced.
 
   CheckpointAgreement halted(1, {1, 2, 3});
   halted.note_log_only(3, true);
   CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(halted.note(2, at(10, 2)).kind == Agreement::nobody_knows);  // nor will one that only stores
+  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Node 3 is log-only.
   halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
 
   CheckpointAgreement even(1, {1, 2});
   CHECK(even.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(even.note(2, at(10, 2)).kind == Agreement::nobody_knows);
+  CHECK(even.note(2, at(10, 2)).kind == Agreement::undecided);
 }
 
-TEST_CASE("root, effects and chain count, each") {
+TEST_CASE("root, effects and chain hashes are all compared") {
   for (int field = 0; field < 3; ++field) {
     CheckpointAgreement agreement(1, {1, 2, 3});
     Checkpoint other = at(10, 7);
@@ -99,7 +99,7 @@ TEST_CASE("root, effects and chain count, each") {
   }
 }
 
-TEST_CASE("who is no voter has no say, and what is long past is forgotten") {
+TEST_CASE("non-voters do not count and old checkpoints are evicted") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   CHECK(agreement.note(1, at(1, 7)).kind == Agreement::pending);
   CHECK(agreement.note(9, at(1, 7)).kind == Agreement::pending);
@@ -109,23 +109,23 @@ TEST_CASE("who is no voter has no say, and what is long past is forgotten") {
   CHECK(agreement.note(3, at(1, 99)).kind == Agreement::pending);
 }
 
-TEST_CASE("voters come and go: those of now make the majority, of what is remembered too") {
+TEST_CASE("a new voter set applies to retained checkpoints") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   (void)agreement.note(1, at(10, 7));
   (void)agreement.note(3, at(10, 8));
   agreement.set_voters({1, 2, 4, 5});
-  CHECK(agreement.note(2, at(10, 7)).kind == Agreement::pending);  // 3 of 4 it takes, and node 3 is none of them
+  CHECK(agreement.note(2, at(10, 7)).kind == Agreement::pending);  // The quorum is now 3 of 4.
   CHECK(agreement.note(4, at(10, 7)).kind == Agreement::other_differs);
   CHECK(agreement.agreed_batch() == 10);
 }
 
-TEST_CASE("a learner has no say, and learns that it differs") {
+TEST_CASE("a learner detects its divergence but does not count toward a majority") {
   CheckpointAgreement learner(4, {1, 2, 3});
   (void)learner.note(4, at(10, 99));
   CHECK(learner.note(1, at(10, 7)).kind == Agreement::pending);
   CHECK(learner.note(2, at(10, 7)).kind == Agreement::self_differs);
   CheckpointAgreement voter(1, {1, 2, 3});
   (void)voter.note(1, at(10, 7));
-  CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // two alike, but one voter
+  CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // Only one of the two is a voter.
   CHECK(voter.note(2, at(10, 7)).kind == Agreement::agreed);
 }

@@ -16,7 +16,7 @@ constexpr std::string_view fenced_at = "fenced at batch ";
 constexpr std::string_view undecided_at = "undecided at batch ";
 constexpr std::size_t first_lines_bytes = 4096;
 
-/// What stands behind `label` in a line, up to the next comma or semicolon.
+/// Returns the text after `label`, up to the next comma or semicolon.
 std::string_view field(std::string_view line, std::string_view label) {
   const std::size_t found = line.find(label);
   if (found == std::string_view::npos) return {};
@@ -36,7 +36,7 @@ std::optional<Fence> parse_fence(std::string_view line) {
   return Fence{*batch, Checkpoint{*batch, *seq, *time_ns, *root, *effects, *chain}};
 }
 
-/// Nothing where there is no such file.
+/// Returns the start of the evidence file, or an empty string if the file does not exist.
 Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (!names || std::ranges::find(*names, evidence_name) == names->end()) return std::string();
@@ -62,8 +62,8 @@ std::string first_line_undecided(std::uint64_t batch) {
   return fmt::format("{}{}\n", undecided_at, batch);
 }
 
-/// Behind a line's end: what a crash left of an earlier attempt is a line by itself.
-Result<void> leave_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
+/// Starts on a new line, so that a torn earlier write cannot corrupt the new text.
+Result<void> write_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
   auto file = LOCKSTEP_TRY(disk.open(directory + "/" + name, OpenMode::append));
   Result<void> result;
   const auto size = disk.size(file);
@@ -84,7 +84,7 @@ Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
   for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     const std::string_view line = rest.substr(0, end);
     rest.remove_prefix(end + 1);
-    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // the last one is whole
+    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // Earlier lines may be torn.
     if (!line.starts_with(undecided_at)) continue;
     evidence.is_undecided = true;
     evidence.undecided_at = parse_decimal<std::uint64_t>(field(line, undecided_at)).value_or(evidence.undecided_at);
@@ -93,33 +93,27 @@ Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
 }
 
 Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,
-                   std::uint64_t told_by) {
+                   std::uint64_t reported_by) {
   const std::string text =
-      fmt::format("node {} was removed from the cluster by batch {}, as node {} says", self, index, told_by);
-  if (auto left = leave_evidence(disk, directory, text + "\n", removal_name); !left)
+      fmt::format("node {} was removed from the cluster by batch {}, as node {} says", self, index, reported_by);
+  if (auto left = write_evidence(disk, directory, text + "\n", removal_name); !left)
     log(LogLevel::error, "cluster", "{}", left.error().message);
   return {ErrorCode::incompatible,
-          fmt::format("{}: {}. It stops, and does not start again as the member it was; to have it back, clear its "
-                      "directory, start it with [cluster] join = true, and add it anew",
+          fmt::format("{}: {}; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",
                       directory, text)};
 }
 
-Result<std::optional<Fence>> look_for_fence(Disk& disk, const std::string& directory) {
+Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (names && std::ranges::find(*names, removal_name) != names->end())
     return fail(ErrorCode::incompatible,
-                fmt::format("{0}/{1}: this member was removed from its cluster, and does not go on as the member it "
-                            "was. To have it back, clear its directory, start it with [cluster] join = true, and add "
-                            "it anew: lockstep cluster add",
+                fmt::format("{0}/{1}: this member was removed from its cluster; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",
                             directory, removal_name));
   auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   if (evidence.fence || !evidence.is_undecided) return std::move(evidence.fence);
   return fail(
       ErrorCode::diverged,
-      fmt::format("{0}/{1}: no majority of members came to one state, and nobody goes on until somebody has "
-                  "decided who is right. Compare the members' directories ('lockstep hash compare'), find and "
-                  "mend what made them differ, and run 'lockstep cluster unfence --data {0}' on each member: all "
-                  "execute their journals again, which are equal",
+      fmt::format("{0}/{1}: no majority of members agreed on the state; compare their directories with 'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {0}' on each member to replay its journal",
                   directory, evidence_name));
 }
 

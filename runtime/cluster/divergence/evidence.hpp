@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Evidence: what a member leaves in its data directory when its state is not the majority's, or when nobody knows
-/// whose is right, and when it has learned that it was removed. As long as it is there the member does not go on as if
-/// nothing were the matter: going on from a wrong state would hide what made it wrong, and who was removed would only
-/// disturb the others. One that knows itself to be wrong is *fenced*: it stores and votes, and executes nothing. The
-/// other two do not start.
+/// Marker files that keep a diverged or removed member from restarting normally. A member that diverged from the
+/// majority is *fenced*: it stores the log and votes, but does not execute. A member does not start at all if it was
+/// removed or if no state had a majority (undecided).
 ///
-/// `diverged` is a text. Its first line, or the last of that form, says which it is, and what a majority came to where
-/// there is one:
+/// `diverged` is a text file. Its last complete header line gives the verdict and any majority checkpoint:
 ///
 ///     fenced at batch 64; the majority came to seq 190, time 1700000000000000000, root 0f.., effects 3a.., chain 77..
 ///     undecided at batch 64
 ///
-/// Blocking; one thread.
+/// Blocking. Single-threaded.
 
 #include <cstdint>
 #include <optional>
@@ -29,35 +26,35 @@ namespace lockstep::cluster {
 inline constexpr const char* evidence_name = "diverged";
 inline constexpr const char* removal_name = "removed";
 
-/// Why a member executes nothing.
+/// The divergence that fenced a member.
 struct Fence {
-  std::uint64_t batch = 0;             ///< at whose end its state was found to be wrong
-  std::optional<Checkpoint> majority;  ///< what is right there; nothing where the member found out by itself
+  std::uint64_t batch = 0;             ///< The batch of the mismatched checkpoint.
+  std::optional<Checkpoint> majority;  ///< Empty if the member detected the mismatch locally.
 };
 
-/// The first lines of `diverged`.
+/// Formats a header line of the `diverged` file.
 [[nodiscard]] std::string first_line(const Fence& fence);
 [[nodiscard]] std::string first_line_undecided(std::uint64_t batch);
 
-/// Durable when it returns. Added to what is there.
-[[nodiscard]] Result<void> leave_evidence(Disk& disk, const std::string& directory, std::string_view text,
+/// Appends `text` to the marker file and syncs it.
+[[nodiscard]] Result<void> write_evidence(Disk& disk, const std::string& directory, std::string_view text,
                                           const char* name = evidence_name);
 
-/// Leaves word that node `self` was removed by batch `index`, as node `told_by` says. Returns the Error with which that
-/// node ends.
+/// Records that batch `index` removed node `self`, as reported by node `reported_by`. Returns the error with which the
+/// removed node stops.
 [[nodiscard]] Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,
-                                 std::uint64_t told_by);
+                                 std::uint64_t reported_by);
 
-/// Whether the member of this directory is fenced, or (undecided) may not go on until somebody has decided who is
-/// right. What a crash left half written says neither: the member finds out again.
+/// The parsed `diverged` file. A torn header line is ignored, because the member will detect the divergence again.
 struct Evidence {
   std::optional<Fence> fence;
   bool is_undecided = false;
-  std::uint64_t undecided_at = 0;  ///< the batch, if it can be read
+  std::uint64_t undecided_at = 0;  ///< Batch index; 0 if unreadable.
 };
 [[nodiscard]] Result<Evidence> read_evidence(Disk& disk, const std::string& directory);
 
-/// The fence, if there is one. Refuses (diverged, incompatible) a directory whose member must not start.
-[[nodiscard]] Result<std::optional<Fence>> look_for_fence(Disk& disk, const std::string& directory);
+/// Returns the fence, if any. Fails with `diverged` if the state is undecided, or `incompatible` if the member was
+/// removed.
+[[nodiscard]] Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep::cluster

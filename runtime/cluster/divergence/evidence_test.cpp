@@ -14,16 +14,16 @@ constexpr Checkpoint right{.batch = 64, .seq = 190, .time_ns = 17, .root = {1, 2
 
 struct Directory {
   Directory() { REQUIRE(disk.make_directory("data")); }
-  Result<std::optional<Fence>> look() { return look_for_fence(disk, "data"); }
+  Result<std::optional<Fence>> look() { return read_fence(disk, "data"); }
   MemoryDisk disk;
 };
 
 }  // namespace
 
-TEST_CASE("a fence is read back with what the majority came to, whatever stands behind it") {
+TEST_CASE("a fence round-trips with the majority checkpoint and ignores later lines") {
   Directory at;
   CHECK_FALSE(at.look().value());
-  REQUIRE(leave_evidence(at.disk, "data", first_line({64, right}) + "node 1: batch 64, seq 7, root and so on\n"));
+  REQUIRE(write_evidence(at.disk, "data", first_line({64, right}) + "node 1: batch 64, seq 7, root and so on\n"));
   const auto fence = at.look();
   REQUIRE(fence);
   REQUIRE(*fence);
@@ -31,31 +31,31 @@ TEST_CASE("a fence is read back with what the majority came to, whatever stands 
   CHECK((*fence)->majority == right);
 
   Directory alone;
-  REQUIRE(leave_evidence(alone.disk, "data", first_line({64, {}})));
+  REQUIRE(write_evidence(alone.disk, "data", first_line({64, {}})));
   CHECK(alone.look().value()->batch == 64);
   CHECK_FALSE(alone.look().value()->majority);
 }
 
-TEST_CASE("where nobody knew who was right, and who was removed, does not start") {
+TEST_CASE("an undecided or removed member does not start") {
   Directory undecided;
-  REQUIRE(leave_evidence(undecided.disk, "data", first_line_undecided(64) + "node 1: batch 64, seq 7\n"));
+  REQUIRE(write_evidence(undecided.disk, "data", first_line_undecided(64) + "node 1: batch 64, seq 7\n"));
   CHECK(undecided.look().error().code == ErrorCode::diverged);
   CHECK(read_evidence(undecided.disk, "data")->undecided_at == 64);
   Directory removed;
-  REQUIRE(leave_evidence(removed.disk, "data", "by batch 7\n", removal_name));
+  REQUIRE(write_evidence(removed.disk, "data", "by batch 7\n", removal_name));
   CHECK(removed.look().error().code == ErrorCode::incompatible);
 }
 
-TEST_CASE("what a crash left of a first line says nothing, and does not spoil the next") {
+TEST_CASE("a torn header line is ignored and does not corrupt the next one") {
   const std::string whole = first_line({64, right});
   const std::string later_piece = std::string(512, '\0') + "7, root 0f\nnode 2: batch 64, seq 7\n";
   for (const std::string& torn :
        {std::string(), whole.substr(0, 9), whole.substr(0, 60), std::string(70, '\0'), later_piece}) {
     Directory at;
-    REQUIRE(leave_evidence(at.disk, "data", torn));
+    REQUIRE(write_evidence(at.disk, "data", torn));
     REQUIRE(at.look());
     CHECK_FALSE(*at.look());
-    REQUIRE(leave_evidence(at.disk, "data", whole));
+    REQUIRE(write_evidence(at.disk, "data", whole));
     REQUIRE(at.look().value());
     CHECK((*at.look())->majority == right);
   }

@@ -20,26 +20,24 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// What can be seen before anything is changed.
+/// Checks the preconditions without modifying the directory.
 Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const std::string& directory = request.directory;
-  const auto fence = LOCKSTEP_TRY(look_for_fence(disk, directory));
+  const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));
   if (fence)
     return fail(ErrorCode::diverged,
-                fmt::format("{0}: this member's state was not the majority's at batch {1}. Take another member's "
-                            "directory if there is one; else run 'lockstep cluster unfence --data {0}' first",
+                fmt::format("{0}: this member diverged from the majority at batch {1}; use another member's directory, or run 'lockstep cluster unfence --data {0}' first",
                             directory, fence->batch));
-  const auto state = LOCKSTEP_TRY(look_at_hard_state(disk, directory));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.replica_id == 0)
     return fail(ErrorCode::usage,
-                fmt::format("{}: of a node that stands alone: there is nobody it would have to do without", directory));
+                fmt::format("{}: cannot reconfigure a standalone node", directory));
   if (state.recovery_target_index == unknown_recovery_target)
-    return fail(ErrorCode::usage, fmt::format("{}: of a member that had not caught up; take another's", directory));
+    return fail(ErrorCode::usage, fmt::format("{}: this member had not caught up; use another member's directory", directory));
   if (state.recovery_state != RecoveryState::normal && !request.accept_tail)
     return fail(
         ErrorCode::ambiguous,
-        fmt::format("{}: the end of its journal was damaged, and up to batch {} it may have acknowledged what it "
-                    "lacks. Take another member's directory if there is one; else --accept-tail gives that up",
+        fmt::format("{}: the journal tail was corrupt, and acknowledged batches up to {} may be missing; use another member's directory, or pass --accept-tail to accept the loss",
                     directory, state.recovery_target_index));
   return {};
 }
@@ -49,14 +47,13 @@ Result<StoredLog> read_log(Disk& disk, const std::string& directory, const HardS
   return read_stored_log(disk, directory, state, choice.snapshot ? &*choice.snapshot : nullptr);
 }
 
-/// What the last batch was written by: the next one has to say the same, or no other member would take it.
+/// Returns the schema of the last batch. Other members would reject a new batch with a different schema.
 Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& directory, std::uint64_t last_batch) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, last_batch));
   const auto batch = LOCKSTEP_TRY(reader.next());
   if (!batch)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: it holds a snapshot and no batch behind it; take another member's directory, or begin "
-                            "anew with a node that stands alone ('lockstep snapshot restore')",
+                fmt::format("{}: the journal has no batch after the snapshot; use another member's directory, or create a standalone node with 'lockstep snapshot restore'",
                             directory));
   const auto schema = reader.schema(batch->header->schema_id);
   return std::vector<std::byte>(schema.begin(), schema.end());
@@ -68,13 +65,13 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
                                            std::vector<Finding>* findings) {
   const std::string& directory = request.directory;
   if (!request.address.empty()) LOCKSTEP_TRY(parse_endpoint(request.address));
-  // What was decided before is done first, as a start does it: else it would undo this.
-  LOCKSTEP_TRY(carry_out_install(disk, directory));
+  // Finish any pending snapshot install first. Otherwise the next startup would undo the reconfiguration.
+  LOCKSTEP_TRY(apply_pending_install(disk, directory));
   auto recovered = recover(disk,
                            {.directory = directory,
                             .create = false,
                             .accept_tail = request.accept_tail,
-                            .consent = [&](bool) { return check_member(disk, request); }},
+                            .before_changes = [&](bool) { return check_member(disk, request); }},
                            findings);
   if (!recovered) return std::unexpected(recovered.error());
   HardState state = recovered->hard_state.value();
@@ -84,15 +81,14 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   const consensus::Member* const known =
       history.newest() == nullptr ? nullptr : consensus::find_member(history.newest()->membership, self);
   if (known == nullptr)
-    return fail(ErrorCode::usage, fmt::format("{}: node {} is no member by its own log; take the directory of one that "
-                                              "was",
+    return fail(ErrorCode::usage, fmt::format("{}: node {} is not a member according to its own log; use a member's directory",
                                               directory, self));
   const auto schema = LOCKSTEP_TRY(last_schema(disk, directory, recovered->position.index));
 
   ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};
   for (const consensus::Member& member : history.newest()->membership)
     if (member.id != self) reconfigured.left_out.push_back(member.id);
-  // A term of its own, so that nothing another member still has can be taken for a part of this log.
+  // Use a new term, so that entries on the lost members cannot be mistaken for entries of this log.
   state.term = log.state.vote.term + 1;
   state.voted_for = stored_vote(self);
   state.recovery_state = RecoveryState::normal;

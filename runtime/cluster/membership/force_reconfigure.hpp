@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Rescue: for a cluster that has lost a majority of its voters for good, and with it the right to decide anything. One
-/// stopped member's log gets an entry that makes this member the only one; it then leads by itself, with all that its
-/// own log has, and others are added to it as to any cluster. What only the lost members had is lost. An operator's
-/// word that they are lost is all there is to go by: should they go on elsewhere, there are two histories.
+/// Forced reconfiguration after permanent quorum loss. Appends an entry to a stopped member's log that makes it the
+/// only member. It then elects itself, and new members can be added. Entries held only by the lost members are lost.
+/// The operator must ensure that those members are gone: if they keep running, the result is a split brain.
 ///
-/// Blocking; one thread.
+/// Blocking. Single-threaded.
 
 #include <string>
 #include <vector>
@@ -18,20 +17,20 @@
 namespace lockstep::cluster {
 
 struct ForceReconfigureRequest {
-  std::string directory = {};  ///< of a stopped member
-  std::string address = {};    ///< where peers will reach it; empty: where they did
-  bool accept_tail = false;    ///< the end of its journal may have been lost, and with it what was acknowledged
+  std::string directory = {};  ///< Data directory of a stopped member.
+  std::string address = {};    ///< New peer address; empty keeps the current one.
+  bool accept_tail = false;    ///< Proceed even if acknowledged batches may be lost.
   std::int64_t now_ns = 0;
 };
 
 struct ForcedMembership {
   consensus::Member member;
-  std::uint64_t batch = 0;                       ///< that makes it the only one
-  std::vector<consensus::NodeId> left_out = {};  ///< members until then
+  std::uint64_t batch = 0;                       ///< Index of the new membership entry.
+  std::vector<consensus::NodeId> left_out = {};  ///< The removed members.
 };
 
-/// Refuses a directory that is no member's, one whose member may not go on, and one that is in use. `findings`: what a
-/// start would have cut or made good, and this did.
+/// Fails if the directory is in use or belongs to a standalone, diverged or removed node. `findings` receives the
+/// truncations and repairs made by journal recovery.
 [[nodiscard]] Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureRequest& request,
                                                          std::vector<Finding>* findings);
 

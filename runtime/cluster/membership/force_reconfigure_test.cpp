@@ -20,7 +20,7 @@ const std::string directory = "data";
 const std::string schema_text(300, 's');
 const auto schema = std::as_bytes(std::span(schema_text));
 
-/// Leaves the directory of a stopped member of three, whose log has the members and a batch of term 4.
+/// Creates the directory of one of three members. Its log holds the membership and a barrier of term 4.
 void make_member(MemoryDisk& disk, std::uint64_t node) {
   const consensus::Membership three{{1, "10.0.0.1:7100"}, {2, "10.0.0.2:7100"}, {3, "10.0.0.3:7100"}};
   for (const std::uint64_t term : {1U, 4U}) {
@@ -36,7 +36,7 @@ void make_member(MemoryDisk& disk, std::uint64_t node) {
 }
 
 StoredLog log_of(MemoryDisk& disk) {
-  const auto state = look_at_hard_state(disk, directory);
+  const auto state = load_hard_state(disk, directory);
   REQUIRE(state);
   auto log = read_stored_log(disk, directory, *state, nullptr);
   REQUIRE_MESSAGE(log, log.error().message);
@@ -53,7 +53,7 @@ ErrorCode rejection_of(MemoryDisk& disk, ForceReconfigureRequest request) {
 
 }  // namespace
 
-TEST_CASE("a rescued member is the only one, in a term of its own, behind all that its log has") {
+TEST_CASE("force_reconfigure appends a single-member configuration in a new term") {
   MemoryDisk disk;
   make_member(disk, 2);
   std::vector<Finding> findings;
@@ -72,11 +72,11 @@ TEST_CASE("a rescued member is the only one, in a term of its own, behind all th
   REQUIRE(reader);
   const auto batch = reader->next();
   REQUIRE((batch && *batch));
-  CHECK((*batch)->header->schema_id == schema_id_of(schema));  // else no other member would take it
-  CHECK((*batch)->header->last_time_ns == 10);                 // time does not run back
+  CHECK((*batch)->header->schema_id == schema_id_of(schema));  // Peers reject any other schema.
+  CHECK((*batch)->header->last_time_ns == 10);                 // Timestamps never decrease.
 }
 
-TEST_CASE("a member that has moved is rescued with its new address") {
+TEST_CASE("force_reconfigure can change the member's address") {
   MemoryDisk disk;
   make_member(disk, 3);
   std::vector<Finding> findings;
@@ -86,26 +86,26 @@ TEST_CASE("a member that has moved is rescued with its new address") {
   CHECK(MembershipHistory(log_of(disk).state).newest()->membership == consensus::Membership{{3, "10.9.9.9:7100"}});
 }
 
-TEST_CASE("what is no member's, or a member's that may not go on, is not rescued, and stays as it was") {
+TEST_CASE("force_reconfigure rejects an ineligible directory and leaves it unchanged") {
   MemoryDisk disk;
-  SUBCASE("a node that stands alone") {
+  SUBCASE("standalone node") {
     make_member(disk, 0);
     CHECK(rejection_of(disk, {}) == ErrorCode::usage);
   }
-  SUBCASE("a member that was removed") {
+  SUBCASE("removed member") {
     make_member(disk, 1);
-    REQUIRE(leave_evidence(disk, directory, "by batch 2", removal_name));
+    REQUIRE(write_evidence(disk, directory, "by batch 2", removal_name));
     CHECK(rejection_of(disk, {}) == ErrorCode::incompatible);
   }
-  SUBCASE("a member whose state was another than the others'") {
+  SUBCASE("fenced member") {
     make_member(disk, 1);
-    REQUIRE(leave_evidence(disk, directory, first_line({2, {}})));
+    REQUIRE(write_evidence(disk, directory, first_line({2, {}})));
     CHECK(rejection_of(disk, {}) == ErrorCode::diverged);
   }
   CHECK(log_of(disk).state.entries.size() == 2);
 }
 
-TEST_CASE("a member that may lack what it acknowledged is rescued only when that is accepted") {
+TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be missing") {
   MemoryDisk disk;
   make_member(disk, 1);
   {

@@ -1,19 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MembershipChanger: where operators' wishes to change the members meet the replicator. One wish at a time: it is
-/// posted by any thread, worked on by the replicator once a turn, and its answer stays until the next wish.
+/// MembershipChanger carries out operator requests for membership changes and leadership transfers, one at a time. A
+/// reply remains available until the next request is posted.
 ///
-///     waiting ──▶ done        the entry of the change is committed and executed here, or the other node leads
-///        ├──────▶ refused     nothing has changed, and the message says why and what to do
-///        ├──────▶ not_leader  nothing has changed; only the leader can do it
-///        └──────▶ unknown     it may or may not come to be: leadership was lost, or a majority does not answer
+///     waiting ──▶ done        the change is committed and applied locally, or leadership was transferred
+///        ├──────▶ rejected    nothing changed; the message gives the reason
+///        ├──────▶ not_leader  nothing changed; retry on the leader
+///        └──────▶ unknown     leadership or the quorum was lost; the change may still commit
 ///
-/// What cannot be done this moment (the change before is not executed yet, a learner has not caught up, every slab is
-/// in use) is tried again for a while before it is refused. Besides, the desk sees to it that learners are brought up
-/// to date, whoever leads.
+/// Transient failures (previous change not applied, lagging learner, no free slab) are retried until a timeout. On the
+/// leader, this class also starts learner catch-up.
 ///
-/// post() and answer() are for any thread; work() is the replicator's.
+/// post() and reply() are thread-safe. The replicator calls work() once per poll iteration.
 
 #include <cstdint>
 #include <mutex>
@@ -28,88 +27,86 @@ namespace lockstep::cluster {
 struct MembershipRequest {
   enum class Kind : std::uint8_t { add, promote, remove, transfer };
   Kind kind = Kind::add;
-  consensus::NodeId node = 0;  ///< transfer: 0 for whoever is furthest
-  std::string address = {};    ///< add: where peers connect
-  bool below_three = false;    ///< remove: although fewer than three voters remain
+  consensus::NodeId node = 0;  ///< For transfer, 0 selects the most up-to-date voter.
+  std::string address = {};    ///< For add: the peer address.
+  bool below_three = false;    ///< For remove: allow fewer than three voters.
 };
 
 struct MembershipReply {
   enum class Outcome : std::uint8_t { waiting, done, rejected, not_leader, unknown };
   Outcome outcome = Outcome::waiting;
   std::string message;
-  consensus::NodeId leader = 0;  ///< not_leader: who leads, as far as this node knows
-  consensus::Index index = 0;    ///< of the entry, if there is one
+  consensus::NodeId leader = 0;  ///< For not_leader: the leader, if known.
+  consensus::Index index = 0;    ///< Index of the membership entry, if any.
 };
 
-/// The members after the change: the same as before if it is so already. Refuses what can be told beforehand not to be
-/// allowed.
+/// Validates `request` and returns the resulting membership, which is unchanged if the request is already satisfied.
 [[nodiscard]] Result<consensus::Membership> plan_change(const consensus::Membership& members,
                                                         const MembershipRequest& request);
 
-/// What a replicator does for the desk.
+/// The replicator operations that MembershipChanger needs.
 class MembershipLog {
  public:
   virtual ~MembershipLog() = default;
-  /// Makes them the members by an entry of the log, whose index it returns; nothing: not in this turn.
+  /// Appends a membership entry and returns its index, or nullopt if the caller must retry later.
   [[nodiscard]] virtual Result<std::optional<consensus::Index>> change_members(
       const consensus::Membership& members) = 0;
   [[nodiscard]] virtual Result<void> transfer_leadership_to(consensus::NodeId node) = 0;
-  [[nodiscard]] virtual Result<void> bring_up(consensus::NodeId learner) = 0;
+  [[nodiscard]] virtual Result<void> start_catch_up(consensus::NodeId learner) = 0;
 };
 
 class MembershipChanger {
  public:
   struct Options {
-    /// Before what cannot be done this moment is refused. While a learner is brought up to date, no change is made;
-    /// that is given up after 5 s in which it does not answer.
-    std::uint64_t try_for_ms = 8'000;
-    std::uint64_t commit_for_ms = 10'000;  ///< before what is not committed is called unknown
-    std::uint64_t bring_up_every_ms = 200;
-    int leadership_transfers = 5;  ///< before nobody is found to take over; clients wait through each
+    /// How long transient failures are retried. An unresponsive learner's catch-up can block changes for 5 s.
+    std::uint64_t retry_timeout_ms = 8'000;
+    std::uint64_t commit_timeout_ms = 10'000;  ///< Commit timeout; the outcome is then `unknown`.
+    std::uint64_t catch_up_interval_ms = 200;
+    int leadership_transfers = 5;  ///< Maximum attempts. Each one stalls clients.
   };
 
   explicit MembershipChanger(consensus::NodeId self) : MembershipChanger(self, Options()) {}
   MembershipChanger(consensus::NodeId self, const Options& options) : self_(self), options_(options) {}
 
-  /// Returns what answer() is to be asked with. Refused (busy) while another wish is worked on.
+  /// Returns the request ID for reply(). Fails with `busy` while another request is in progress.
   [[nodiscard]] Result<std::uint64_t> post(MembershipRequest request);
-  /// The last wish; 0: none yet.
+  /// Returns the ID of the last request, or 0.
   [[nodiscard]] std::uint64_t last() const;
-  /// Nothing when a later wish has taken its place.
-  [[nodiscard]] std::optional<MembershipReply> reply(std::uint64_t wish) const;
+  /// Returns nullopt if a newer request has replaced this one.
+  [[nodiscard]] std::optional<MembershipReply> reply(std::uint64_t request_id) const;
 
   void work(std::uint64_t now_ms, const consensus::Engine& engine, MembershipLog& log);
 
  private:
-  enum class Stage : std::uint8_t { idle, trying, committing, handing_over };
+  enum class Stage : std::uint8_t { idle, trying, committing, transferring };
 
-  void settle(MembershipReply::Outcome outcome, std::string message);
+  void complete(MembershipReply::Outcome outcome, std::string message);
   void begin(const consensus::Status& status);
-  void try_it(const consensus::Engine& engine, MembershipLog& log);
+  void try_request(const consensus::Engine& engine, MembershipLog& log);
   void try_transfer(const consensus::Engine& engine, MembershipLog& log, consensus::NodeId to);
   void watch_commit(const consensus::Status& status);
   void watch_transfer(const consensus::Status& status);
-  void bring_up_learners(const consensus::Engine& engine, MembershipLog& log);
+  void catch_up_learners(const consensus::Engine& engine, MembershipLog& log);
   [[nodiscard]] bool has_waited(std::uint64_t limit_ms) const { return now_ms_ >= since_ms_ + limit_ms; }
 
   const consensus::NodeId self_;
   const Options options_;
 
-  mutable std::mutex mutex_;  // a wish, its answer and its number; taken once a turn, and by operators
-  std::uint64_t wish_ = 0;
-  std::optional<MembershipRequest> posted_;  ///< not taken yet
-  MembershipReply reply_{MembershipReply::Outcome::unknown, "nothing was asked", 0, 0};
+  mutable std::mutex mutex_;  // Guards the next three members.
+  std::uint64_t request_id_ = 0;
+  std::optional<MembershipRequest> posted_;  ///< Not yet picked up by work().
+  MembershipReply reply_{MembershipReply::Outcome::unknown, "no request was posted", 0, 0};
 
-  // The replicator's.
+  // Accessed only on the replicator's thread.
   Stage stage_ = Stage::idle;
   MembershipRequest request_;
   std::uint64_t now_ms_ = 0;
-  std::uint64_t since_ms_ = 0;    ///< when the stage began
-  consensus::Term term_ = 0;      ///< in which it was tried
-  consensus::Index index_ = 0;    ///< of the entry, or of a later one
-  bool is_so_already_ = false;    ///< as the log has it
-  int leadership_transfers_ = 0;  ///< tried for this wish
-  std::uint64_t bring_up_ms_ = 0;
+  std::uint64_t since_ms_ = 0;    ///< Start of the current stage.
+  consensus::Term term_ = 0;      ///< Term of the last attempt.
+  consensus::Index index_ = 0;    ///< The change is done once this index is applied.
+  bool is_no_op_ = false;    ///< The log already has the requested membership.
+  int leadership_transfers_ = 0;  ///< Attempts for the current request.
+  std::uint64_t next_catch_up_ms_ = 0;
 };
 
 }  // namespace lockstep::cluster

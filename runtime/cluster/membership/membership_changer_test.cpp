@@ -21,28 +21,28 @@ Membership voters(NodeId count) {
   return made;
 }
 
-/// An engine that stands as the test says; nobody drives it.
-class StandingEngine final : public Engine {
+/// An engine stub whose status is set by the test.
+class StubEngine final : public Engine {
  public:
-  StandingEngine() {
+  StubEngine() {
     status_.role = Role::leader;
     status_.leader = 1;
     status_.term = 3;
     status_.settled = true;
     membership_ = voters(3);
   }
-  Result<void> start(std::uint64_t, StoredState, Update&) override { return unasked(); }
-  Result<void> receive(std::uint64_t, Message, Update&) override { return unasked(); }
-  Result<void> persisted(std::uint64_t, Ticket, Update&) override { return unasked(); }
-  Result<void> installed(std::uint64_t, Update&) override { return unasked(); }
-  Result<void> timeout(std::uint64_t, Update&) override { return unasked(); }
-  Result<Index> submit(std::uint64_t, std::span<const Descriptor>, Update&) override { return unasked(); }
-  Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unasked(); }
-  Result<void> applied(std::uint64_t, Index, Update&) override { return unasked(); }
-  [[nodiscard]] Result<SnapshotMark> mark(Index) const override { return unasked(); }
-  Result<void> snapshot_taken(std::uint64_t, Snapshot, Index, Update&) override { return unasked(); }
-  Result<void> transfer(std::uint64_t, NodeId, Update&) override { return unasked(); }
-  Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unasked(); }
+  Result<void> start(std::uint64_t, StoredState, Update&) override { return unexpected_call(); }
+  Result<void> receive(std::uint64_t, Message, Update&) override { return unexpected_call(); }
+  Result<void> persisted(std::uint64_t, Ticket, Update&) override { return unexpected_call(); }
+  Result<void> installed(std::uint64_t, Update&) override { return unexpected_call(); }
+  Result<void> timeout(std::uint64_t, Update&) override { return unexpected_call(); }
+  Result<Index> submit(std::uint64_t, std::span<const Descriptor>, Update&) override { return unexpected_call(); }
+  Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
+  Result<void> applied(std::uint64_t, Index, Update&) override { return unexpected_call(); }
+  [[nodiscard]] Result<SnapshotMark> mark(Index) const override { return unexpected_call(); }
+  Result<void> snapshot_taken(std::uint64_t, Snapshot, Index, Update&) override { return unexpected_call(); }
+  Result<void> transfer(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
+  Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
   void hint(std::uint64_t, Update&) override {}
   void may_lead(bool) override {}
   void limit_recovery_target(Term, Index) override {}
@@ -55,10 +55,10 @@ class StandingEngine final : public Engine {
   CatchUp catch_up_ = CatchUp::none;
 
  private:
-  static std::unexpected<Error> unasked() { return fail(ErrorCode::unsupported, "a desk does not ask for this"); }
+  static std::unexpected<Error> unexpected_call() { return fail(ErrorCode::unsupported, "unexpected engine call"); }
 };
 
-/// What the desk has done, and whether it may.
+/// Records the changer's calls and injects failures.
 struct Log final : MembershipLog {
   Result<std::optional<Index>> change_members(const Membership& members) override {
     ++tries;
@@ -68,37 +68,37 @@ struct Log final : MembershipLog {
     return 100;
   }
   Result<void> transfer_leadership_to(NodeId node) override {
-    handed_to = node;
-    ++handovers;
+    transfer_target = node;
+    ++transfers;
     return {};
   }
-  Result<void> bring_up(NodeId learner) override {
-    brought_up.push_back(learner);
+  Result<void> start_catch_up(NodeId learner) override {
+    catch_ups.push_back(learner);
     return {};
   }
   int tries = 0;
-  int handovers = 0;
+  int transfers = 0;
   bool is_full = false;
   std::optional<Error> rejection;
   Membership changed;
-  std::optional<NodeId> handed_to;
-  std::vector<NodeId> brought_up;
+  std::optional<NodeId> transfer_target;
+  std::vector<NodeId> catch_ups;
 };
 
 struct Fixture {
-  MembershipReply work(std::uint64_t wish, std::uint64_t now_ms) {
+  MembershipReply work(std::uint64_t request_id, std::uint64_t now_ms) {
     changer.work(now_ms, engine, log);
-    const auto reply = changer.reply(wish);
+    const auto reply = changer.reply(request_id);
     REQUIRE(reply);
     return *reply;
   }
   std::uint64_t post(MembershipRequest request) {
-    const auto wish = changer.post(std::move(request));
-    REQUIRE(wish);
-    return *wish;
+    const auto request_id = changer.post(std::move(request));
+    REQUIRE(request_id);
+    return *request_id;
   }
 
-  StandingEngine engine;
+  StubEngine engine;
   Log log;
   MembershipChanger changer{1};
 };
@@ -110,13 +110,13 @@ std::string rejection_of(const Membership& members, const MembershipRequest& req
 
 }  // namespace
 
-TEST_CASE("a change of the members is planned, or refused with what to do") {
+TEST_CASE("plan_change applies valid requests and explains rejections") {
   const auto added = plan_change(voters(3), {Kind::add, 4, "10.0.0.4:7100"});
   REQUIRE(added);
   CHECK(added->back() == Member{4, "10.0.0.4:7100", MemberRole::learner});
   CHECK(plan_change(*added, {Kind::add, 4, "10.0.0.4:7100"}) == *added);
-  CHECK(rejection_of(*added, {Kind::add, 4, "10.0.0.5:7100"}).find("a member already") != std::string::npos);
-  CHECK(rejection_of(*added, {Kind::add, 5, "10.0.0.4:7100"}).find("one address") != std::string::npos);
+  CHECK(rejection_of(*added, {Kind::add, 4, "10.0.0.5:7100"}).find("already a member") != std::string::npos);
+  CHECK(rejection_of(*added, {Kind::add, 5, "10.0.0.4:7100"}).find("duplicate member address") != std::string::npos);
   CHECK(rejection_of(*added, {Kind::add, 5, "nowhere"}).find("HOST:PORT") != std::string::npos);
   CHECK(rejection_of(*added, {Kind::add, 64, "10.0.0.9:7100"}).find("1 to 63") != std::string::npos);
   const auto promoted = plan_change(*added, {Kind::promote, 4});
@@ -129,40 +129,40 @@ TEST_CASE("a change of the members is planned, or refused with what to do") {
   CHECK(plan_change(*removed, {Kind::remove, 2}) == *removed);
 }
 
-TEST_CASE("fewer than three voters are left only by force, and fewer than two never") {
+TEST_CASE("leaving two voters requires force, and leaving one is rejected") {
   CHECK(rejection_of(voters(3), {Kind::remove, 3}).find("--force-below-three") != std::string::npos);
   CHECK(plan_change(voters(3), {.kind = Kind::remove, .node = 3, .below_three = true}));
   CHECK_FALSE(plan_change(voters(2), {.kind = Kind::remove, .node = 2, .below_three = true}));
   Membership with_learner = voters(3);
   with_learner.push_back({4, "10.0.0.4:7100", MemberRole::learner});
-  CHECK(plan_change(with_learner, {Kind::remove, 4}));  // a learner is no voter less
+  CHECK(plan_change(with_learner, {Kind::remove, 4}));  // The voter count is unchanged.
 }
 
-TEST_CASE("a change is done when it is committed and executed, and one at a time") {
+TEST_CASE("changes run one at a time and complete when applied") {
   Fixture fixture;
-  const auto wish = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
+  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
   CHECK_FALSE(fixture.changer.post({Kind::promote, 2}));
-  CHECK(fixture.work(wish, 1).outcome == Outcome::waiting);
+  CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
   CHECK(fixture.log.changed.size() == 4);
   fixture.engine.status_.commit_index = 100;
   fixture.engine.status_.applied_index = 99;
-  CHECK(fixture.work(wish, 2).outcome == Outcome::waiting);
+  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
   fixture.engine.status_.applied_index = 100;
-  const auto reply = fixture.work(wish, 3);
+  const auto reply = fixture.work(request_id, 3);
   CHECK(reply.outcome == Outcome::done);
   CHECK(reply.index == 100);
   CHECK(fixture.log.tries == 1);
   const auto next = fixture.post({Kind::remove, 9});
-  CHECK(fixture.work(next, 4).outcome == Outcome::done);  // it is none already
-  CHECK_FALSE(fixture.changer.reply(wish));
-  fixture.engine.status_.last_index = 101;  // in which it may be so
+  CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Node 9 is not a member.
+  CHECK_FALSE(fixture.changer.reply(request_id));
+  fixture.engine.status_.last_index = 101;  // An uncommitted entry may hold the same change.
   const auto last = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(last, 5).outcome == Outcome::waiting);
   fixture.engine.status_.applied_index = 101;
-  CHECK(fixture.work(last, 6).message == "it is so already");
+  CHECK(fixture.work(last, 6).message == "no change needed");
 }
 
-TEST_CASE("one that does not lead says who does, and one that lost leadership does not know what comes of it") {
+TEST_CASE("a follower redirects to the leader, and losing leadership makes the outcome unknown") {
   Fixture fixture;
   fixture.engine.status_.role = Role::follower;
   fixture.engine.status_.leader = 2;
@@ -171,21 +171,21 @@ TEST_CASE("one that does not lead says who does, and one that lost leadership do
   CHECK(rejected.leader == 2);
   CHECK(rejected.message.find("10.0.0.2:7100") != std::string::npos);
   fixture.engine.status_.role = Role::leader;
-  const auto wish = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK(fixture.work(wish, 2).outcome == Outcome::waiting);
+  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
   fixture.engine.status_.role = Role::follower;
   fixture.engine.status_.term = 4;
-  fixture.engine.status_.applied_index = 100;  // perhaps of another entry
-  CHECK(fixture.work(wish, 3).outcome == Outcome::unknown);
+  fixture.engine.status_.applied_index = 100;  // Index 100 may now hold a different entry.
+  CHECK(fixture.work(request_id, 3).outcome == Outcome::unknown);
 }
 
-TEST_CASE("what cannot be done this moment is tried for a while, what cannot be done at all is refused at once") {
+TEST_CASE("transient failures are retried and permanent failures are rejected immediately") {
   Fixture fixture;
   fixture.log.rejection = Error{ErrorCode::busy, "it has not caught up"};
-  const auto wish = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
-  CHECK(fixture.work(wish, 1).outcome == Outcome::waiting);
-  CHECK(fixture.work(wish, 8'000).outcome == Outcome::waiting);
-  const auto late = fixture.work(wish, 8'001);
+  const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
+  CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
+  CHECK(fixture.work(request_id, 8'000).outcome == Outcome::waiting);
+  const auto late = fixture.work(request_id, 8'001);
   CHECK(late.outcome == Outcome::rejected);
   CHECK(late.message == "it has not caught up");
   fixture.log.rejection = Error{ErrorCode::usage, "never"};
@@ -196,19 +196,19 @@ TEST_CASE("what cannot be done this moment is tried for a while, what cannot be 
   CHECK(fixture.work(full, 9'001).outcome == Outcome::waiting);
   fixture.log.is_full = false;
   CHECK(fixture.work(full, 9'002).outcome == Outcome::waiting);
-  CHECK(fixture.work(full, 19'002).outcome == Outcome::unknown);  // nobody answers
+  CHECK(fixture.work(full, 19'002).outcome == Outcome::unknown);  // The commit times out.
 }
 
-TEST_CASE("a leader that is to be removed hands over, and sends to who leads then") {
+TEST_CASE("removing the leader transfers leadership and redirects the request") {
   Fixture fixture;
   fixture.engine.membership_ = voters(4);
-  const auto wish = fixture.post({Kind::remove, 1});
-  // Nobody takes over: transferring_to is 0.
+  const auto request_id = fixture.post({Kind::remove, 1});
+  // Each transfer fails, because transferring_to stays 0.
   for (int asked = 1; asked < MembershipChanger::Options().leadership_transfers; ++asked)
-    CHECK(fixture.work(wish, 1).outcome == Outcome::waiting);
-  CHECK(fixture.work(wish, 1).outcome == Outcome::rejected);
-  CHECK(fixture.log.handovers == MembershipChanger::Options().leadership_transfers);
-  CHECK(fixture.log.handed_to == 0);
+    CHECK(fixture.work(request_id, 1).outcome == Outcome::waiting);
+  CHECK(fixture.work(request_id, 1).outcome == Outcome::rejected);
+  CHECK(fixture.log.transfers == MembershipChanger::Options().leadership_transfers);
+  CHECK(fixture.log.transfer_target == 0);
   const auto again = fixture.post({Kind::remove, 1});
   fixture.engine.status_.transferring_to = 2;
   CHECK(fixture.work(again, 2).outcome == Outcome::waiting);
@@ -221,39 +221,39 @@ TEST_CASE("a leader that is to be removed hands over, and sends to who leads the
   CHECK(fixture.log.tries == 0);
 }
 
-TEST_CASE("leadership goes to the voter that is named, and to no other") {
+TEST_CASE("leadership is transferred only to the requested voter") {
   Fixture fixture;
   CHECK(fixture.work(fixture.post({Kind::transfer, 9}), 1).outcome == Outcome::rejected);
   CHECK(fixture.work(fixture.post({Kind::transfer, 1}), 1).outcome == Outcome::done);
-  CHECK_FALSE(fixture.log.handed_to);
-  const auto wish = fixture.post({Kind::transfer, 3});
+  CHECK_FALSE(fixture.log.transfer_target);
+  const auto request_id = fixture.post({Kind::transfer, 3});
   fixture.engine.status_.transferring_to = 3;
-  CHECK(fixture.work(wish, 2).outcome == Outcome::waiting);
-  CHECK(fixture.log.handed_to == 3);
+  CHECK(fixture.work(request_id, 2).outcome == Outcome::waiting);
+  CHECK(fixture.log.transfer_target == 3);
   fixture.engine.status_ = {.role = Role::follower, .term = 4, .leader = 3};
-  CHECK(fixture.work(wish, 3).outcome == Outcome::done);
+  CHECK(fixture.work(request_id, 3).outcome == Outcome::done);
 }
 
 TEST_CASE(
-    "learners are brought up to date one after the other, again when that was given up, and not while a change waits") {
+    "learner catch-up runs one at a time, restarts after an abort and yields to pending changes") {
   Fixture fixture;
   fixture.engine.membership_.push_back({4, "10.0.0.4:7100", MemberRole::learner});
   fixture.changer.work(0, fixture.engine, fixture.log);
-  CHECK(fixture.log.brought_up.empty());  // it lacks nothing
+  CHECK(fixture.log.catch_ups.empty());  // The learner is up to date.
   fixture.engine.status_.last_index = 9;
   fixture.changer.work(1000, fixture.engine, fixture.log);
-  CHECK(fixture.log.brought_up == std::vector<NodeId>{4});
+  CHECK(fixture.log.catch_ups == std::vector<NodeId>{4});
   fixture.engine.catch_up_ = CatchUp::running;
   fixture.changer.work(2000, fixture.engine, fixture.log);
   fixture.engine.catch_up_ = CatchUp::finished;
   fixture.changer.work(3000, fixture.engine, fixture.log);
-  CHECK(fixture.log.brought_up.size() == 1);
+  CHECK(fixture.log.catch_ups.size() == 1);
   fixture.engine.catch_up_ = CatchUp::aborted;
   fixture.changer.work(4000, fixture.engine, fixture.log);
-  CHECK(fixture.log.brought_up.size() == 2);
+  CHECK(fixture.log.catch_ups.size() == 2);
   fixture.log.rejection = Error{ErrorCode::busy, "a catch-up is under way"};
   (void)fixture.post({Kind::remove, 4});
   fixture.changer.work(4001, fixture.engine, fixture.log);
   fixture.changer.work(5000, fixture.engine, fixture.log);
-  CHECK(fixture.log.brought_up.size() == 2);
+  CHECK(fixture.log.catch_ups.size() == 2);
 }

@@ -13,13 +13,13 @@ MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
 
 bool MembershipHistory::append(consensus::Index first_index, std::span<const consensus::Entry> entries) {
   bool changed = false;
-  // A committed entry is never replaced: what a snapshot or a restart brings again is equal.
+  // Drop only uncommitted changes. A committed entry that is appended again is identical.
   for (; changes_.size() > committed_ && changes_.back().index >= first_index; changed = true) changes_.pop_back();
   for (std::size_t at = 0; at < entries.size(); ++at) {
     const consensus::Index index = first_index + at;
     if (entries[at].kind != consensus::EntryKind::membership) continue;
-    if (!changes_.empty() && changes_.back().index >= index) {  // known, and committed, since it was not popped
-      for (const consensus::Member& member : entries[at].membership) ever_.insert(member.id);
+    if (!changes_.empty() && changes_.back().index >= index) {  // Already committed.
+      for (const consensus::Member& member : entries[at].membership) all_time_members_.insert(member.id);
       continue;
     }
     changes_.push_back({index, entries[at].membership});
@@ -31,7 +31,7 @@ bool MembershipHistory::append(consensus::Index first_index, std::span<const con
 bool MembershipHistory::commit(consensus::Index index) {
   bool changed = false;
   for (; committed_ < changes_.size() && changes_[committed_].index <= index; ++committed_) {
-    for (const consensus::Member& member : changes_[committed_].membership) ever_.insert(member.id);
+    for (const consensus::Member& member : changes_[committed_].membership) all_time_members_.insert(member.id);
     changed = true;
   }
   for (; committed_ > 1; --committed_) changes_.pop_front();
@@ -39,13 +39,13 @@ bool MembershipHistory::commit(consensus::Index index) {
 }
 
 bool MembershipHistory::was_removed(consensus::NodeId node) const {
-  return committed() != nullptr && ever_.contains(node) &&
+  return committed() != nullptr && all_time_members_.contains(node) &&
          consensus::find_member(committed()->membership, node) == nullptr;
 }
 
 std::vector<consensus::NodeId> MembershipHistory::removed() const {
   std::vector<consensus::NodeId> nodes;
-  for (const consensus::NodeId node : ever_)
+  for (const consensus::NodeId node : all_time_members_)
     if (was_removed(node)) nodes.push_back(node);
   return nodes;
 }

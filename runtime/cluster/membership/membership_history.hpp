@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MembershipHistory: the memberships that a node's log holds, by the entries they stand in: which one holds now, which
-/// one is committed, and who was a member once. It learns them from what lies on the disk at a start, and then from
-/// every append the engine asks for; where an append replaces entries, what they said is forgotten.
+/// MembershipHistory tracks the newest membership, the committed membership and former members. It is loaded from the
+/// stored log and updated on every append. Truncated entries are dropped.
 ///
-/// Pure logic: no clock, no I/O. One thread.
+/// No clock or I/O. Single-threaded.
 
 #include <cstddef>
 #include <deque>
@@ -27,24 +26,24 @@ class MembershipHistory {
   MembershipHistory() = default;
   explicit MembershipHistory(const consensus::StoredState& stored);
 
-  /// The log from `first_index` on is `entries`. Whether a membership came or went by it.
+  /// Replaces the log from `first_index` with `entries`. Returns true if a membership was added or dropped.
   bool append(consensus::Index first_index, std::span<const consensus::Entry> entries);
-  /// All up to `index` is committed. Whether a membership became so by it.
+  /// Advances the commit index. Returns true if a membership became committed.
   bool commit(consensus::Index index);
 
-  /// The last of the log, committed or not; null: the log says of nobody that he is a member.
+  /// Returns the last membership in the log, committed or not, or null.
   [[nodiscard]] const Change* newest() const { return changes_.empty() ? nullptr : &changes_.back(); }
-  /// The last committed one; null before.
+  /// Returns the last committed membership, or null.
   [[nodiscard]] const Change* committed() const { return committed_ == 0 ? nullptr : &changes_[committed_ - 1]; }
-  /// A committed membership has it no more, although an earlier one had.
+  /// Returns true if `node` was in an earlier committed membership but is not in the current one.
   [[nodiscard]] bool was_removed(consensus::NodeId node) const;
-  /// All of those.
+  /// Returns all nodes for which was_removed() is true.
   [[nodiscard]] std::vector<consensus::NodeId> removed() const;
 
  private:
-  std::deque<Change> changes_;        ///< ascending; of the committed ones only the last
-  std::size_t committed_ = 0;         ///< how many of them are committed
-  std::set<consensus::NodeId> ever_;  ///< members of any committed one
+  std::deque<Change> changes_;        ///< The last committed change, then uncommitted ones.
+  std::size_t committed_ = 0;         ///< Number of committed elements in changes_.
+  std::set<consensus::NodeId> all_time_members_;  ///< Members of any committed membership.
 };
 
 }  // namespace lockstep::cluster

@@ -22,14 +22,14 @@ MembershipHistory begun() {
 
 }  // namespace
 
-TEST_CASE("a log that is empty has no members") {
+TEST_CASE("an empty log has no members") {
   const MembershipHistory history{StoredState{}};
   CHECK(history.newest() == nullptr);
   CHECK(history.committed() == nullptr);
   CHECK_FALSE(history.was_removed(1));
 }
 
-TEST_CASE("the newest membership of the log holds, and the last committed one is known beside it") {
+TEST_CASE("the newest and committed memberships are tracked separately") {
   MembershipHistory history = begun();
   CHECK(history.newest()->index == 1);
   CHECK(history.committed() == nullptr);
@@ -43,7 +43,7 @@ TEST_CASE("the newest membership of the log holds, and the last committed one is
   CHECK(history.committed()->index == 3);
 }
 
-TEST_CASE("a membership that lost an election is forgotten with its entry") {
+TEST_CASE("a truncated membership entry is dropped") {
   MembershipHistory history = begun();
   history.commit(2);
   const Entry change = membership_entry(2, members({1, 2}));
@@ -54,7 +54,7 @@ TEST_CASE("a membership that lost an election is forgotten with its entry") {
   CHECK_FALSE(history.append(4, std::span(&instead, 1)));
 }
 
-TEST_CASE("who was a member once and is none any more was removed, once that is committed") {
+TEST_CASE("a node counts as removed once its removal is committed") {
   MembershipHistory history = begun();
   history.commit(2);
   const Entry change = membership_entry(2, members({1, 2}));
@@ -62,14 +62,14 @@ TEST_CASE("who was a member once and is none any more was removed, once that is 
   CHECK_FALSE(history.was_removed(3));
   history.commit(3);
   CHECK(history.was_removed(3));
-  CHECK_FALSE(history.was_removed(4));  // never was one
+  CHECK_FALSE(history.was_removed(4));  // Never a member.
   const Entry again = membership_entry(2, members({1, 2, 3}));
   history.append(4, std::span(&again, 1));
   history.commit(4);
   CHECK_FALSE(history.was_removed(3));
 }
 
-TEST_CASE("behind a snapshot the members are the snapshot's, until the log says otherwise") {
+TEST_CASE("a snapshot's membership applies until a later entry replaces it") {
   StoredState stored;
   stored.snapshot = Snapshot{};
   stored.snapshot->mark = {.index = 50, .term = 2, .membership_index = 10, .membership = members({1, 2, 4})};
@@ -78,10 +78,10 @@ TEST_CASE("behind a snapshot the members are the snapshot's, until the log says 
   MembershipHistory history(stored);
   CHECK(history.committed()->index == 10);
   CHECK(history.newest()->index == 52);
-  CHECK_FALSE(history.was_removed(3));  // of what is before the snapshot nothing is known
+  CHECK_FALSE(history.was_removed(3));  // Removals before the snapshot are unknown.
 }
 
-TEST_CASE("a log that reaches back before its snapshot still tells who was a member then") {
+TEST_CASE("entries before the snapshot still identify removed members") {
   StoredState stored;
   stored.snapshot = Snapshot{};
   stored.snapshot->mark = {.index = 3, .term = 1, .membership_index = 2, .membership = members({1, 2, 4})};

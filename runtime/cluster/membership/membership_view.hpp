@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MembershipView: the members as a node knows them, and how far each has the log as the leader knows it: what an
-/// operator is shown. A value; any thread.
+/// MembershipView lists the members and their replication progress for status output. It is a plain value.
 
 #include <cstdint>
 #include <optional>
@@ -14,14 +13,14 @@ namespace lockstep::cluster {
 
 struct MemberView {
   consensus::Member member;
-  /// Nothing of this node itself, and where this node does not lead.
+  /// Set only on the leader, and only for its peers.
   std::optional<consensus::PeerProgress> progress;
-  bool is_connected = false;  ///< with this node; this node itself is not
-  /// The checkpoint at which its state was last found to be another than the majority's; 0: it is not known to differ.
+  bool is_connected = false;  ///< Always false for the local node.
+  /// The batch at which the member last diverged from the majority, or 0.
   std::uint64_t differs_at = 0;
 };
 
-/// In the order of the newest membership of the log, committed or not.
+/// Ordered like the newest membership in the log.
 using MembershipView = std::vector<MemberView>;
 
 template <class IsConnected>

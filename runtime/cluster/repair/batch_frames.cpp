@@ -8,10 +8,10 @@ namespace lockstep::cluster {
 
 Result<BatchFetch> read_batch_fetch(std::span<const std::byte> body) {
   BatchFetch wanted;
-  if (body.size() != sizeof wanted) return fail(ErrorCode::corrupt, "a peer's frame: a batch_fetch has another length");
+  if (body.size() != sizeof wanted) return fail(ErrorCode::corrupt, "invalid peer frame: batch_fetch has the wrong length");
   std::memcpy(&wanted, body.data(), sizeof wanted);
   if (wanted.first == 0 || wanted.zero != 0 || (wanted.flags & ~(batch_fetch_snapshot | batch_fetch_proven)) != 0)
-    return fail(ErrorCode::corrupt, "a peer's frame: a batch_fetch makes no sense");
+    return fail(ErrorCode::corrupt, "invalid peer frame: malformed batch_fetch");
   return wanted;
 }
 
@@ -30,10 +30,10 @@ std::string BatchPieceWriter::finish() {
 Result<BatchPieceView> read_batch_piece(std::span<const std::byte> body) {
   BatchPieceView view;
   BatchPiece& piece = view.piece;
-  if (body.size() < sizeof piece) return fail(ErrorCode::corrupt, "a peer's frame: a batch_piece is too short");
+  if (body.size() < sizeof piece) return fail(ErrorCode::corrupt, "invalid peer frame: batch_piece is too short");
   std::memcpy(&piece, body.data(), sizeof piece);
-  if (piece.first == 0 || piece.zero != 0 || (piece.flags & ~(batch_piece_whole | batch_piece_pruned)) != 0)
-    return fail(ErrorCode::corrupt, "a peer's frame: a batch_piece makes no sense");
+  if (piece.first == 0 || piece.zero != 0 || (piece.flags & ~(batch_piece_intact | batch_piece_pruned)) != 0)
+    return fail(ErrorCode::corrupt, "invalid peer frame: malformed batch_piece");
   view.batches = LOCKSTEP_TRY(read_entries(body.subspan(sizeof piece), piece.batches, piece.first));
   return view;
 }

@@ -19,13 +19,13 @@ struct alignas(16) Aligned {
   std::byte bytes[peer_body_alignment];
 };
 
-/// A body where a peer reads it.
+/// An aligned copy of a frame body.
 struct Body {
-  explicit Body(const std::string& from) : room(from.size() / sizeof(Aligned) + 1), length(from.size()) {
-    std::memcpy(room.data(), from.data(), from.size());
+  explicit Body(const std::string& from) : storage(from.size() / sizeof(Aligned) + 1), length(from.size()) {
+    std::memcpy(storage.data(), from.data(), from.size());
   }
-  [[nodiscard]] std::span<std::byte> bytes() { return std::as_writable_bytes(std::span(room)).first(length); }
-  std::vector<Aligned> room;
+  [[nodiscard]] std::span<std::byte> bytes() { return std::as_writable_bytes(std::span(storage)).first(length); }
+  std::vector<Aligned> storage;
   std::size_t length;
 };
 
@@ -37,7 +37,7 @@ std::deque<OwnedBatch> make_batches(const std::vector<std::uint32_t>& payloads) 
 }
 
 std::string piece_of(const std::deque<OwnedBatch>& batches) {
-  BatchPieceWriter piece({.first = 1, .committed = 9, .term = 7, .last_index = 12, .flags = batch_piece_whole},
+  BatchPieceWriter piece({.first = 1, .committed = 9, .term = 7, .last_index = 12, .flags = batch_piece_intact},
                          1 << 20);
   for (const OwnedBatch& batch : batches) REQUIRE(piece.add({batch.view(), 6}));
   return piece.finish();
@@ -45,7 +45,7 @@ std::string piece_of(const std::deque<OwnedBatch>& batches) {
 
 }  // namespace
 
-TEST_CASE("batches for a damaged journal come with their terms, and with how their sender stands") {
+TEST_CASE("batch_piece round-trips batches, terms and the sender's status") {
   const auto batches = make_batches({100, 0, 5000});
   Body body(piece_of(batches));
   const auto read = read_batch_piece(body.bytes());
@@ -61,7 +61,7 @@ TEST_CASE("batches for a damaged journal come with their terms, and with how the
   }
 }
 
-TEST_CASE("a batch that a frame has no room for is left out") {
+TEST_CASE("a batch that does not fit in the frame is omitted") {
   const auto batches = make_batches({100, 5000});
   BatchPieceWriter piece({.first = 1}, sizeof(BatchPiece) + entry_bytes(1000));
   CHECK(piece.add({batches[0].view(), 1}));
@@ -70,7 +70,7 @@ TEST_CASE("a batch that a frame has no room for is left out") {
   CHECK(read_batch_piece(body.bytes())->batches.size() == 1);
 }
 
-TEST_CASE("what no sound peer says of batches is refused") {
+TEST_CASE("malformed repair frames are rejected") {
   const std::string valid = piece_of(make_batches({40, 40}));
   const auto is_rejected = [&](auto change) {
     Body body(valid);
@@ -96,7 +96,7 @@ TEST_CASE("what no sound peer says of batches is refused") {
   CHECK_FALSE(read_batch_fetch(object_bytes(std::uint64_t{3})));
 }
 
-TEST_CASE("the frames by which journals are mended are these bytes") {
+TEST_CASE("repair frames match the golden file") {
   std::string frames;
   write_frame(PeerFrameKind::batch_fetch,
               object_bytes(BatchFetch{.first = 3, .last = 5, .flags = batch_fetch_snapshot}), frames);

@@ -17,8 +17,8 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// About a second of them, after which an operator is told.
-constexpr int rests_until_said = 10;
+/// Backoffs before a stalled repair is logged (about one second).
+constexpr int backoffs_before_warning = 10;
 
 }  // namespace
 
@@ -31,9 +31,9 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       fetch_(disk, recovered_.directory, state().cluster_id),
       gaps_(recovered_.gaps.begin(), recovered_.gaps.end()),
       first_gap_(gaps_.front()) {
-  peers_.say_state({.is_empty = false, .hears_leader = false, .leads = false});
+  peers_.set_local_state({.is_empty = false, .hears_leader = false, .leads = false});
   for (const Gap& gap : gaps_)
-    log(LogLevel::warning, "cluster", "{}/{}; it is mended from the other members", recovered_.directory,
+    log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory,
         describe(gap));
   begin_gap();
 }
@@ -41,55 +41,55 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
 int JournalRepair::do_work(const Now& now) {
   now_ns_ = now.steady_ns;
   int done = peers_.poll(now, *this);
-  if (!has_ended()) done += carry_on();
+  if (!has_ended()) done += advance();
   peers_.flush();
-  const std::int64_t own_ns = asked_ != 0 ? asked_ns_ + ask_again_ns : rest_until_ns_;
+  const std::int64_t own_ns = asked_ != 0 ? asked_ns_ + retry_ns : backoff_until_ns_;
   deadline_ns_ = std::min({peers_.deadline_ns(), fetch_.deadline_ns(), std::max(own_ns, now_ns_ + 1'000'000)});
   return done;
 }
 
-int JournalRepair::carry_on() {
+int JournalRepair::advance() {
   if (gaps_.empty()) return finish(), 1;
   if (needs_batches() && (is_filled() || gathered_bytes_ >= segment_bytes_)) return fill(), 1;
-  if (way_ == Way::end && word_) return end_before(), 1;
-  const int done = way_ == Way::install && word_ ? fetch_snapshot() : 0;
-  ask();
+  if (strategy_ == Strategy::end && leader_status_) return end_before(), 1;
+  const int done = strategy_ == Strategy::install && leader_status_ ? fetch_snapshot() : 0;
+  send_request();
   return done;
 }
 
-/// How the next hole is to be closed, as far as can be told beforehand.
+/// Chooses the initial strategy for the next gap.
 void JournalRepair::begin_gap() {
   if (gaps_.empty()) return;
-  gather_again();
+  restart_fetch();
   Gap& gap = gaps_.front();
-  tell("asks for batches");
+  publish_progress("requesting batches");
   up_to_snapshot_ = !gap.chain && gap.before.index < state().snapshot_index;
   if (up_to_snapshot_) {
     gap.last_index = state().snapshot_index;
     gap.chain = state().snapshot_chain;
   }
-  if (!gap.chain) return take_other_way("nothing here tells how far the history went");
-  if (segment_bytes_ == 0 || !knows_beginning()) take_other_way("nothing here tells what the segment began with");
+  if (!gap.chain) return fall_back("the original end of the journal is unknown");
+  if (segment_bytes_ == 0 || !knows_beginning()) fall_back("the start of the segment is unknown");
 }
 
-/// From the beginning of the hole in front on, of whoever may have its batches.
-void JournalRepair::gather_again() {
+/// Restarts fetching at the start of the current gap, with all peers eligible.
+void JournalRepair::restart_fetch() {
   const Gap& gap = gaps_.front();
-  way_ = Way::fill;
-  passed_over_.clear();
-  without_ = 0;
+  strategy_ = Strategy::fill;
+  tried_peers_.clear();
+  pruned_peers_ = 0;
   gathered_.clear();
   gathered_bytes_ = 0;
   position_ = gap.before;
   segment_bytes_ = segment_bytes_of(disk_, recovered_.directory, gap).value_or(0);
 }
 
-/// Where a pruned journal's beginning is damaged, nothing says from which batch on it was there.
+/// Returns false if the gap is at the start of a pruned journal, where the first index is unknown.
 bool JournalRepair::knows_beginning() const {
   return gaps_.front().before.index != 0 || state().oldest_segment_id == 1;
 }
 
-bool JournalRepair::belongs_here(const BatchHeader& batch) const {
+bool JournalRepair::matches_chain(const BatchHeader& batch) const {
   const Gap& gap = gaps_.front();
   return batch.prev_chain == position_.chain && batch.first_seq == position_.seq + 1 &&
          (batch.index < gap.last_index || !gap.chain || batch.chain == *gap.chain);
@@ -100,54 +100,54 @@ void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView&
   if (has_ended()) return;
   const bool leads = piece.term != 0;
   if (leads && piece.term >= state().term && piece.committed != 0)
-    word_ = LeadersWord{peer, piece.term, piece.committed, piece.last_index};
-  // Who leads has to know of this one's term, which may be a candidacy that nobody heard of.
+    leader_status_ = LeaderStatus{peer, piece.term, piece.committed, piece.last_index};
+  // Report the higher term to the leader. It may come from a local candidacy that reached no peer.
   if (leads && piece.term < state().term)
     peers_.send(peer, PeerFrameKind::append_reply, object_bytes(AppendReplyBody{state().term, 0, 0}));
   if (peer != asked_) return;
   asked_ = 0;
   if (needs_batches() && piece.first == position_.index + 1) return take_batches(peer, reply);
-  passed_over_.insert(peer);
+  tried_peers_.insert(peer);
 }
 
 void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& reply) {
-  const bool is_whole = (reply.piece.flags & batch_piece_whole) != 0;
+  const bool is_intact = (reply.piece.flags & batch_piece_intact) != 0;
   const bool has_end = gaps_.front().chain.has_value();
   const bool reaches_end =
       has_end && !reply.batches.empty() && reply.batches.back().batch.header->chain == *gaps_.front().chain;
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
-    // No chain behind the hole proves what comes: it has to be the history by its sender's word. What is not known to
-    // be committed may have lost an election: only with all up to the hole's end it is known for what stood there. The
-    // order that took it back may be hidden in its giver's own damage.
+    // Accept a batch if an intact peer reports it as committed, or if the chain hash after the gap can verify it. An
+    // uncommitted batch needs a reply that reaches the end of the gap: the batch may have been truncated, and the
+    // sender's own corruption may hide the TRUNCATE block.
     const bool is_committed = batch.header->index <= reply.piece.committed;
-    const bool is_proven = (is_committed ? has_end : reaches_end) && belongs_here(*batch.header);
-    if (!(is_whole && is_committed) && !is_proven) return static_cast<void>(passed_over_.insert(peer));
-    if (!belongs_here(*batch.header)) {
+    const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
+    if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
+    if (!matches_chain(*batch.header)) {
       if (has_end)
-        take_other_way(fmt::format("batch {}, as it was committed, is not what stood here", batch.header->index));
+        fall_back(fmt::format("committed batch {} conflicts with the local journal", batch.header->index));
       else
-        rewind_to();
+        rewind_to_committed();
       return;
     }
     gathered_.push_back(
-        {*batch.header, {batch.payload.begin(), batch.payload.end()}, given.term, is_whole && is_committed});
+        {*batch.header, {batch.payload.begin(), batch.payload.end()}, given.term, is_intact && is_committed});
     gathered_bytes_ += block_total_bytes(batch.payload.size());
     position_ = position_after(*batch.header);
   }
   if (!reply.batches.empty()) {
-    passed_over_.clear();
-    without_ = 0;
-    rests_ = 0;
-    return tell("fetches batches");
+    tried_peers_.clear();
+    pruned_peers_ = 0;
+    backoffs_ = 0;
+    return publish_progress("fetching batches");
   }
-  passed_over_.insert(peer);
-  without_ += (reply.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
+  tried_peers_.insert(peer);
+  pruned_peers_ += (reply.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
 }
 
-/// What was committed may be of a later term than this directory knows. An engine takes nothing of a term that it has
-/// not heard of; in that one this node has not voted, and will not.
+/// Raises the stored term to `newest`, because the engine rejects a log with entries of a later term. Records a
+/// self-vote so that this node cannot vote for another in that term.
 bool JournalRepair::note_term(consensus::Term newest) {
   if (newest <= state().term) return true;
   HardState next = state();
@@ -169,11 +169,11 @@ void JournalRepair::fill() {
     batches.push_back({{&each.header, each.payload}, each.term, each.is_committed});
   repair_source_.forget();
   Gap to_fill = gap;
-  if (up_to_snapshot_) to_fill.chain.reset();  // what stands behind it here does not follow from that
+  if (up_to_snapshot_) to_fill.chain.reset();  // The local blocks after the gap do not continue this chain.
   const auto filled = fill_gap(disk_, recovered_.directory, to_fill, batches);
-  if (!filled && filled.error().code == ErrorCode::diverged) return take_other_way(filled.error().message);
+  if (!filled && filled.error().code == ErrorCode::diverged) return fall_back(filled.error().message);
   if (!filled) return fail_with(filled.error());
-  log(LogLevel::info, "cluster", "{}/{} is written anew, with {} batches from other members", recovered_.directory,
+  log(LogLevel::info, "cluster", "rewrote {}/{} with {} batches from peers", recovered_.directory,
       segment_name(gap.segment_id), *filled);
   if (*filled == gathered_.size() && is_filled()) {
     if (!gap.chain) end_ = position_;
@@ -183,88 +183,88 @@ void JournalRepair::fill() {
       gaps_.pop_front();
     return begin_gap();
   }
-  // The others belong to the segment behind.
+  // The remaining batches belong to the next segment.
   if (*filled == 0 && gap.segment_id > state().newest_segment_id)
-    return take_other_way("there is no room for what is missing");
+    return fall_back("the missing batches do not fit in the existing segments");
   if (*filled != 0) gap.before = position_after(gathered_[*filled - 1].header);
   ++gap.segment_id;
   for (std::size_t i = 0; i < *filled; ++i) gathered_bytes_ -= block_total_bytes(gathered_[i].payload.size());
   gathered_.erase(gathered_.begin(), gathered_.begin() + static_cast<std::ptrdiff_t>(*filled));
 }
 
-/// Batches alone do not help: the journal has to end before the hole, or to begin behind it.
-void JournalRepair::take_other_way(std::string_view why) {
+/// Handles a gap that cannot be filled: truncates the journal before it if possible, or else requests a snapshot.
+void JournalRepair::fall_back(std::string_view why) {
   const Gap& gap = gaps_.front();
-  // A journal without its first batches loses what tells how it began, too, when the rest is taken away.
+  // If the first batches are missing, truncation would also discard the only record of where the journal starts.
   const bool has_beginning = gap.before.index != 0 || (knows_beginning() && !gap.chain);
   const bool may_end = segment_bytes_ != 0 && has_beginning && gap.before.index >= state().snapshot_index;
-  if (!may_end) return want_snapshot(why);
-  log(LogLevel::warning, "cluster", "{}/{}: {}; what is from there on is had from the leader again",
+  if (!may_end) return switch_to_snapshot(why);
+  log(LogLevel::warning, "cluster", "{}/{}: {}; fetching the rest of the log from the leader",
       recovered_.directory, segment_name(gap.segment_id), why);
-  way_ = Way::end;
-  passed_over_.clear();
-  tell("waits for a leader");
+  strategy_ = Strategy::end;
+  tried_peers_.clear();
+  publish_progress("waiting for a leader");
 }
 
-void JournalRepair::want_snapshot(std::string_view why) {
-  log(LogLevel::warning, "cluster", "{}/{}: {}; another member's snapshot is to take the journal's place",
+void JournalRepair::switch_to_snapshot(std::string_view why) {
+  log(LogLevel::warning, "cluster", "{}/{}: {}; replacing the journal with a peer's snapshot",
       recovered_.directory, segment_name(gaps_.front().segment_id), why);
-  way_ = Way::install;
-  passed_over_.clear();
-  tell("waits for a leader, and for a snapshot");
+  strategy_ = Strategy::install;
+  tried_peers_.clear();
+  publish_progress("waiting for a leader and a snapshot");
 }
 
-/// Durable before anything is given up that was acknowledged. A directory that came from a backup may have forgotten
-/// whom it voted for: in the leader's term, that was the leader.
+/// Persists the recovering state. This must precede discarding any acknowledged batch. A directory restored from backup
+/// may have lost its vote, so a missing vote in the leader's term is recorded for the leader.
 bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
-  next.recovery_target_index = word_->last_index;
-  if (next.term < word_->term) next.term = word_->term, next.voted_for = 0;
-  if (next.term == word_->term && next.voted_for == 0) next.voted_for = stored_vote(word_->node);
+  next.recovery_target_index = leader_status_->last_index;
+  if (next.term < leader_status_->term) next.term = leader_status_->term, next.voted_for = 0;
+  if (next.term == leader_status_->term && next.voted_for == 0) next.voted_for = stored_vote(leader_status_->node);
   auto stored = recovered_.hard_state.store(next);
   if (!stored) fail_with(stored.error());
   return stored.has_value();
 }
 
 void JournalRepair::end_before() {
-  if (begin_recovering()) go_on_from_gap(gaps_.front().chain.has_value());
+  if (begin_recovering()) refetch_from_gap(gaps_.front().chain.has_value());
 }
 
-/// What was committed does not follow what is left before the hole: that lost an election too, and the order that took
-/// it back is gone with the hole.
-void JournalRepair::rewind_to() {
+/// Rewinds to the last batch known to be committed. Used when the batches before the gap conflict with the committed
+/// log: they had been truncated, and the TRUNCATE block was lost in the gap.
+void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
   const bool may_go = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
   const std::string why =
-      fmt::format("batch {}, as it was committed, does not follow what is here", position_.index + 1);
-  if (!may_go) return want_snapshot(why);
-  log(LogLevel::warning, "cluster", "{}: {}; what is behind batch {} is had anew", recovered_.directory, why,
+      fmt::format("committed batch {} does not follow the local journal", position_.index + 1);
+  if (!may_go) return switch_to_snapshot(why);
+  log(LogLevel::warning, "cluster", "{}: {}; refetching everything after batch {}", recovered_.directory, why,
       committed.index);
   gap.before = committed;
   gap.segment_id = gap.committed_segment_id;
-  go_on_from_gap(true);
+  refetch_from_gap(true);
 }
 
-/// By what was committed when the leader was asked. The leader takes a follower's log for as long as it ever was, so it
-/// is made that long again here if it can be.
-void JournalRepair::go_on_from_gap(bool must_cut) {
+/// Refetches from the gap up to the leader's reported commit index. The leader assumes that a follower's log never
+/// shrinks, so as much of it as possible is restored.
+void JournalRepair::refetch_from_gap(bool must_truncate) {
   Gap& gap = gaps_.front();
   repair_source_.forget();
-  if (must_cut)
+  if (must_truncate)
     if (auto ended = end_before_gap(disk_, recovered_.directory, recovered_.hard_state, gap); !ended)
       return fail_with(ended.error());
   gaps_.resize(1);
   gap.chain.reset();
   gap.term_after = 0;
   gap.header = Gap::Header::valid;
-  gap.last_index = std::max({gap.before.index, word_->committed, log_.commit_index});
-  gather_again();
-  tell("asks for the end of the history");
+  gap.last_index = std::max({gap.before.index, leader_status_->committed, log_.commit_index});
+  restart_fetch();
+  publish_progress("requesting the journal tail");
 }
 
-/// What was known as durable before may have lost an election.
+/// Persists the new durable position, because the old one may refer to a truncated batch.
 bool JournalRepair::note_end() {
   HardState next = state();
   next.durable_index = end_->index;
@@ -283,92 +283,92 @@ int JournalRepair::fetch_snapshot() {
   return done;
 }
 
-/// Roots of batches behind the snapshot would show that those are missing; the leader sends them again.
+/// Schedules the snapshot install. Truncates the hash log first: hashes after the snapshot would make recovery report
+/// missing batches, which the leader resends anyway.
 void JournalRepair::install(const consensus::Snapshot& snapshot) {
   if (!begin_recovering() || !note_term(snapshot.mark.term)) return;
   const SnapshotManifest manifest = decode_manifest(snapshot.manifest).value();
   const auto roots = HashLog::open(disk_, recovered_.directory, state().cluster_id, state().replica_id, manifest.index);
   if (!roots) return fail_with(roots.error());
-  // By its digest a start knows that a snapshot has taken the journal's place. It may be this member's own.
+  // Startup treats a matching digest as a completed install. Clear it, as this member may have the same snapshot.
   HardState next = state();
   next.snapshot_digest = {};
   if (auto stored = recovered_.hard_state.store(next); !stored) return fail_with(stored.error());
-  if (auto decided = decide_install(disk_, recovered_.directory, state().cluster_id, manifest.chain, manifest.digest,
+  if (auto decided = commit_install(disk_, recovered_.directory, state().cluster_id, manifest.chain, manifest.digest,
                                     base_of(snapshot.mark));
       !decided)
     return fail_with(decided.error());
-  log(LogLevel::info, "cluster", "{}: another member's snapshot of batch {} takes the journal's place",
+  log(LogLevel::info, "cluster", "{}: installing a peer's snapshot of batch {} in place of the journal",
       recovered_.directory, manifest.index);
   wants_reopening_.store(true, std::memory_order_release);
 }
 
-/// Looks again before it says that all is well, so that nobody is opened anew for nothing.
+/// Rescans the journal and requests a reopen only if no gap remains.
 void JournalRepair::finish() {
   if (end_ && !note_end()) return;
   auto left = find_gaps(disk_, recovered_.directory);
   if (!left) return fail_with(left.error());
   if (left->empty()) {
-    tell("is mended");
+    publish_progress("repaired");
     return wants_reopening_.store(true, std::memory_order_release);
   }
   const Gap& next = left->front();
   if (next.segment_id == first_gap_.segment_id && next.before == first_gap_.before)
     return fail_with({ErrorCode::corrupt,
-                      fmt::format("{}/{}, also after it was written anew; look at its disk, and replace this member "
-                                  "('lockstep cluster add' a new one, 'remove' this one)",
+                      fmt::format("{}/{}, even after repair; check the disk and replace this member with 'lockstep cluster add' and 'lockstep cluster remove'",
                                   recovered_.directory, describe(next))});
-  // A leader that has just begun knows of less than this member had executed.
-  if (end_ && next.before == *end_) word_.reset(), rest_until_ns_ = now_ns_ + rest_ns;
+  // A new leader's commit index may be lower than the index this member had executed. Query it again later.
+  if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());
   begin_gap();
 }
 
-/// One peer after the other, one question at a time.
-void JournalRepair::ask() {
+/// Sends the next request. Peers are tried in order, with one request outstanding.
+void JournalRepair::send_request() {
   if (has_ended()) return;
-  // A leader offers its snapshot unasked; without its word nothing is fetched. Who gives it may die.
+  // Pause requests during a snapshot download, provided the leader's status is known and the source is connected.
   const auto fetching = fetch_.progress();
-  if (way_ == Way::install && word_ && fetching && peers_.is_connected(fetching->peer)) return;
+  if (strategy_ == Strategy::install && leader_status_ && fetching && peers_.is_connected(fetching->peer)) return;
   if (asked_ != 0) {
-    if (peers_.is_connected(asked_) && now_ns_ < asked_ns_ + ask_again_ns) return;
-    passed_over_.insert(std::exchange(asked_, 0));
+    if (peers_.is_connected(asked_) && now_ns_ < asked_ns_ + retry_ns) return;
+    tried_peers_.insert(std::exchange(asked_, 0));
   }
-  if (now_ns_ < rest_until_ns_) return;
+  if (now_ns_ < backoff_until_ns_) return;
   const std::vector<consensus::NodeId> connected = peers_.connected();
   const auto next =
-      std::ranges::find_if(connected, [&](consensus::NodeId node) { return !passed_over_.contains(node); });
+      std::ranges::find_if(connected, [&](consensus::NodeId node) { return !tried_peers_.contains(node); });
   if (next == connected.end()) {
-    const bool is_gone = way_ == Way::fill && without_ != 0 && without_ == passed_over_.size();
-    if (is_gone) return want_snapshot("the others have these batches no longer");
-    passed_over_.clear();
-    without_ = 0;
-    rest_until_ns_ = now_ns_ + rest_ns;
+    const bool is_gone = strategy_ == Strategy::fill && pruned_peers_ != 0 && pruned_peers_ == tried_peers_.size();
+    if (is_gone) return switch_to_snapshot("all connected peers have pruned the missing batches");
+    tried_peers_.clear();
+    pruned_peers_ = 0;
+    backoff_until_ns_ = now_ns_ + backoff_ns;
     return wait(connected.empty());
   }
   BatchFetch wanted{.first = position_.index + 1, .last = needs_batches() ? gaps_.front().last_index : 0};
-  if (way_ == Way::install && word_) wanted.flags = batch_fetch_snapshot;
+  if (strategy_ == Strategy::install && leader_status_) wanted.flags = batch_fetch_snapshot;
   if (needs_batches() && gaps_.front().chain) wanted.flags = batch_fetch_proven;
   peers_.send(*next, PeerFrameKind::batch_fetch, object_bytes(wanted));
   asked_ = *next;
   asked_ns_ = now_ns_;
 }
 
-/// Says for what, when that takes a while.
+/// Publishes why the repair is stalled, and logs the reason if the stall persists.
 void JournalRepair::wait(bool is_alone) {
-  const std::string_view waits = is_alone          ? "waits for another member"
-                                 : needs_batches() ? "waits for a member that has the batches"
-                                 : word_           ? "waits for the others to take a snapshot, at their next checkpoint"
-                                                   : "waits for a leader";
-  tell(waits);
-  if (++rests_ < rests_until_said || waits == said_) return;
-  said_ = waits;
-  log(LogLevel::warning, "cluster", "{}: the repair of the journal {}", recovered_.directory, waits);
+  const std::string_view waits = is_alone          ? "waiting for another member"
+                                 : needs_batches() ? "waiting for a member that has the batches"
+                                 : leader_status_           ? "waiting for peers to take a snapshot at their next checkpoint"
+                                                   : "waiting for a leader";
+  publish_progress(waits);
+  if (++backoffs_ < backoffs_before_warning || waits == logged_reason_) return;
+  logged_reason_ = waits;
+  log(LogLevel::warning, "cluster", "{}: journal repair is {}", recovered_.directory, waits);
 }
 
 bool JournalRepair::on_message(PeerMessage message) {
   auto* const offer = std::get_if<consensus::InstallRequest>(&message.message.body);
-  if (!has_ended() && way_ == Way::install && offer != nullptr)
+  if (!has_ended() && strategy_ == Strategy::install && offer != nullptr)
     fetch_.offer(message.message.peer, std::move(*offer), now_ns_);
   return true;
 }
@@ -377,11 +377,11 @@ void JournalRepair::on_snapshot_piece(consensus::NodeId, const SnapshotPiece& pi
   if (!has_ended()) fetch_.take_piece(piece, bytes, now_ns_);
 }
 
-/// What is sound here may be what another lacks. It is not said to be whole, and so proves nothing by itself.
+/// Serves valid local batches during repair. The reply omits batch_piece_intact, so the peer must verify them.
 void JournalRepair::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   std::string body;
   if (has_ended()) return;
-  // Its damage is known.
+  // Ignore errors: the local journal is already known to be corrupt.
   static_cast<void>(repair_source_.take(peer, wanted, {.committed = log_.commit_index}, UINT64_MAX, body));
   peers_.send(peer, PeerFrameKind::batch_piece, std::as_bytes(std::span(body)));
 }
@@ -396,7 +396,7 @@ RepairProgress JournalRepair::progress() const {
   return progress_;
 }
 
-void JournalRepair::tell(std::string_view doing) {
+void JournalRepair::publish_progress(std::string_view doing) {
   const std::lock_guard lock(progress_mutex_);
   progress_ = {.gaps = gaps_.size(), .doing = std::string(doing)};
   if (gaps_.empty()) return;

@@ -1,25 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalRepair: what a member does whose journal has lost batches: it stands where the Replicator else does, executes
-/// nothing, votes for nobody, acknowledges nothing, and has the other members mend its journal. Then its work is over,
-/// and the directory is opened anew, as an ordinary member's.
+/// JournalRepair runs in place of the Replicator when the journal has gaps, and fills them from peers. Meanwhile the
+/// member does not execute, vote or acknowledge. When no gap remains, the node is reopened.
 ///
-///     next hole ─▶ nothing but a seal or a header ──────────────────────────────▶ written anew
-///        ▲    ├──▶ batches between two known chains ─▶ asked of one peer after the other ─▶ fill_gap()
-///        │    ├──▶ the end is gone, or what was committed is not what stood here ─▶ who leads? ─▶ end_before_gap(),
-///        │    │         and on from there by what was committed
-///        │    └──▶ nobody has the batches any more ─▶ a peer's snapshot, which takes the journal's place
-///        └─────────── until none is left ─▶ wants_reopening()
+///     only a seal or header is lost               rewrite it locally
+///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
+///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
+///     all peers have pruned the batches           replace the journal with a peer's snapshot
 ///
-/// * A batch between two known chains may come from whoever has it: the chain proves that it is the one that stood
-///   there. So two members mend each other, and nobody need lead.
-/// * Where the history's end is gone, nobody can tell how far this member had acknowledged it. The leader's log has all
-///   of that which counts, so up to its end, as it was when it was asked, the member is in limbo afterwards.
-/// * Each step is durable before the next, and a crash at any leaves the damaged journal or a mended one.
+/// * The hash chain verifies batches inside a gap, so two members can repair each other without a leader.
+/// * A member that lost its tail cannot know how much it had acknowledged. It stays in the recovering state until it
+///   reaches the last index reported by the leader.
+/// * Each step is durable before the next starts. A crash leaves either the corrupt or the repaired journal.
 ///
-/// Blocking reads and writes; a long one costs connections, which come again. The thread that owns the Disk and the
-/// peers' Network; failed(), wants_reopening() and progress() are for any.
+/// I/O is blocking, so peer connections may time out and reconnect. Runs on the thread that owns the Disk and the peer
+/// Network. failed(), wants_reopening() and progress() are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -39,21 +35,21 @@
 
 namespace lockstep::cluster {
 
-/// For people.
+/// Repair progress for status output.
 struct RepairProgress {
-  std::size_t gaps = 0;     ///< that are left, the one under way included
-  std::uint64_t first = 0;  ///< batches that are missing there
+  std::size_t gaps = 0;     ///< Remaining gaps, including the current one.
+  std::uint64_t first = 0;  ///< First missing batch of the current gap.
   std::uint64_t last = 0;
-  std::uint64_t fetched = 0;  ///< how many of them are here
+  std::uint64_t fetched = 0;  ///< Batches fetched for the current gap.
   std::string doing;
 };
 
 class JournalRepair final : public Agent, private PeerHandler {
  public:
-  static constexpr std::int64_t ask_again_ns = 1'000'000'000;  ///< of another peer, without an answer
-  static constexpr std::int64_t rest_ns = 100'000'000;         ///< when no peer could help
+  static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
+  static constexpr std::int64_t backoff_ns = 100'000'000;         ///< Backoff after all peers were tried.
 
-  /// `recovered` has holes; `left` is what can be read of the journal in spite of them.
+  /// `recovered` must have gaps. `left` describes the readable part of the journal.
   JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
 
   [[nodiscard]] std::string_view name() const override { return "journal repair"; }
@@ -62,14 +58,14 @@ class JournalRepair final : public Agent, private PeerHandler {
 
   [[nodiscard]] bool wants_reopening() const { return wants_reopening_.load(std::memory_order_acquire); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
-  /// Why; once failed() has been seen.
+  /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return failure_; }
   [[nodiscard]] RepairProgress progress() const;
 
  private:
-  enum class Way : std::uint8_t { fill, end, install };
-  /// Of who leads in this node's term or a later one, and has committed something.
-  struct LeadersWord {
+  enum class Strategy : std::uint8_t { fill, end, install };
+  /// Status from a leader with a nonzero commit index and a term at least as high as this node's.
+  struct LeaderStatus {
     consensus::NodeId node = 0;
     consensus::Term term = 0;
     consensus::Index committed = 0;
@@ -95,28 +91,28 @@ class JournalRepair final : public Agent, private PeerHandler {
   }
   [[nodiscard]] const HardState& state() const { return recovered_.hard_state.value(); }
   [[nodiscard]] bool is_filled() const { return position_.index == gaps_.front().last_index; }
-  [[nodiscard]] bool needs_batches() const { return way_ == Way::fill && !gaps_.empty(); }
-  int carry_on();
+  [[nodiscard]] bool needs_batches() const { return strategy_ == Strategy::fill && !gaps_.empty(); }
+  int advance();
   void begin_gap();
-  void gather_again();
+  void restart_fetch();
   void take_batches(consensus::NodeId peer, const BatchPieceView& reply);
   [[nodiscard]] bool knows_beginning() const;
-  [[nodiscard]] bool belongs_here(const BatchHeader& batch) const;
+  [[nodiscard]] bool matches_chain(const BatchHeader& batch) const;
   [[nodiscard]] bool note_term(consensus::Term newest);
   void fill();
-  void take_other_way(std::string_view why);
+  void fall_back(std::string_view why);
   void end_before();
-  void rewind_to();
-  void go_on_from_gap(bool must_cut);
-  void want_snapshot(std::string_view why);
+  void rewind_to_committed();
+  void refetch_from_gap(bool must_truncate);
+  void switch_to_snapshot(std::string_view why);
   int fetch_snapshot();
   void install(const consensus::Snapshot& snapshot);
   void finish();
-  void ask();
+  void send_request();
   void wait(bool is_alone);
   [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();
-  void tell(std::string_view doing);
+  void publish_progress(std::string_view doing);
   void fail_with(Error error);
 
   PeerMesh& peers_;
@@ -126,28 +122,28 @@ class JournalRepair final : public Agent, private PeerHandler {
   RepairSource repair_source_;
   SnapshotFetch fetch_;
   std::deque<Gap> gaps_;
-  Gap first_gap_;  ///< with which this began: what is left of it in the end must be another
-  Way way_ = Way::fill;
-  bool up_to_snapshot_ = false;         ///< the hole under way has no end, and is filled in two steps
-  std::optional<JournalPosition> end_;  ///< where the journal ends, if its end was gone
-  std::uint64_t segment_bytes_ = 0;     ///< of the hole's segment; 0: nothing tells
-  JournalPosition position_;            ///< behind what has been gathered
+  Gap first_gap_;  ///< First gap of this pass. Repair fails if a rescan finds it again.
+  Strategy strategy_ = Strategy::fill;
+  bool up_to_snapshot_ = false;         ///< Filling an open-ended gap, first up to the snapshot.
+  std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
+  std::uint64_t segment_bytes_ = 0;     ///< Size of the gap's segment; 0 if unknown.
+  JournalPosition position_;            ///< Position after the last fetched batch.
   std::vector<Gathered> gathered_;
-  std::uint64_t gathered_bytes_ = 0;  ///< as they will lie in the journal
-  std::optional<LeadersWord> word_;
-  std::set<consensus::NodeId> passed_over_;  ///< who could not help with what is wanted now
-  std::size_t without_ = 0;                  ///< how many of them have it no longer
+  std::uint64_t gathered_bytes_ = 0;  ///< On-disk size of the fetched batches.
+  std::optional<LeaderStatus> leader_status_;
+  std::set<consensus::NodeId> tried_peers_;  ///< Peers that could not serve the current request.
+  std::size_t pruned_peers_ = 0;                  ///< Peers that have pruned the requested batches.
   consensus::NodeId asked_ = 0;
   std::int64_t asked_ns_ = 0;
-  std::int64_t rest_until_ns_ = 0;
-  int rests_ = 0;          ///< since something last came of it
-  std::string_view said_;  ///< for what it waits, as the log has it
+  std::int64_t backoff_until_ns_ = 0;
+  int backoffs_ = 0;          ///< Backoffs since the last progress.
+  std::string_view logged_reason_;  ///< The last logged stall reason.
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = 0;
-  std::atomic<bool> wants_reopening_{false};  // release where it is set, acquire in wants_reopening()
-  std::atomic<bool> failed_{false};           // release in fail_with, acquire in failed(): who sees it sees failure_
+  std::atomic<bool> wants_reopening_{false};  // Release stores pair with the acquire in wants_reopening().
+  std::atomic<bool> failed_{false};           // Publishes failure_: release in fail_with(), acquire in failed().
   Error failure_;
-  mutable std::mutex progress_mutex_;  // taken when something changed, and by readers
+  mutable std::mutex progress_mutex_;  // Guards progress_.
   RepairProgress progress_;
 };
 

@@ -9,7 +9,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// The next sound batch, whatever is damaged before it; the first damage is kept in `met`.
+/// Returns the next valid batch, skipping corrupt blocks. Stores the first error in `met`.
 std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>& met) {
   for (;;) {
     const auto batch = reader.next();
@@ -21,15 +21,15 @@ std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>&
 
 }  // namespace
 
-Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece standing,
+Result<void> RepairSource::take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece local_status,
                                 std::uint64_t end, std::string& body) {
-  standing.first = wanted.first;
-  BatchPieceWriter piece(standing, max_body_);
+  local_status.first = wanted.first;
+  BatchPieceWriter piece(local_status, max_body_);
   const bool is_proven = (wanted.flags & batch_fetch_proven) != 0;
-  const BatchFetch given{wanted.first, std::min(wanted.last, is_proven ? end : standing.committed)};
+  const BatchFetch given{wanted.first, std::min(wanted.last, is_proven ? end : local_status.committed)};
   auto filled = given.last < given.first ? Result<void>{} : fill(peer, given, piece);
   if (!filled && filled.error().code == ErrorCode::incomplete) {
-    piece.say_pruned();
+    piece.report_pruned();
     filled = {};
   }
   body = piece.finish();
@@ -45,8 +45,8 @@ Result<void> RepairSource::fill(consensus::NodeId peer, const BatchFetch& wanted
   std::optional<Error> met;
   for (std::uint64_t index = wanted.first; index <= wanted.last && !piece.is_full(); ++index) {
     const auto batch = next_valid(reader->second, met);
-    if (const auto doubt = reader->second.doubt()) {
-      if (!met) met = doubt;
+    if (const auto corruption_ahead = reader->second.corruption_ahead()) {
+      if (!met) met = corruption_ahead;
       piece.report_corruption();
     }
     const bool fits = batch && batch->header->index == index && piece.add({*batch, reader->second.term()});

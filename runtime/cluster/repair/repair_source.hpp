@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RepairSource: what a member gives of its own journal to one whose journal is damaged: batches, each verified as it
-/// is read, so many at a time as a frame has room for. One that reads on is not begun with anew. Of a journal that is
-/// damaged itself it gives what is sound.
+/// RepairSource serves verified batches from the local journal to peers that are repairing theirs. It keeps one reader
+/// per peer for sequential requests. If the local journal is also corrupt, it serves the valid parts.
 ///
-/// Blocking reads; the thread that owns the Disk.
+/// Reads are blocking. Runs on the thread that owns the Disk.
 
 #include <map>
 #include <string>
@@ -22,12 +21,11 @@ class RepairSource {
   RepairSource(Disk& disk, std::string directory, std::size_t max_body)
       : disk_(disk), directory_(std::move(directory)), max_body_(max_body) {}
 
-  /// The body of the answer to `peer`, in `body`. `standing` says how this node stands, and so what is given away; who
-  /// can prove it is given what is not known to be committed, too, up to batch `end`. An Error when damage was met on
-  /// the way, or the journal could not be read: the answer has what was sound, and is good.
-  [[nodiscard]] Result<void> take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece standing,
+  /// Writes the reply for `peer` to `body`. Serves batches up to the given commit index, or up to `end` if the peer can
+  /// verify them. Returns an error on local corruption or a read failure; `body` is still a valid reply.
+  [[nodiscard]] Result<void> take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece local_status,
                                   std::uint64_t end, std::string& body);
-  /// Batches are taken back: whoever reads on begins anew.
+  /// Discards the cached readers. Must be called when the journal is truncated or rewritten.
   void forget() { readers_.clear(); }
 
  private:
@@ -36,7 +34,7 @@ class RepairSource {
   Disk& disk_;
   std::string directory_;
   std::size_t max_body_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< each stands behind what its peer was given last
+  std::map<consensus::NodeId, JournalReader> readers_;  ///< Positioned after the last batch sent to each peer.
 };
 
 }  // namespace lockstep::cluster

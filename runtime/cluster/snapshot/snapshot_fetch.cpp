@@ -33,10 +33,10 @@ void SnapshotFetch::offer(consensus::NodeId peer, consensus::InstallRequest requ
   if (!manifest || stage_ == Stage::whole) return;
   Offer made{peer, peer, std::move(request), *manifest};
   if (offer_ && offer_->manifest == made.manifest) {
-    offer_ = std::move(made);  // of whoever leads now
+    offer_ = std::move(made);  // Resume from the new sender.
     return;
   }
-  // What is nearly whole is as good under another leader, who has a snapshot of another batch.
+  // Keep the current download across a leader change, even if the new leader offers a different snapshot.
   if (offer_ && made.request.term > offer_->request.term)
     offer_->request.term = made.request.term, offer_->leader = peer;
   newer_ = std::move(made);
@@ -52,9 +52,9 @@ void SnapshotFetch::begin_newer() {
 
 void SnapshotFetch::begin() {
   log(LogLevel::info, "cluster",
-      "this node is too far behind for batches, and fetches node {}'s snapshot of batch {}, {} bytes", offer_->peer,
+      "cannot catch up from the log; fetching node {}'s snapshot of batch {}, {} bytes", offer_->peer,
       offer_->manifest.index, offer_->manifest.file_bytes);
-  static_cast<void>(disk_.remove(path()));  // of an earlier attempt
+  static_cast<void>(disk_.remove(path()));  // Left by an earlier attempt.
   auto file = disk_.open(path(), OpenMode::create_direct);
   if (!file) return reject(file.error().message);
   file_ = *file;
@@ -65,7 +65,7 @@ void SnapshotFetch::begin() {
 void SnapshotFetch::take_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes, std::int64_t now_ns) {
   if (stage_ != Stage::fetching || piece.digest != offer_->manifest.digest || piece.index != offer_->manifest.index)
     return;
-  if (piece.length == 0) return reject("its sender has it no longer");
+  if (piece.length == 0) return reject("the sender no longer has the file");
   if (piece.offset != have_ || bytes.size() > offer_->manifest.file_bytes - have_) return;
   std::memcpy(buffer_.data(), bytes.data(), bytes.size());
   if (auto written = disk_.write(file_, have_, buffer_.span().first(bytes.size())); !written)
@@ -84,10 +84,10 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
   } else if (have_ == offer_->manifest.file_bytes) {
     begin_verifying();
   } else if (newer_ && now_ns >= moved_ns_ + give_up_ns) {
-    reject("nothing comes of it any more");
+    reject("the download stalled");
     moved_ns_ = asked_ns_ = now_ns;
   } else {
-    if (now_ns >= asked_ns_ + ask_again_ns) asked_ = have_, asked_ns_ = now_ns;
+    if (now_ns >= asked_ns_ + retry_ns) asked_ = have_, asked_ns_ = now_ns;
     const std::uint64_t asked_before = asked_;
     ask_for_more(ask);
     return asked_ == asked_before ? 0 : 1;
@@ -106,10 +106,10 @@ void SnapshotFetch::ask_for_more(const Ask& ask) {
 
 std::int64_t SnapshotFetch::deadline_ns() const {
   if (!offer_ || stage_ == Stage::whole) return INT64_MAX;
-  return stage_ == Stage::fetching ? asked_ns_ + ask_again_ns : 0;
+  return stage_ == Stage::fetching ? asked_ns_ + retry_ns : 0;
 }
 
-/// From here on the file is what a crash leaves, not what only the page cache holds.
+/// Syncs the file first, so that the verified data survives a crash.
 void SnapshotFetch::begin_verifying() {
   if (auto synced = disk_.sync(file_); !synced) return reject(synced.error().message);
   close();
@@ -129,13 +129,13 @@ void SnapshotFetch::verify() {
 }
 
 std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
-  if (snapshot.header().cluster_id != cluster_) return "it is of another cluster";
-  if (manifest_of(snapshot) != offer_->manifest) return "it is not what was offered";
+  if (snapshot.header().cluster_id != cluster_) return "it belongs to another cluster";
+  if (manifest_of(snapshot) != offer_->manifest) return "the file does not match the offered manifest";
   return {};
 }
 
 void SnapshotFetch::reject(const std::string& why) {
-  log(LogLevel::warning, "cluster", "the snapshot of batch {} that node {} offered is not taken: {}",
+  log(LogLevel::warning, "cluster", "discarding the snapshot of batch {} from node {}: {}",
       offer_->manifest.index, offer_->peer, why);
   begin_newer();
 }

@@ -1,22 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotFetch: how a member that is too far behind gets the snapshot that a leader offers: piece by piece, so many
-/// at a time, into install.snp in its data directory; then all of it is verified, as every snapshot is that a node
-/// starts from, and held against what was offered. Nothing else is changed meanwhile: the member has its log, and
-/// votes.
+/// SnapshotFetch downloads an offered snapshot into install.snp, with a window of outstanding requests. It then
+/// verifies the file and compares it with the offered manifest. Meanwhile the member keeps its log and votes.
 ///
-///     idle ──offer──▶ fetching ──all there──▶ verifying ──sound──▶ whole: take()
-///       ▲                │  ▲ lost pieces and other senders: on from where it was
-///       └── not what was offered, or nobody has it any more (the newest offer is taken next)
+///     idle ──offer──▶ fetching ──▶ verifying ──▶ whole ──take()──▶ idle
 ///
-/// One at a time: a newer snapshot is fetched when the one under way cannot be had, or nothing comes of it for a while.
-/// A failure of this node's disk ends the attempt, never the node: the leader offers again.
-/// Members' files of one batch are equal byte for byte, so it does not matter who sends.
+/// One download runs at a time. If it fails or stalls, the newest offer is tried next. A local disk error aborts only
+/// the attempt, and the leader repeats its offer. Snapshots of the same batch are identical on all members, so a
+/// download can resume from another sender.
 ///
-/// SnapshotSource is the other side: it reads what a peer asks for out of this node's own snapshots.
-///
-/// The thread that owns the Disk.
+/// Runs on the thread that owns the Disk.
 
 #include <functional>
 #include <optional>
@@ -31,17 +25,17 @@
 namespace lockstep::cluster {
 
 struct FetchProgress {
-  consensus::NodeId peer = 0;  ///< who gives it
-  std::uint64_t index = 0;     ///< of the snapshot's batch
-  std::uint64_t bytes = 0;     ///< that are here
+  consensus::NodeId peer = 0;  ///< The source peer.
+  std::uint64_t index = 0;     ///< The snapshot's batch index.
+  std::uint64_t bytes = 0;     ///< Bytes received.
   std::uint64_t of_bytes = 0;
 };
 
 class SnapshotFetch {
  public:
   static constexpr std::uint64_t window_bytes = std::uint64_t{8} * snapshot_piece_bytes;
-  static constexpr std::int64_t ask_again_ns = 500'000'000;  ///< without a piece
-  static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< for a newer one, if that is offered
+  static constexpr std::int64_t retry_ns = 500'000'000;  ///< Retry timeout.
+  static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Stall time before switching to a newer offer.
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
       : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}
@@ -49,27 +43,27 @@ class SnapshotFetch {
   SnapshotFetch& operator=(const SnapshotFetch&) = delete;
   ~SnapshotFetch() { close(); }
 
-  /// `peer` leads and offers this.
+  /// Records a snapshot offer from `peer`.
   void offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns);
-  /// A piece that came; what was not asked for is passed over.
+  /// Writes a received piece. Ignores unexpected pieces.
   void take_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes, std::int64_t now_ns);
-  /// Asks for what is to come, or verifies a little more of what is whole.
+  /// work() requests more pieces through this callback, or runs one verification step.
   using Ask = std::function<void(consensus::NodeId peer, const SnapshotPiece& piece)>;
   int work(std::int64_t now_ns, const Ask& ask);
-  /// When work() wants to be called at the latest.
+  /// Returns the time by which work() must be called again.
   [[nodiscard]] std::int64_t deadline_ns() const;
 
-  /// The offer whose file is whole, once; then the file is the caller's.
+  /// Returns the install request once, after its file is verified. The caller then owns the file.
   [[nodiscard]] std::optional<consensus::Message> take();
-  /// What is under way is of no use any more: the log has got past it.
+  /// Drops offers and downloads of snapshots at or below `committed`.
   void drop_through(consensus::Index committed);
   [[nodiscard]] std::optional<FetchProgress> progress() const;
 
  private:
   enum class Stage : std::uint8_t { idle, fetching, verifying, whole };
   struct Offer {
-    consensus::NodeId peer = 0;    ///< gives it
-    consensus::NodeId leader = 0;  ///< of the request's term
+    consensus::NodeId peer = 0;    ///< The source peer.
+    consensus::NodeId leader = 0;  ///< Leader of the request's term.
     consensus::InstallRequest request;
     SnapshotManifest manifest;
   };
@@ -90,17 +84,17 @@ class SnapshotFetch {
   ClusterId cluster_;
   AlignedBuffer buffer_;
   Stage stage_ = Stage::idle;
-  std::optional<Offer> offer_;  ///< what is under way
+  std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
   FileId file_ = FileId::none;
   std::uint64_t have_ = 0;
   std::uint64_t asked_ = 0;
-  std::int64_t asked_ns_ = 0;  ///< when the last piece came, or was asked for again
-  std::int64_t moved_ns_ = 0;  ///< when the last piece came, or the offer
+  std::int64_t asked_ns_ = 0;  ///< Time of the last piece or retry.
+  std::int64_t moved_ns_ = 0;  ///< Time of the last piece, or of the offer.
   std::optional<SnapshotVerifier> verifier_;
 };
 
-/// Reads a piece of a snapshot's file into `output` as a snapshot_piece's body; of length 0 when it is not there.
+/// Builds a snapshot_piece body in `output` from a local snapshot. The piece has length 0 if it cannot be read.
 void read_piece_of(Disk& disk, const std::string& directory, const SnapshotPiece& wanted, std::string& output);
 
 }  // namespace lockstep::cluster

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotFrames: the bodies of those frames (peer_frames.hpp) by which a member that is too far behind is given a
-/// snapshot. The offer is a message of the engine's; the file goes beside it, a piece at a time, as it is asked for.
+/// Frame bodies for snapshot transfer (see peer_frames.hpp). The offer is a Raft message. The receiver then requests
+/// the file in pieces, outside the consensus engine.
 ///
 ///     install_request   InstallRequestBody, then the members as a control.Membership
 ///
@@ -12,15 +12,15 @@
 ///        |      |       | term |               |   64     |               |      |
 ///        +------+-------+------+---------------+----------+---------------+------+------------
 ///
-///     snapshot_fetch    SnapshotPiece: what is wanted of which file
-///     snapshot_piece    SnapshotPiece, then its bytes; of length 0: the sender has that file no longer
+///     snapshot_fetch    SnapshotPiece: the requested file and byte range
+///     snapshot_piece    SnapshotPiece, then its bytes; length 0 if the sender no longer has the file
 ///
 ///         0        16      24       32       36     48
 ///        +--------+-------+--------+--------+------+---------
 ///        | digest | index | offset | length | zero | bytes ...
 ///        +--------+-------+--------+--------+------+---------
 ///
-/// Reading trusts nothing. Pure functions; any thread.
+/// Decoders validate all input. Pure functions; thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -33,7 +33,7 @@
 
 namespace lockstep::cluster {
 
-/// The most that is asked for at a time; small enough for heartbeats to get through between two of them.
+/// Maximum piece size, small enough not to delay heartbeats.
 inline constexpr std::uint32_t snapshot_piece_bytes = 64U << 10U;
 
 struct InstallRequestBody {
@@ -49,7 +49,7 @@ static_assert(sizeof(InstallRequestBody) == 112 && offsetof(InstallRequestBody, 
 static_assert(offsetof(InstallRequestBody, members_bytes) == 96);
 
 struct SnapshotPiece {
-  Digest digest;  ///< of the file, by its footer
+  Digest digest;  ///< Checksum from the snapshot's footer.
   std::uint64_t index = 0;
   std::uint64_t offset = 0;
   std::uint32_t length = 0;
@@ -58,11 +58,11 @@ struct SnapshotPiece {
 static_assert(sizeof(SnapshotPiece) == 48 && offsetof(SnapshotPiece, index) == 16);
 static_assert(offsetof(SnapshotPiece, offset) == 24 && offsetof(SnapshotPiece, length) == 32);
 
-/// The body of an install_request; its manifest is one of this node's own.
+/// Encodes an install_request body. The manifest must be valid.
 [[nodiscard]] std::string encode(const consensus::InstallRequest& request);
 [[nodiscard]] Result<consensus::InstallRequest> read_install_request(std::span<const std::byte> body);
 
-/// `body` is all of a snapshot_fetch, or the beginning of a snapshot_piece, whose other bytes are its own.
+/// Both decode the SnapshotPiece header and check the body length. In a snapshot_piece, the data follows the header.
 [[nodiscard]] Result<SnapshotPiece> read_snapshot_fetch(std::span<const std::byte> body);
 [[nodiscard]] Result<SnapshotPiece> read_snapshot_piece(std::span<const std::byte> body);
 

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotManifest: what a member says of a snapshot that it offers to another: which file it is, so that it can be
-/// fetched and known again, and what it holds. The engine carries it unread, an InstallRequest's frame as it is.
+/// SnapshotManifest identifies an offered snapshot, so that a peer can fetch and verify it. It is opaque to the
+/// consensus engine and is sent unchanged in an install_request.
 ///
 ///      0       8            16             32      48      64
 ///     +-------+------------+--------------+-------+-------+
 ///     | index | file bytes | file's digest| chain | root  |
 ///     +-------+------------+--------------+-------+-------+
 ///
-/// Values and pure functions; any thread.
+/// Pure functions; thread-safe.
 
 #include <optional>
 #include <span>
@@ -24,7 +24,7 @@ namespace lockstep::cluster {
 struct SnapshotManifest {
   std::uint64_t index = 0;
   std::uint64_t file_bytes = 0;
-  Digest digest;  ///< the file's footer's checksum
+  Digest digest;  ///< Checksum from the snapshot's footer.
   Digest chain;
   Digest root;
 
@@ -37,10 +37,10 @@ static_assert(offsetof(SnapshotManifest, chain) == 32 && offsetof(SnapshotManife
 [[nodiscard]] SnapshotManifest manifest_of(const SnapshotReader& snapshot);
 
 [[nodiscard]] std::vector<std::byte> encode(const SnapshotManifest& manifest);
-/// Nothing of what is no manifest.
+/// Returns nullopt if `bytes` has the wrong length.
 [[nodiscard]] std::optional<SnapshotManifest> decode_manifest(std::span<const std::byte> bytes);
 
-/// A mark as the hard state keeps it, and back. An Error (corrupt) when its members cannot be read.
+/// Convert a snapshot mark to and from its hard state form. mark_of() fails with `corrupt` on an invalid membership.
 [[nodiscard]] LogBase base_of(const consensus::SnapshotMark& mark);
 [[nodiscard]] Result<consensus::SnapshotMark> mark_of(const LogBase& base);
 

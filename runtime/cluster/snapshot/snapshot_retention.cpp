@@ -26,14 +26,13 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
   }
   if (agreed < published) return 0;
   auto mark = engine.mark(published);
-  if (!mark) return 0;  // not durable yet, or not known to be applied: in some turn to come
+  if (!mark) return 0;  // Not yet durable or applied; retry later.
   SnapshotMark named = control_->mark;
   named.term = mark->term;
   if (newest_ && newest_->mark.index == named.previous_index) {
     named.base = base_of(newest_->mark);
     if (named.base.members.size() > log_base_members_bytes)
-      return fail(ErrorCode::full, fmt::format("batch {}: the names of its members take more than the {} bytes that a "
-                                               "hard state has for them; have fewer, or shorter ones",
+      return fail(ErrorCode::full, fmt::format("batch {}: the membership exceeds the {} bytes available in the hard state; use fewer members or shorter addresses",
                                                named.base.index, log_base_members_bytes));
   }
   writer_.store_snapshots(named);
@@ -44,7 +43,7 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
 Result<void> SnapshotRetention::finish(consensus::Engine& engine, std::uint64_t now_ms, consensus::Update& update) {
   const SnapshotMark& named = control_->mark;
   const SnapshotManifest manifest{named.index, control_->file_bytes, named.digest, named.chain, control_->root};
-  // With the entry of the snapshot before it: who stands there is sent what is behind.
+  // Keep the previous snapshot's last entry too, so that a peer at that index can catch up from the log.
   const consensus::Index trailing = std::min(named.index - named.previous_index + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
   auto taken = engine.snapshot_taken(now_ms, snapshot, trailing, update);

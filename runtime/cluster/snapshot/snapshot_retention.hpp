@@ -1,15 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotRetention: what a cluster's member does with a snapshot that its SnapshotAgent has made: the hard state
-/// names it, together with behind which batch the log may begin from then on; then the engine hears of it, and what
-/// neither the snapshot before it nor a peer that is a little behind needs may go. All of that waits until a majority
-/// has come to the state at that batch, or at a later one: a state that may be wrong is never what others are given,
-/// nor all that is left of its past.
+/// SnapshotRetention records a new snapshot and log base in the hard state, notifies the engine, and prunes the journal
+/// up to the previous snapshot. It first waits until a majority agrees on the state at that batch or a later one. An
+/// unconfirmed snapshot is therefore never sent to peers and never replaces the log.
 ///
 ///     published ─▶ agreed on? ─▶ mark ─▶ hard state ─▶ engine.snapshot_taken ─▶ prune ─▶ stored
 ///
-/// The replicator's thread.
+/// Runs on the replicator's thread.
 
 #include <optional>
 
@@ -21,18 +19,18 @@ namespace lockstep::cluster {
 
 class SnapshotRetention {
  public:
-  /// Entries that an engine keeps behind a snapshot at most (104 bytes each): a peer that is further behind is sent the
+  /// Maximum entries (104 bytes each) that the engine keeps before a snapshot. A peer that lags further gets the
   /// snapshot.
   static constexpr consensus::Index trailing_limit = 1U << 18U;
 
-  /// `control` null: no snapshots are made. `newest` is the one that the node started from.
+  /// A null `control` disables snapshots. `newest` is the snapshot the node started from.
   SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
 
-  /// Goes on with what was published, when a majority agreed up to batch `agreed`; returns how much was done. What the
-  /// engine wants then is in `update`.
+  /// Processes the published snapshot if its index is at most `agreed`. Adds engine actions to `update` and returns the
+  /// amount of work done.
   [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                  consensus::Update& update);
-  /// What could be offered to another member.
+  /// Returns the newest stored snapshot.
   [[nodiscard]] const std::optional<consensus::Snapshot>& newest() const { return newest_; }
 
  private:
@@ -41,7 +39,7 @@ class SnapshotRetention {
   SnapshotControl* control_;
   JournalWriter& writer_;
   std::optional<consensus::Snapshot> newest_;
-  std::optional<consensus::SnapshotMark> storing_;  ///< handed to the writer
+  std::optional<consensus::SnapshotMark> storing_;  ///< Being written to the hard state.
 };
 
 }  // namespace lockstep::cluster

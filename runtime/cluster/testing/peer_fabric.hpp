@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerFabric: the network between the nodes of a simulated cluster: TCP connections in one process, in simulated time.
-/// Bytes arrive in order, each chunk after a delay drawn from a seed; between nodes that are cut off from each other
-/// they stay on their way, as do connections that are being made and news of those that ended. What TCP allows beyond
-/// that can be had: a connection ends in the middle of a frame, for one side or both, stands still for a while, or
-/// takes no more because its other side does not read. Bytes of one connection are never lost, doubled or reordered
-/// while it lives: across a new connection they are, since what went by the old one may come late or not at all. One
-/// thread.
+/// PeerFabric simulates TCP between cluster nodes, in one process and in simulated time. Each chunk arrives after a
+/// seeded random delay. A partition holds back data, connection attempts and close notifications. Connections can also
+/// be reset mid-frame, left half-open, stalled or backpressured. A live connection never loses, duplicates or reorders
+/// bytes, but data on an old connection may arrive late or never. Single-threaded.
 
 #include <algorithm>
 #include <cstdint>
@@ -32,38 +29,38 @@ class PeerFabric {
 
   PeerFabric(ManualClock& clock, std::uint64_t seed) : clock_(clock), random_(seed) {}
 
-  /// The network of a node that starts, which listens at `address`.
+  /// Returns the network of a starting node that listens at `address`.
   io::Network& plug_in(Node node, const std::string& address) {
     addresses_[address] = node;
     return *(ports_[node] = std::make_unique<Port>(*this, node));
   }
-  /// The node has died: its connections end, and the others are told, or not, as when the machine is gone.
-  void unplug(Node node, bool others_hear = true) {
+  /// Closes the connections of a crashed node. Peers are optionally left unaware, as after a power failure.
+  void unplug(Node node, bool notify_peers = true) {
     for (Line& line : lines_)
       for (int side : {0, 1})
         if (End& other = line.ends[1 - side]; line.ends[side].node == node) {
-          // Behind a cut it had to send again, which it cannot any more.
+          // A crashed node cannot retransmit data held back by a partition.
           if (is_cut(node, other.node)) other.inbox.clear();
-          hang_up(line, side, others_hear);
+          hang_up(line, side, notify_peers);
         }
     ports_.erase(node);
   }
-  /// Nothing gets from one to the other any more.
+  /// Blocks traffic in one direction.
   void cut(Node from, Node to) { cuts_.insert({from, to}); }
   void heal() { cuts_.clear(); }
-  /// Ends a connection, if there is one, for both sides or for one alone, which the other is never told.
+  /// Resets a random connection on both sides, or on one side without notifying the other.
   void reset_one() {
     if (lines_.empty()) return;
     auto line = std::next(lines_.begin(), static_cast<std::ptrdiff_t>(random_() % lines_.size()));
-    const std::uint64_t who = random_() % 3;
+    const std::uint64_t unaware_side = random_() % 3;
     for (std::uint64_t side : {0U, 1U})
-      if (who != side) line->ends[side].peer_gone = true;
+      if (unaware_side != side) line->ends[side].peer_gone = true;
   }
-  /// The same where it hurts: of what is under way, the end is lost, and what arrives ends inside a frame.
+  /// Like reset_one(), but also truncates the in-flight data at a random byte.
   void tear_one() {
     if (lines_.empty()) return;
     auto line = std::next(lines_.begin(), static_cast<std::ptrdiff_t>(random_() % lines_.size()));
-    const std::uint64_t who = random_() % 3;
+    const std::uint64_t unaware_side = random_() % 3;
     for (std::uint64_t side : {0U, 1U}) {
       End& end = line->ends[side];
       if (!end.inbox.empty()) {
@@ -72,19 +69,19 @@ class PeerFabric {
         last.resize(random_() % (last.size() + 1));
         if (last.empty()) end.inbox.pop_back();
       }
-      end.deaf = true;
-      if (who != side) end.peer_gone = true;
+      end.drops_input = true;
+      if (unaware_side != side) end.peer_gone = true;
     }
   }
-  /// Nothing comes out of one end of a connection for so long, while others of the same nodes go on.
+  /// Stalls delivery at one end of a random connection.
   void stall_one(std::int64_t for_ns) {
     if (lines_.empty()) return;
     auto line = std::next(lines_.begin(), static_cast<std::ptrdiff_t>(random_() % lines_.size()));
     line->ends[random_() % 2].stalled_until_ns = clock_.steady_ns() + for_ns;
   }
-  void set_delay_us(std::uint64_t most) { delay_us_ = most; }
-  /// A send is not done while more than this waits for its other side.
-  void set_window_bytes(std::size_t most) { window_bytes_ = most; }
+  void set_delay_us(std::uint64_t limit) { delay_us_ = limit; }
+  /// Sets the receive window. A send does not complete while more than this many bytes are undelivered.
+  void set_window_bytes(std::size_t limit) { window_bytes_ = limit; }
   [[nodiscard]] std::uint64_t bytes() const { return bytes_; }
 
  private:
@@ -100,14 +97,14 @@ class PeerFabric {
     bool announced = false;
     bool open = true;
     bool sent = false;
-    bool closing = false;    ///< by this side
-    bool peer_gone = false;  ///< the other side has ended it
-    bool deaf = false;       ///< nothing more gets here
+    bool closing = false;    ///< Closed locally.
+    bool peer_gone = false;  ///< Closed by the peer.
+    bool drops_input = false;       ///< New incoming data is dropped.
     std::size_t inbox_bytes = 0;
     std::int64_t stalled_until_ns = 0;
   };
   struct Line {
-    End ends[2];  ///< [0] has dialled
+    End ends[2];  ///< ends[0] is the dialer.
   };
 
   class Port final : public io::Network {
@@ -154,7 +151,7 @@ class PeerFabric {
       line.ends[side].id = io::ConnectionId{++last_id_};
     }
     line.ends[1].announce_at_ns = arrival_ns();
-    line.ends[0].announce_at_ns = INT64_MAX;  // when the other side has accepted
+    line.ends[0].announce_at_ns = INT64_MAX;  // Set when the other side accepts.
     return line.ends[0].id;
   }
   void send(Node from, io::ConnectionId id, std::span<const std::byte> bytes) {
@@ -162,19 +159,19 @@ class PeerFabric {
       end.sent = true;
       bytes_ += bytes.size();
       std::int64_t at_ns = arrival_ns();
-      if (other.deaf || !other.open) return;
+      if (other.drops_input || !other.open) return;
       if (!other.inbox.empty()) at_ns = std::max(at_ns, other.inbox.back().at_ns);
       other.inbox_bytes += bytes.size();
       const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
-      // Frames are torn where a stream tears them.
+      // Split at a random byte to exercise frame reassembly.
       const std::size_t first = text.size() < 2 ? text.size() : 1 + random_() % (text.size() - 1);
       other.inbox.push_back({at_ns, std::string(text.substr(0, first))});
       if (first != text.size()) other.inbox.push_back({at_ns, std::string(text.substr(first))});
     });
   }
-  static void hang_up(Line& line, int side, bool other_hears = true) {
+  static void hang_up(Line& line, int side, bool notify_peer = true) {
     line.ends[side].open = false;
-    if (other_hears) line.ends[1 - side].peer_gone = true;
+    if (notify_peer) line.ends[1 - side].peer_gone = true;
   }
 
   void poll(Node node, std::vector<io::NetworkEvent>& events, std::deque<std::string>& data) {
@@ -195,7 +192,7 @@ class PeerFabric {
       push(io::NetworkEventKind::closed);
       return hang_up(line, side);
     }
-    if (end.sent && (!other.open || other.deaf || other.inbox_bytes <= window_bytes_)) {
+    if (end.sent && (!other.open || other.drops_input || other.inbox_bytes <= window_bytes_)) {
       end.sent = false;
       push(io::NetworkEventKind::sent);
     }

@@ -20,7 +20,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Looks through a segment of notes, each of which is a header, a name and a description, padded to the alignment.
+/// Searches an ELF note segment for the GNU build ID. Each note is a header, a padded name and a padded descriptor.
 bool find_in_notes(std::span<const std::byte> notes, std::size_t alignment, BuildId& into) {
   const auto padded = [&](std::size_t bytes) { return (bytes + alignment - 1) / alignment * alignment; };
   while (notes.size() >= sizeof(ElfW(Nhdr))) {
@@ -40,18 +40,18 @@ bool find_in_notes(std::span<const std::byte> notes, std::size_t alignment, Buil
   return false;
 }
 
-/// dl_iterate_phdr(3) begins with the program itself, and goes no further when this returns 1.
+/// Callback for dl_iterate_phdr(3). The first object is the executable, and returning 1 stops the iteration.
 int find_in_program(dl_phdr_info* program, std::size_t, void* into) {
   for (const ElfW(Phdr) & segment : std::span(program->dlpi_phdr, program->dlpi_phnum)) {
     if (segment.p_type != PT_NOTE) continue;
-    // The dynamic linker knows places as numbers. NOLINTNEXTLINE(performance-no-int-to-ptr)
+    // The dynamic linker reports addresses as integers. NOLINTNEXTLINE(performance-no-int-to-ptr)
     const auto* const notes = reinterpret_cast<const std::byte*>(program->dlpi_addr + segment.p_vaddr);
     if (find_in_notes({notes, segment.p_memsz}, segment.p_align == 8 ? 8 : 4, *static_cast<BuildId*>(into))) break;
   }
   return 1;
 }
 
-/// Nothing where the program's file cannot be read: all such are taken for one build.
+/// Hashes the executable. Returns zeros if it cannot be read, so all unreadable executables count as one build.
 BuildId digest_of_program() {
   const Descriptor file(::open("/proc/self/exe", O_RDONLY | O_CLOEXEC));
   struct stat about{};

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BuildId: which build of a program a process runs, so that members of a cluster notice when they run two. It is the
-/// beginning of the GNU build ID that the linker leaves in a program (`file` and `readelf -n` print it), or, of a
-/// program without one, a digest of its file. Any thread.
+/// BuildId lets members detect that they run different builds. It is a prefix of the GNU build ID (see `readelf -n`),
+/// or a hash of the executable if that has no build ID. Thread-safe.
 
 #include <cstdint>
 #include <string>
@@ -14,12 +13,12 @@ struct BuildId {
   std::uint8_t bytes[16] = {};
 
   friend bool operator==(const BuildId&, const BuildId&) = default;
-  /// The first 12 hex digits.
+  /// Returns the first 12 hex digits.
   [[nodiscard]] std::string text() const;
 };
 static_assert(sizeof(BuildId) == 16);
 
-/// Of this process; found once.
+/// Returns the cached build ID of this process.
 [[nodiscard]] const BuildId& own_build();
 
 }  // namespace lockstep::cluster

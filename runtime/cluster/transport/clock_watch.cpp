@@ -6,10 +6,10 @@
 
 namespace lockstep::cluster {
 
-std::int64_t ClockWatch::judge(const consensus::Membership& members, const Now& now) {
+std::int64_t ClockWatch::evaluate(const consensus::Membership& members, const Now& now) {
   const std::int64_t own_lead_ns = now.real_ns - now.steady_ns;
-  // Of those whom this node is ahead of, and of those whom it is behind: how many, and how far the nearest is. Only
-  // where a majority is on one side it is this node's clock that is off: the one in the middle is always good.
+  // Count the voters on each side of the local clock, and track the nearest. The local clock is skewed only if a
+  // majority is on one side, so the median clock is always accepted.
   struct Side {
     std::size_t voters = 0;
     std::int64_t nearest_ns = INT64_MAX;
@@ -17,10 +17,10 @@ std::int64_t ClockWatch::judge(const consensus::Membership& members, const Now& 
   Side ahead;
   Side behind;
   for (const consensus::Member& member : members) {
-    const auto word = others_.find(member.id);
-    if (member.id == self_ || member.role != consensus::MemberRole::voter || word == others_.end()) continue;
-    if (now.steady_ns - word->second.heard_ns > 4 * every_ns) continue;  // it is gone
-    const std::int64_t ahead_ns = own_lead_ns - word->second.lead_ns;
+    const auto sample = others_.find(member.id);
+    if (member.id == self_ || member.role != consensus::MemberRole::voter || sample == others_.end()) continue;
+    if (now.steady_ns - sample->second.last_received_ns > 4 * every_ns) continue;  // Stale sample.
+    const std::int64_t ahead_ns = own_lead_ns - sample->second.lead_ns;
     if (std::abs(ahead_ns) <= bound_ns) continue;
     Side& side = ahead_ns > 0 ? ahead : behind;
     ++side.voters;
@@ -31,7 +31,7 @@ std::int64_t ClockWatch::judge(const consensus::Membership& members, const Now& 
     return 0;
   }
   if (off_since_ns_ == INT64_MAX) off_since_ns_ = now.steady_ns;
-  if (now.steady_ns - off_since_ns_ < patience_ns) return 0;
+  if (now.steady_ns - off_since_ns_ < grace_period_ns) return 0;
   return ahead.voters > behind.voters ? ahead.nearest_ns : -behind.nearest_ns;
 }
 

@@ -11,9 +11,10 @@ namespace {
 
 constexpr std::int64_t second_ns = 1'000'000'000;
 
-/// Node 1, whose own clock shows `ahead_s` more than true time; each second the others say what theirs show.
+/// Node 1, which receives clock samples from its peers once per second.
 struct Watched {
-  /// After so many seconds; `others_s`: by how much the clocks of nodes 2, 3, ... are ahead of true time.
+  /// Runs for `seconds` and returns the skew in seconds. `ahead_s` and `others_s` are the clock errors of nodes 1, 2,
+  /// ...
   std::int64_t after(int seconds, std::int64_t ahead_s, std::initializer_list<std::int64_t> others_s) {
     std::int64_t found_ns = 0;
     for (; seconds > 0; --seconds) {
@@ -21,7 +22,7 @@ struct Watched {
       const Now now{.real_ns = (1000 + now_s + ahead_s) * second_ns, .steady_ns = now_s * second_ns};
       consensus::NodeId node = 2;
       for (const std::int64_t other_s : others_s) watch.note(node++, (1000 + now_s + other_s) * second_ns, now);
-      found_ns = watch.judge(members, now);
+      found_ns = watch.evaluate(members, now);
     }
     return found_ns / second_ns;
   }
@@ -34,7 +35,7 @@ struct Watched {
 
 }  // namespace
 
-TEST_CASE("a clock that two of three voters contradict is off, once that has lasted") {
+TEST_CASE("persistent skew against two of three voters is detected") {
   Watched node;
   CHECK(node.after(10, 4, {0, 0}) == 0);
   CHECK(node.after(2, 60, {0, 1}) == 0);
@@ -43,19 +44,19 @@ TEST_CASE("a clock that two of three voters contradict is off, once that has las
   CHECK(node.after(3, -7, {0, 1}) == -7);
 }
 
-TEST_CASE("where it cannot be told whose clock is wrong, none is") {
+TEST_CASE("no skew is reported unless a majority disagrees") {
   Watched node;
-  CHECK(node.after(10, 60, {0}) == 0);       // node 3 says nothing
-  CHECK(node.after(10, 0, {3600, 0}) == 0);  // it is node 2's
+  CHECK(node.after(10, 60, {0}) == 0);       // Node 3 sends no samples.
+  CHECK(node.after(10, 0, {3600, 0}) == 0);  // Only node 2 is skewed.
 }
 
-TEST_CASE("of three that all differ the one in the middle is good") {
+TEST_CASE("the median of three different clocks is accepted") {
   CHECK(Watched().after(10, 0, {60, 120}) == -60);
   CHECK(Watched().after(10, 60, {0, 120}) == 0);
   CHECK(Watched().after(10, 120, {0, 60}) == 60);
 }
 
-TEST_CASE("learners are not asked, and who fell silent is not heeded") {
+TEST_CASE("learners and stale samples are ignored") {
   Watched node;
   node.members[2].role = MemberRole::learner;
   node.members.push_back({4, "d:1", MemberRole::voter});

@@ -14,9 +14,9 @@ PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId
     for (const consensus::Member& member : membership) {
       const bool is_known = std::ranges::find(addresses.peers, member.id, &PeerAddress::node) != addresses.peers.end();
       if (member.id == self || is_known) continue;
-      // Changes are checked before they are made: another program, or a damaged one, has made this.
+      // Addresses are validated when added, so a parse error indicates corruption or a different program.
       const auto at = parse_endpoint(member.address);
-      if (!at) log(LogLevel::error, "cluster", "node {} cannot be reached: {}", member.id, at.error().message);
+      if (!at) log(LogLevel::error, "cluster", "node {} has an invalid address: {}", member.id, at.error().message);
       addresses.peers.push_back({member.id, at ? *at : io::Endpoint{}, member.role == consensus::MemberRole::voter});
     }
   };

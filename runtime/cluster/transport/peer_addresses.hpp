@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerAddresses: whom a member connects with, by what its log says of the members. Pure; any thread.
+/// Derives a member's peers from the memberships in its log. Thread-safe.
 
 #include <vector>
 
@@ -11,8 +11,8 @@
 namespace lockstep::cluster {
 
 struct PeerAddresses {
-  std::vector<PeerAddress> peers;    ///< members of the newest membership, or of the last committed one
-  std::vector<RemovedPeer> removed;  ///< who was a member, and is none by what is committed
+  std::vector<PeerAddress> peers;    ///< Union of the newest and the committed membership.
+  std::vector<RemovedPeer> removed;  ///< Former members whose removal is committed.
 };
 
 [[nodiscard]] PeerAddresses peer_addresses(const MembershipHistory& history, consensus::NodeId self);

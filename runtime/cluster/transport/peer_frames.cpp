@@ -60,7 +60,7 @@ void write_install(const InstallRequest& request, std::string& output) {
   write_frame(PeerFrameKind::install_request, std::as_bytes(std::span(body)), output);
 }
 
-/// One frame of an AppendRequest, written where it goes.
+/// Builds one append_request frame in place in the output buffer.
 class AppendFrame {
  public:
   AppendFrame(const AppendRequest& request, std::size_t entries_before, std::string& output)
@@ -110,7 +110,7 @@ void write(const AppendRequest& request, BatchSource& batches, std::size_t max_b
 }
 
 std::unexpected<Error> bad(const char* what) {
-  return fail(ErrorCode::corrupt, fmt::format("a peer's frame: {}", what));
+  return fail(ErrorCode::corrupt, fmt::format("invalid peer frame: {}", what));
 }
 
 template <class Body>
@@ -123,7 +123,7 @@ std::optional<Body> read_body(std::span<const std::byte> bytes) {
 
 Result<PeerMessage> read_append(consensus::NodeId peer, std::span<const std::byte> bytes) {
   AppendRequestBody body;
-  if (bytes.size() < sizeof body) return bad("an append_request is too short");
+  if (bytes.size() < sizeof body) return bad("append_request is too short");
   std::memcpy(&body, bytes.data(), sizeof body);
   if (body.zero != 0 || body.zero1 != 0) return bad("reserved bytes are not zero");
   AppendRequest request{body.term, body.previous_index, body.previous_term, body.commit_index, {}};
@@ -151,19 +151,19 @@ Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, 
                                               consensus::Index first_index) {
   std::vector<StoredBatch> read;
   for (std::uint32_t i = 0; i < entries; ++i) {
-    if (bytes.size() < sizeof(EntryHead)) return bad("it ends within an entry");
+    if (bytes.size() < sizeof(EntryHead)) return bad("truncated entry header");
     const auto& head = *reinterpret_cast<const EntryHead*>(bytes.data());
     const BatchHeader& header = head.batch;
-    if (bytes.size() < entry_bytes(header.payload_bytes)) return bad("it ends within a batch");
+    if (bytes.size() < entry_bytes(header.payload_bytes)) return bad("truncated batch payload");
     const BatchView batch{&header, bytes.subspan(sizeof head, header.payload_bytes)};
     if (head.zero != 0 || !all_zero(std::as_bytes(std::span(header.zero)))) return bad("reserved bytes are not zero");
-    if (header.index != first_index + i) return bad("a batch stands at another index than its entry");
-    if (header.payload_digest != xxh3_128(batch.payload)) return bad("a batch's payload is not what was sealed");
-    if (header.chain != batch_chain(header)) return bad("a batch's chain is not its own");
+    if (header.index != first_index + i) return bad("batch index does not match its entry index");
+    if (header.payload_digest != xxh3_128(batch.payload)) return bad("batch payload digest mismatch");
+    if (header.chain != batch_chain(header)) return bad("batch chain hash mismatch");
     read.push_back({batch, head.term});
     bytes = bytes.subspan(entry_bytes(header.payload_bytes));
   }
-  if (!bytes.empty()) return bad("it is too long");
+  if (!bytes.empty()) return bad("trailing bytes after the last entry");
   return read;
 }
 
@@ -194,21 +194,21 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
         return PeerMessage{{peer, VoteRequest{vote->term, vote->last_index, vote->last_term, vote->pre_vote != 0,
                                               vote->disrupt_leader != 0}},
                            {}};
-      return bad("a vote_request makes no sense");
+      return bad("malformed vote_request");
     case PeerFrameKind::vote_reply:
       if (const auto vote = read_body<VoteReplyBody>(body); vote && vote->granted <= 1 && vote->pre_vote <= 1)
         return PeerMessage{{peer, VoteReply{vote->term, vote->granted != 0, vote->pre_vote != 0}}, {}};
-      return bad("a vote_reply makes no sense");
+      return bad("malformed vote_reply");
     case PeerFrameKind::append_request:
       return read_append(peer, body);
     case PeerFrameKind::append_reply:
       if (const auto reply = read_body<AppendReplyBody>(body))
         return PeerMessage{{peer, AppendReply{reply->term, reply->rejected_index, reply->last_index}}, {}};
-      return bad("an append_reply has another length");
+      return bad("append_reply has the wrong length");
     case PeerFrameKind::elect_now:
       if (const auto now = read_body<ElectNowBody>(body))
         return PeerMessage{{peer, ElectNow{now->term, now->last_index, now->last_term}}, {}};
-      return bad("an elect_now has another length");
+      return bad("elect_now has the wrong length");
     case PeerFrameKind::install_request: {
       auto request = LOCKSTEP_TRY(read_install_request(body));
       return PeerMessage{{peer, std::move(request)}, {}};
@@ -227,24 +227,24 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::term_reply:
       break;
   }
-  return bad("it is no message");
+  return bad("frame kind is not a Raft message");
 }
 
 Result<ClockBody> read_clock(std::span<const std::byte> body) {
   const auto read = read_body<ClockBody>(body);
-  if (!read) return bad("a clock has another length");
+  if (!read) return bad("clock frame has the wrong length");
   return *read;
 }
 
 Result<RemovedBody> read_removed(std::span<const std::byte> body) {
   const auto read = read_body<RemovedBody>(body);
-  if (!read) return bad("a removal has another length");
+  if (!read) return bad("removal notice has the wrong length");
   return *read;
 }
 
 Result<TermBody> read_term(std::span<const std::byte> body) {
   const auto read = read_body<TermBody>(body);
-  if (!read) return bad("a term_question or term_reply has another length");
+  if (!read) return bad("term_question or term_reply has the wrong length");
   return *read;
 }
 
@@ -254,7 +254,7 @@ CheckpointBody body_of(const Checkpoint& checkpoint) {
 
 Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
   const auto read = read_body<CheckpointBody>(body);
-  if (!read) return bad("a checkpoint has another length");
+  if (!read) return bad("checkpoint has the wrong length");
   return Checkpoint{read->batch, read->seq, read->time_ns, read->root, read->effects, read->chain};
 }
 

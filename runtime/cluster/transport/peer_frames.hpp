@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerFrames: what the nodes of a cluster say to each other over TCP, as bytes: version 1. A frame is a 16-byte header
-/// and `length` bytes of body; everything is little-endian, naturally aligned, without implicit padding, and reserved
-/// bytes are zero.
+/// Wire format of the peer protocol, version 1. A frame is a 16-byte header and `length` bytes of body. Fields are
+/// little-endian and naturally aligned, with no implicit padding. Reserved bytes are zero.
 ///
 ///      0        4      5      8       16
 ///     +--------+------+------+-------+---------
@@ -11,12 +10,11 @@
 ///     +--------+------+------+-------+---------
 ///
 ///     kind             body
-///     hello            PeerHello            first in both directions; what follows is in peer_link.hpp
+///     hello            PeerHello            starts the handshake (peer_link.hpp)
 ///     proof            PeerProof
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
-///     append_request   AppendRequestBody, then for each entry its head and its batch's payload, padded with zeros to
-///     16:
+///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:
 ///
 ///                       0      48      64       192                      (multiple of 16)
 ///                      +------+-------+--------+---------+------+-------+--------
@@ -26,22 +24,21 @@
 ///
 ///     append_reply     AppendReplyBody
 ///     elect_now        ElectNowBody
-///     checkpoint       CheckpointBody: what the sender came to at the end of a batch
-///     clock            ClockBody: what time it is by the sender's clock (clock_watch.hpp)
-///     removed          RemovedBody: the receiver is no member any more; nothing else is said to it
+///     checkpoint       CheckpointBody: the sender's state hashes after a batch
+///     clock            ClockBody: the sender's wall clock (clock_watch.hpp)
+///     removed          RemovedBody: the receiver was removed from the cluster
 ///     install_request, snapshot_fetch, snapshot_piece
 ///                      snapshot_frames.hpp
 ///     batch_fetch, batch_piece
 ///                      batch_frames.hpp
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
-///     term_reply      TermBody: it is; who is not says nothing
-///     alive            none: there has been nothing else to say for a while
+///     term_reply       TermBody: sent only if the term matches
+///     alive            empty: keepalive
 ///
-/// An entry on the wire is its term and its batch: what else the engine knows of it follows from the batch
-/// (log_entry.hpp). A request whose batches do not fit a frame goes as several, each of which is one by itself.
+/// An entry is sent as its term and its batch (log_entry.hpp). A request that does not fit in one frame is split into
+/// several self-contained requests.
 ///
-/// Reading trusts nothing: lengths, kinds, indexes, digests and chains are checked before use. Any thread; pure
-/// functions.
+/// Decoders validate lengths, kinds, indexes, digests and chain hashes before use. Pure functions; thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -61,7 +58,7 @@ namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
 inline constexpr std::uint32_t peer_version = 1;
-/// A body starts on a multiple of this wherever it is read.
+/// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
 enum class PeerFrameKind : std::uint8_t {
@@ -86,7 +83,7 @@ enum class PeerFrameKind : std::uint8_t {
 };
 
 struct PeerFrameHeader {
-  std::uint32_t length = 0;  ///< of the body
+  std::uint32_t length = 0;  ///< Body length in bytes.
   PeerFrameKind kind{};
   std::uint8_t zero[3] = {};
   std::uint64_t check = 0;
@@ -94,22 +91,21 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
-/// Who a node is. Two nodes whose cluster, application, schema or genesis differ would not end in the same bits, and do
-/// not talk.
+/// A node's identity. The handshake fails unless cluster, application, schema and genesis match.
 struct PeerHello {
   std::uint64_t magic = peer_magic;
   std::uint32_t version = peer_version;
-  std::uint8_t is_empty = 0;     ///< 1: it has nothing of the log, and knows of no vote it ever gave
-  std::uint8_t upgrades = 0;     ///< 1: it may talk to members of another build, since one replaces the other
-  std::uint8_t is_log_only = 0;  ///< 1: it executes nothing, or not all, and comes to no state at checkpoints to come
+  std::uint8_t is_empty = 0;     ///< 1 if the sender has no log and no recorded vote.
+  std::uint8_t upgrades = 0;     ///< 1 if the sender accepts other builds (rolling upgrade).
+  std::uint8_t is_log_only = 0;  ///< 1 if the sender is log-only and will report no checkpoints.
   std::uint8_t zero = 0;
   ClusterId cluster_id;
   std::uint64_t node = 0;
-  std::uint64_t application = 0;  ///< Application::digest(): messages, actors and the layout of their state
+  std::uint64_t application = 0;  ///< Application::digest(): messages, actors and state layout.
   std::uint64_t schema_id = 0;
-  Digest genesis;               ///< genesis_digest()
-  BuildId build;                ///< of the program that it runs
-  std::uint8_t nonce[32] = {};  ///< random; the peer's proof covers it
+  Digest genesis;               ///< See genesis_digest().
+  BuildId build;
+  std::uint8_t nonce[32] = {};  ///< Random; covered by the peer's proof.
 };
 static_assert(sizeof(PeerHello) == 120 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
@@ -120,17 +116,17 @@ static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesi
 static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);
 
 struct ClockBody {
-  std::int64_t real_ns = 0;  ///< CLOCK_REALTIME when it was sent
+  std::int64_t real_ns = 0;  ///< CLOCK_REALTIME at the time of sending.
 };
 static_assert(sizeof(ClockBody) == 8);
 
 struct RemovedBody {
-  std::uint64_t index = 0;  ///< of the batch that did it
+  std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.
 };
 static_assert(sizeof(RemovedBody) == 8);
 
 struct PeerProof {
-  std::uint8_t mac[32] = {};  ///< peer_auth.hpp
+  std::uint8_t mac[32] = {};  ///< See peer_auth.hpp.
 };
 static_assert(sizeof(PeerProof) == 32);
 
@@ -197,61 +193,60 @@ static_assert(offsetof(CheckpointBody, root) == 24 && offsetof(CheckpointBody, c
 
 struct TermBody {
   std::uint64_t term = 0;
-  std::uint64_t round = 0;  ///< counted by who asks
+  std::uint64_t round = 0;  ///< The leader's ReadIndex round.
 };
 static_assert(sizeof(TermBody) == 16 && offsetof(TermBody, round) == 8);
 
-/// What an entry takes in an append_request.
+/// Returns the encoded size of an entry, including padding.
 [[nodiscard]] constexpr std::size_t entry_bytes(std::size_t payload_bytes) {
   return sizeof(EntryHead) + ((payload_bytes + peer_body_alignment - 1) & ~(peer_body_alignment - 1));
 }
-/// The longest body between nodes whose batches are no longer than this: several small batches, or the largest one.
+/// Returns the maximum body size, which fits the largest batch and is at least 1 MiB.
 [[nodiscard]] constexpr std::size_t max_body_bytes(std::size_t max_batch_bytes) {
   return sizeof(AppendRequestBody) + entry_bytes(max_batch_bytes < (1U << 20U) ? 1U << 20U : max_batch_bytes);
 }
 
-/// Where a sender has the batches of its log from. A view is good until the next call.
+/// Supplies the batches for outgoing append requests. A view is valid until the next call.
 class BatchSource {
  public:
   virtual ~BatchSource() = default;
-  /// The batch of `entry` at `index`; an Error when it is not at hand, and the request ends before it.
+  /// Returns the batch for `entry`. On error, the request is sent without this and later entries.
   [[nodiscard]] virtual Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) = 0;
 };
 
-/// Appends a batch and its term as an entry stands in a frame.
+/// Appends an encoded entry to `output`.
 void write_entry(const StoredBatch& entry, std::string& output);
-/// So many entries, and nothing behind them: their batches begin with `first_index`, and are sound by digest and chain.
-/// `bytes` starts on a multiple of peer_body_alignment.
+/// Decodes exactly `entries` entries starting at `first_index`, and verifies their digests and chain hashes. `bytes`
+/// must be aligned to peer_body_alignment.
 [[nodiscard]] Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
                                                             consensus::Index first_index);
 
 /// Appends a frame to `output`.
 void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::string& output);
 
-/// Appends the message as one frame, or as several where its batches do not fit in `max_body`. A request ends before
-/// the first batch that is not at hand, or fits no frame.
+/// Appends `message` as one or more frames of at most `max_body` body bytes. An append request stops before the first
+/// batch that is unavailable or too large.
 void write_message(const consensus::Message& message, BatchSource& batches, std::size_t max_body, std::string& output);
 
-/// A message as it came; the batches of an AppendRequest's entries lie in the body.
+/// A decoded message. `batches` points into the frame body.
 struct PeerMessage {
   consensus::Message message;
   std::vector<BatchView> batches;
 };
 
-/// `body` starts on a multiple of peer_body_alignment. An Error (corrupt) when `kind` is no message's, or the body is
-/// not one that a sound peer sends.
+/// Decodes a Raft message, or fails with `corrupt`. `body` must be aligned to peer_body_alignment.
 [[nodiscard]] Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind,
                                                std::span<const std::byte> body);
 
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
-/// Of a question and of an answer.
+/// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
 
 [[nodiscard]] CheckpointBody body_of(const Checkpoint& checkpoint);
 [[nodiscard]] Result<Checkpoint> read_checkpoint(std::span<const std::byte> body);
 
-/// Whether a frame can be what its header says; then whether the body is what was sent.
+/// The first overload validates the header fields. The second verifies the body's length and checksum.
 [[nodiscard]] bool is_valid(const PeerFrameHeader& header, std::size_t max_body);
 [[nodiscard]] bool is_valid(const PeerFrameHeader& header, std::span<const std::byte> body);
 

@@ -18,16 +18,16 @@ using namespace lockstep::consensus;
 
 namespace {
 
-/// A history of a few batches, as a sender has it.
+/// An in-memory log of a few batches.
 struct History final : BatchSource {
   explicit History(const std::vector<std::uint32_t>& payloads) : maker(1) {
     for (const std::uint32_t bytes : payloads) batches.push_back(maker.make({bytes}));
   }
   Result<BatchView> batch(Index index, const Entry&) override {
-    if (index > batches.size()) return fail(ErrorCode::incomplete, "not at hand");
+    if (index > batches.size()) return fail(ErrorCode::incomplete, "batch is not available");
     return batches[index - 1].view();
   }
-  /// A request with the entries (first, last].
+  /// Returns a request with the entries (previous, last].
   AppendRequest request(Index previous, Index last) {
     AppendRequest made{7, previous, previous == 0 ? Term{0} : Term{6}, 2, {}};
     for (Index index = previous + 1; index <= last; ++index)
@@ -43,7 +43,7 @@ struct alignas(16) Aligned {
   std::byte bytes[peer_body_alignment];
 };
 
-/// What a peer reads out of `output`.
+/// Consumes and decodes all frames in `output`.
 std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::vector<Aligned>>& bodies) {
   std::vector<Result<PeerMessage>> messages;
   while (!output.empty()) {
@@ -52,9 +52,9 @@ std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::v
     std::memcpy(&header, output.data(), sizeof header);
     REQUIRE(is_valid(header, 1 << 21));
     REQUIRE(output.size() >= sizeof header + header.length);
-    auto& room = bodies.emplace_back(header.length / sizeof(Aligned) + 1);
-    std::memcpy(room.data(), output.data() + sizeof header, header.length);
-    const std::span<const std::byte> body = std::as_bytes(std::span(room)).first(header.length);
+    auto& storage = bodies.emplace_back(header.length / sizeof(Aligned) + 1);
+    std::memcpy(storage.data(), output.data() + sizeof header, header.length);
+    const std::span<const std::byte> body = std::as_bytes(std::span(storage)).first(header.length);
     REQUIRE(is_valid(header, body));
     messages.push_back(read_message(3, header.kind, body));
     output.erase(0, sizeof header + header.length);
@@ -64,7 +64,7 @@ std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::v
 
 }  // namespace
 
-TEST_CASE("messages come out as they went in") {
+TEST_CASE("Raft messages round-trip") {
   History history({100, 0, 5000});
   const Message messages[] = {{2, VoteRequest{5, 10, 4, true, false}},
                               {2, VoteReply{5, true, false}},
@@ -84,7 +84,7 @@ TEST_CASE("messages come out as they went in") {
   }
 }
 
-TEST_CASE("a request's batches come along, and are what was sealed") {
+TEST_CASE("an append request carries its batches unchanged") {
   History history({100, 33, 5000});
   std::string output;
   write_message({2, history.request(0, 3)}, history, max_body_bytes(4096), output);
@@ -101,7 +101,7 @@ TEST_CASE("a request's batches come along, and are what was sealed") {
   }
 }
 
-TEST_CASE("a request whose batches do not fit a frame goes as several, each a request by itself") {
+TEST_CASE("a large append request is split into self-contained requests") {
   History history({900, 900, 900, 900, 900});
   std::string output;
   write_message({2, history.request(0, 5)}, history, sizeof(AppendRequestBody) + 2 * entry_bytes(1200), output);
@@ -119,7 +119,7 @@ TEST_CASE("a request whose batches do not fit a frame goes as several, each a re
   CHECK(previous == 5);
 }
 
-TEST_CASE("a request ends before a batch that is not at hand, or fits no frame") {
+TEST_CASE("an append request stops before an unavailable or oversized batch") {
   History history({100, 100, 5000});
   AppendRequest request = history.request(0, 3);
   history.batches.pop_back();
@@ -137,7 +137,7 @@ TEST_CASE("a request ends before a batch that is not at hand, or fits no frame")
   CHECK(std::get<AppendRequest>(read[0]->message.body).entries.size() == 1);
 }
 
-TEST_CASE("the frames of version 1 are these bytes") {
+TEST_CASE("version 1 frames match the golden file") {
   History history({5, 0});
   std::string frames;
   PeerHello hello;
@@ -162,7 +162,7 @@ TEST_CASE("the frames of version 1 are these bytes") {
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }
 
-TEST_CASE("whatever byte of a body differs, it is refused") {
+TEST_CASE("the checksum detects a change in any body byte") {
   History history({40});
   std::string output;
   write_message({2, history.request(0, 1)}, history, max_body_bytes(4096), output);
@@ -175,14 +175,14 @@ TEST_CASE("whatever byte of a body differs, it is refused") {
   }
 }
 
-TEST_CASE("a body that only looks sound is refused before anything of it is used") {
+TEST_CASE("a malformed body is rejected") {
   History history({40, 40});
   std::string output;
   write_message({2, history.request(0, 2)}, history, max_body_bytes(4096), output);
   PeerFrameHeader header;
   std::memcpy(&header, output.data(), sizeof header);
-  std::vector<Aligned> room(header.length / sizeof(Aligned));
-  const std::span<std::byte> body = std::as_writable_bytes(std::span(room));
+  std::vector<Aligned> storage(header.length / sizeof(Aligned));
+  const std::span<std::byte> body = std::as_writable_bytes(std::span(storage));
   const auto fresh = [&] { std::memcpy(body.data(), output.data() + sizeof header, header.length); };
   const auto is_rejected = [&](std::span<const std::byte> changed) {
     const auto read = read_message(3, PeerFrameKind::append_request, changed);
@@ -210,7 +210,7 @@ TEST_CASE("a body that only looks sound is refused before anything of it is used
   CHECK_FALSE(read_message(3, PeerFrameKind::vote_reply, object_bytes(vote)));
 }
 
-TEST_CASE("a batch says what entry it is") {
+TEST_CASE("the entry kind is derived from the batch's records") {
   const Membership members{{1, "10.0.0.1:7100", MemberRole::voter}, {2, "10.0.0.2:7100", MemberRole::learner}};
   const auto batch_of = [](std::vector<std::pair<RecordKind, std::vector<std::byte>>> records) {
     std::vector<Aligned> payload;

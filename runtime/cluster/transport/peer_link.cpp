@@ -11,11 +11,10 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Room for what later versions add to the hello.
+/// Larger than PeerHello, so that later versions can extend it.
 constexpr std::size_t max_handshake_bytes = 1024;
 
-/// Whether it is no frame's length that has come, but the beginning of a TLS handshake, or of a TLS alert: a kind, a
-/// version (3.x) and more, which would be a longer greeting than there is.
+/// Returns true if the length field is really the start of a TLS handshake or alert record (type, then version 3.x).
 bool is_tls(std::uint32_t length) {
   const std::uint32_t kind_and_version = length & 0xffffU;
   return length > max_handshake_bytes && (kind_and_version == 0x0316 || kind_and_version == 0x0315);
@@ -50,11 +49,11 @@ std::size_t PeerLink::take(std::span<const std::byte> bytes) {
     taken += part;
     got_ += part;
     if (stage_ == Stage::hello && in_header && got_ >= sizeof header_.length && is_tls(header_.length)) {
-      fail_with("it talks TLS, and this node has no certificate: set [cluster] certificate on all members, or on none");
+      fail_with("peer uses TLS, but this node has no certificate; set [cluster] certificate on all members or on none");
       break;
     }
     if (in_header && got_ == sizeof header_ && !is_valid(header_, max_body())) {
-      fail_with("it sent what is no frame");
+      fail_with("invalid frame header");
       break;
     }
     if (got_ >= sizeof header_ && got_ == sizeof header_ + header_.length) {
@@ -68,45 +67,43 @@ std::size_t PeerLink::take(std::span<const std::byte> bytes) {
 
 void PeerLink::finish_frame() {
   const std::span<const std::byte> body = body_.span().first(header_.length);
-  if (!is_valid(header_, body)) return fail_with("a frame was damaged on its way");
+  if (!is_valid(header_, body)) return fail_with("frame checksum mismatch");
   if (stage_ == Stage::hello && header_.kind == PeerFrameKind::hello) return take_hello(body);
   if (stage_ == Stage::proof && header_.kind == PeerFrameKind::proof) return take_proof(body);
   if (stage_ != Stage::open || header_.kind == PeerFrameKind::hello || header_.kind == PeerFrameKind::proof)
-    return fail_with("it sent what does not belong there");
+    return fail_with("unexpected frame kind");
   frame_ = Frame{header_.kind, body};
 }
 
 void PeerLink::take_hello(std::span<const std::byte> body) {
   PeerHello hello;
-  if (body.size() < sizeof hello) return fail_with("its hello is too short");
+  if (body.size() < sizeof hello) return fail_with("hello frame is too short");
   std::memcpy(&hello, body.data(), sizeof hello);
   const PeerHello& own = hello_;
-  if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id) return fail_with("it is of another cluster");
+  if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id) return fail_with("peer belongs to another cluster");
   if (hello.version != peer_version)
     return fail_with(
-        fmt::format("it speaks version {} of the peers' protocol, this node {}", hello.version, peer_version));
+        fmt::format("peer uses protocol version {}, but this node uses version {}", hello.version, peer_version));
   const auto is_one_of = [&](const std::vector<consensus::NodeId>& nodes) {
     return std::ranges::find(nodes, hello.node) != nodes.end();
   };
-  if (hello.node == own.node || !(is_one_of(self_.members) || is_one_of(self_.removed) || self_.takes_guests) ||
+  if (hello.node == own.node || !(is_one_of(self_.members) || is_one_of(self_.removed) || self_.accepts_non_members) ||
       (dialled_ != 0 && hello.node != dialled_))
-    return fail_with(fmt::format("it says that it is node {}", hello.node));
+    return fail_with(fmt::format("peer unexpectedly identifies as node {}", hello.node));
   if (hello.is_empty != 0 && is_one_of(self_.voters))
     return fail_with(
-        fmt::format("node {} is a voter, and comes with an empty directory: it has forgotten how it voted. Remove it "
-                    "('lockstep cluster remove'), start it with [cluster] join = true, and add it anew",
+        fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep cluster remove', start it with [cluster] join = true and add it again",
                     hello.node));
   if (hello.application != own.application || hello.schema_id != own.schema_id)
     return fail_with(
-        fmt::format("node {} runs another program: application {:016x}, schema {:016x}; here {:016x}, {:016x}",
+        fmt::format("node {} runs another program: application {:016x}, schema {:016x}; expected {:016x}, {:016x}",
                     hello.node, hello.application, hello.schema_id, own.application, own.schema_id));
   if (hello.genesis != own.genesis)
-    return fail_with(fmt::format("node {} has another genesis, {}; here {}", hello.node, hello.genesis.short_hex(),
+    return fail_with(fmt::format("node {} has another genesis: {}, expected {}", hello.node, hello.genesis.short_hex(),
                                  own.genesis.short_hex()));
   if (hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
-        fmt::format("node {} runs build {} of the program, this node {}: give all members the same file; to replace "
-                    "one build by another, a member at a time, start the new ones with [cluster] upgrade = true",
+        fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set [cluster] upgrade = true on the new build for a rolling upgrade",
                     hello.node, hello.build.text(), own.build.text()));
   peer_ = hello;
   stage_ = Stage::proof;
@@ -122,7 +119,7 @@ void PeerLink::send_proof() {
 
 void PeerLink::take_proof(std::span<const std::byte> body) {
   PeerProof proof;
-  if (body.size() != sizeof proof) return fail_with("its proof has another length");
+  if (body.size() != sizeof proof) return fail_with("proof frame has the wrong length");
   std::memcpy(&proof, body.data(), sizeof proof);
   const PeerSide other = side_ == PeerSide::dialer ? PeerSide::acceptor : PeerSide::dialer;
   if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))

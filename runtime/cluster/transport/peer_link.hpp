@@ -1,23 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerLink: one connection between two nodes, as bytes in and bytes out; it knows neither sockets nor time. First both
-/// sides make sure of each other, then frames flow:
+/// PeerLink is the protocol state machine of one peer connection. It has no socket or clock.
 ///
 ///     dialer                         acceptor
-///       │ ───────── hello ─────────▶ │  of this cluster? a member? the same application and genesis?
+///       │ ───────── hello ─────────▶ │  checks cluster, membership, application and genesis
 ///       │ ◀──────── hello ────────── │
-///       │ ───────── proof ─────────▶ │  has it the key?  (an unknown peer has got a hello and no more)
+///       │ ───────── proof ─────────▶ │  checks the key before sending its own proof
 ///       │ ◀──────── proof ────────── │
 ///       │ ◀─────── messages ───────▶ │
 ///
-/// A voter that says that it has nothing of the log has forgotten how it voted, and is no peer either. Nor is one that
-/// runs another build of the program, unless either side says that builds are being replaced.
+/// The handshake also rejects a voter with an empty log, which has lost its votes. It rejects a different build unless
+/// either side enables upgrades. Frame and buffer sizes stay small until the peer is authenticated.
 ///
-/// What does not belong there fails the link: fault() says why, and the connection is to be closed. Until a peer is
-/// known its frames are small, and so is the memory it is given.
-///
-/// One thread.
+/// After a protocol error, fault() returns the reason and the caller must close the connection. Single-threaded.
 
 #include <cstddef>
 #include <optional>
@@ -34,43 +30,41 @@ namespace lockstep::cluster {
 
 class PeerLink {
  public:
-  /// Who this node is to its peers; outlives the link.
+  /// The local identity and admission rules. Must outlive the link.
   struct Self {
-    PeerHello hello;  ///< without a nonce
+    PeerHello hello;  ///< The nonce is set per link.
     ClusterKey key;
-    std::vector<consensus::NodeId> members;  ///< who may be a peer
-    std::vector<consensus::NodeId> voters;   ///< those of them that promise something by a vote
-    std::vector<consensus::NodeId> removed;  ///< who is told that it is no member any more, once it has proved itself
-    /// Whoever has the key may be one: this node hears no leader, and may have missed who the members are now.
-    bool takes_guests = false;
+    std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
+    std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.
+    std::vector<consensus::NodeId> removed;  ///< Admitted only to receive a removal notice.
+    /// Admit any node that has the key. Set while no leader is known, because the local membership may be stale.
+    bool accepts_non_members = false;
     std::size_t max_body = 0;
   };
 
-  /// `nonce` is random, and another for each link. A dialer knows whom it has dialled; an acceptor passes 0.
+  /// `nonce` must be random and unique per link. `dialled` is the expected peer, or 0 for an acceptor.
   PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialled);
 
-  /// Takes bytes up to the end of a frame, and says how many; call it again for the rest. Nothing more is taken once
-  /// the link has failed.
+  /// Consumes at most one frame and returns the number of bytes used. Discards all input after a failure.
   [[nodiscard]] std::size_t take(std::span<const std::byte> bytes);
 
   struct Frame {
     PeerFrameKind kind{};
-    std::span<const std::byte> body;  ///< on a multiple of peer_body_alignment; good until the next take()
+    std::span<const std::byte> body;  ///< Aligned to peer_body_alignment; valid until the next take().
   };
-  /// The message that the last take() completed, if it did.
+  /// Returns the frame completed by the last take(), if any.
   [[nodiscard]] const std::optional<Frame>& frame() const { return frame_; }
 
-  /// Both sides are sure of each other; messages may be sent.
+  /// Returns true once the handshake is complete.
   [[nodiscard]] bool is_open() const { return stage_ == Stage::open; }
-  /// Who the peer says it is, once its hello was found good; 0 before.
+  /// Returns the node ID claimed by the peer, or 0 until its hello is accepted.
   [[nodiscard]] consensus::NodeId peer() const { return peer_.node; }
-  /// What the peer runs, once its hello was found good.
+  /// Returns the peer's build. Valid once its hello is accepted.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
-  /// Whether the peer comes to no state any more, as its hello said.
   [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
-  /// Why the link is of no use any more; empty while it is.
+  /// Returns the failure reason, or an empty string.
   [[nodiscard]] const std::string& fault() const { return fault_; }
-  /// What is to be sent; the caller takes it out.
+  /// Returns the output buffer, which the caller drains.
   [[nodiscard]] std::string& output() { return output_; }
 
  private:
@@ -86,11 +80,11 @@ class PeerLink {
   const Self& self_;
   PeerSide side_;
   consensus::NodeId dialled_;
-  PeerHello hello_;  ///< this side's
+  PeerHello hello_;  ///< The local hello.
   PeerHello peer_;
   Stage stage_ = Stage::hello;
   PeerFrameHeader header_;
-  std::size_t got_ = 0;  ///< of the frame under way, header included
+  std::size_t got_ = 0;  ///< Bytes received of the current frame, including its header.
   AlignedBuffer body_;
   std::optional<Frame> frame_;
   std::string output_;

@@ -29,7 +29,7 @@ PeerLink::Self self_of(consensus::NodeId node) {
   return self;
 }
 
-/// A dialler (node 1) and an acceptor (node 2), and the wire between them.
+/// A dialer (node 1) connected to an acceptor (node 2).
 struct Pair {
   explicit Pair(const PeerLink::Self& one = self_of(1), const PeerLink::Self& two = self_of(2), std::uint64_t seed = 1)
       : dialler_self(one), acceptor_self(two), random(seed) {
@@ -39,17 +39,17 @@ struct Pair {
     dialler.emplace(dialler_self, PeerSide::dialer, nonces[0], consensus::NodeId{2});
     acceptor.emplace(acceptor_self, PeerSide::acceptor, nonces[1], consensus::NodeId{0});
   }
-  /// Carries what each has to say to the other, torn into pieces, until both are silent.
-  void talk() {
+  /// Delivers both sides' output in random fragments until none is left.
+  void pump() {
     while (!dialler->output().empty() || !acceptor->output().empty()) {
       carry(*dialler, *acceptor);
       carry(*acceptor, *dialler);
     }
   }
   void carry(PeerLink& from, PeerLink& to) {
-    const std::string said = std::exchange(from.output(), {});
-    carried += said;
-    std::span<const std::byte> rest = std::as_bytes(std::span(said));
+    const std::string wire_bytes = std::exchange(from.output(), {});
+    carried += wire_bytes;
+    std::span<const std::byte> rest = std::as_bytes(std::span(wire_bytes));
     while (!rest.empty()) {
       const std::size_t piece = std::min<std::size_t>(rest.size(), 1 + random() % 50);
       for (auto part = rest.first(piece); !part.empty();) {
@@ -73,10 +73,10 @@ struct Pair {
 
 }  // namespace
 
-TEST_CASE("two members of a cluster know each other, and then talk") {
+TEST_CASE("two members complete the handshake and exchange frames") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     Pair pair(self_of(1), self_of(2), seed);
-    pair.talk();
+    pair.pump();
     REQUIRE(pair.dialler->is_open());
     REQUIRE(pair.acceptor->is_open());
     CHECK(pair.dialler->peer() == 2);
@@ -84,7 +84,7 @@ TEST_CASE("two members of a cluster know each other, and then talk") {
     const VoteReplyBody body{.term = seed, .granted = 1};
     write_frame(PeerFrameKind::vote_reply, object_bytes(body), pair.acceptor->output());
     write_frame(PeerFrameKind::elect_now, {}, pair.acceptor->output());
-    pair.talk();
+    pair.pump();
     REQUIRE(pair.frames.size() == 2);
     CHECK(pair.frames[0].first == PeerFrameKind::vote_reply);
     CHECK(pair.frames[0].second == std::string(reinterpret_cast<const char*>(&body), sizeof body));
@@ -92,12 +92,12 @@ TEST_CASE("two members of a cluster know each other, and then talk") {
   }
 }
 
-TEST_CASE("whoever differs in what decides the bits, or is no member, is not talked to") {
+TEST_CASE("the handshake rejects incompatible peers and non-members") {
   const auto rejection = [](auto change) {
     PeerLink::Self other = self_of(1);
     change(other);
     Pair pair(other);
-    pair.talk();
+    pair.pump();
     CHECK_FALSE(pair.acceptor->is_open());
     CHECK_FALSE(pair.dialler->is_open());
     return pair.acceptor->fault();
@@ -110,20 +110,20 @@ TEST_CASE("whoever differs in what decides the bits, or is no member, is not tal
   CHECK(rejection([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.schema_id; }).find("another program") != std::string::npos);
   const std::string builds = rejection([](auto& self) { self.hello.build = {{0xab, 0xcd}}; });
-  CHECK(builds.find("runs build abcd00000000 of the program, this node 000000000000") != std::string::npos);
+  CHECK(builds.find("runs build abcd00000000, but this node runs 000000000000") != std::string::npos);
   CHECK(builds.find("upgrade = true") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.genesis.low; }).find("another genesis") != std::string::npos);
   CHECK(rejection([](auto& self) { self.key[31] = std::byte{8}; }).find("another cluster key") != std::string::npos);
 }
 
-TEST_CASE("two builds talk when either side says that one replaces the other") {
-  for (const bool old_one_says_so : {false, true}) {
+TEST_CASE("different builds connect if either side enables upgrades") {
+  for (const bool old_one_upgrades : {false, true}) {
     PeerLink::Self old_one = self_of(1);
     PeerLink::Self new_one = self_of(2);
     new_one.hello.build = {{0xab, 0xcd}};
-    (old_one_says_so ? old_one : new_one).hello.upgrades = 1;
+    (old_one_upgrades ? old_one : new_one).hello.upgrades = 1;
     Pair pair(old_one, new_one);
-    pair.talk();
+    pair.pump();
     CHECK(pair.dialler->is_open());
     CHECK(pair.acceptor->is_open());
     CHECK(pair.dialler->build() == new_one.hello.build);
@@ -131,26 +131,26 @@ TEST_CASE("two builds talk when either side says that one replaces the other") {
   }
 }
 
-TEST_CASE("a peer that talks TLS is told from garbage by its first bytes") {
-  for (const std::string_view said : {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
+TEST_CASE("a TLS peer is recognized by its first bytes") {
+  for (const std::string_view wire_bytes : {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
     Pair pair;
     for (PeerLink* const link : {&*pair.dialler, &*pair.acceptor}) {
-      (void)link->take(std::as_bytes(std::span(said)));
-      CHECK(link->fault().find("it talks TLS") != std::string::npos);
+      (void)link->take(std::as_bytes(std::span(wire_bytes)));
+      CHECK(link->fault().find("peer uses TLS") != std::string::npos);
     }
   }
 }
 
-TEST_CASE("a program knows its build, and the same one each time") {
+TEST_CASE("the build ID is nonzero and cached") {
   CHECK(own_build() != BuildId{});
   CHECK(&own_build() == &own_build());
   CHECK(own_build().text().size() == 12);
 }
 
-TEST_CASE("a stranger gets a hello and no more") {
-  PeerLink::Self stranger = self_of(1);
-  stranger.key = ClusterKey(32, std::byte{9});
-  Pair pair(stranger);
+TEST_CASE("an unauthenticated peer receives at most a hello") {
+  PeerLink::Self incoming = self_of(1);
+  incoming.key = ClusterKey(32, std::byte{9});
+  Pair pair(incoming);
   pair.carry(*pair.dialler, *pair.acceptor);
   CHECK(pair.acceptor->output().size() == sizeof(PeerFrameHeader) + sizeof(PeerHello));
   pair.carry(*pair.acceptor, *pair.dialler);
@@ -165,13 +165,13 @@ TEST_CASE("a stranger gets a hello and no more") {
   CHECK(foreign.acceptor->output().empty());
 }
 
-TEST_CASE("a dialler talks to none but whom it has dialled") {
+TEST_CASE("a dialer rejects a peer with an unexpected node ID") {
   Pair pair(self_of(1), self_of(3));
-  pair.talk();
-  CHECK(pair.dialler->fault().find("it says that it is node 3") != std::string::npos);
+  pair.pump();
+  CHECK(pair.dialler->fault().find("unexpectedly identifies as node 3") != std::string::npos);
 }
 
-TEST_CASE("a proof is good for one connection and one side") {
+TEST_CASE("a proof is valid for only one connection and side") {
   const PeerHello one = self_of(1).hello;
   PeerHello two = self_of(2).hello;
   const ClusterKey key(32, std::byte{7});
@@ -183,33 +183,33 @@ TEST_CASE("a proof is good for one connection and one side") {
   CHECK_FALSE(is_equal(proof, prove(key, PeerSide::dialer, one, two)));
 }
 
-TEST_CASE("messages before the greeting is over, too long ones, and damaged ones end a link") {
+TEST_CASE("out-of-order, oversized and corrupt frames fail the link") {
   Pair early;
   write_frame(PeerFrameKind::elect_now, {}, early.dialler->output());
   early.carry(*early.dialler, *early.acceptor);
-  CHECK(early.acceptor->fault() == "it sent what does not belong there");
+  CHECK(early.acceptor->fault() == "unexpected frame kind");
 
   Pair late;
-  late.talk();
+  late.pump();
   write_frame(PeerFrameKind::proof, {}, late.dialler->output());
-  late.talk();
-  CHECK(late.acceptor->fault() == "it sent what does not belong there");
+  late.pump();
+  CHECK(late.acceptor->fault() == "unexpected frame kind");
 
   Pair large;
   write_frame(PeerFrameKind::hello, std::vector<std::byte>(2000), large.dialler->output());
   large.dialler->output().erase(0, sizeof(PeerFrameHeader) + sizeof(PeerHello));
   large.carry(*large.dialler, *large.acceptor);
-  CHECK(large.acceptor->fault() == "it sent what is no frame");
+  CHECK(large.acceptor->fault() == "invalid frame header");
 
   Pair corrupt;
-  corrupt.talk();
+  corrupt.pump();
   write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), corrupt.dialler->output());
   corrupt.dialler->output().back() ^= 1;
-  corrupt.talk();
-  CHECK(corrupt.acceptor->fault() == "a frame was damaged on its way");
+  corrupt.pump();
+  CHECK(corrupt.acceptor->fault() == "frame checksum mismatch");
 }
 
-TEST_CASE("the cluster's key is read from a file that its owner alone may read") {
+TEST_CASE("the cluster key file must be private and long enough") {
   const ScratchDirectory scratch;
   const std::string path = scratch.path() + "/key";
   const auto write = [&](const std::string& text, mode_t mode) {

@@ -10,9 +10,9 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Gives `take` what a frame says, if it can be read.
+/// Passes a decoded body to `take`, or returns the decoding error.
 template <class Body, class Take>
-Result<bool> hand_on(const Result<Body>& body, Take take) {
+Result<bool> dispatch(const Result<Body>& body, Take take) {
   if (!body) return std::unexpected(body.error());
   take(*body);
   return true;
@@ -39,10 +39,10 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
   }
   for (Peer& peer : peers_) {
     const auto still = std::ranges::find(peers, peer.address.node, &PeerAddress::node);
-    if (still != peers.end() && (peer.is_guest || still->at.text() == peer.address.at.text())) continue;
-    if (peer.connection == nullptr || (still == peers.end() && peer.is_guest)) continue;
+    if (still != peers.end() && (peer.is_non_member || still->at.text() == peer.address.at.text())) continue;
+    if (peer.connection == nullptr || (still == peers.end() && peer.is_non_member)) continue;
     if (still == peers.end() && peer.connection->link->is_open()) {
-      say_farewell(*peer.connection);
+      send_removal_notice(*peer.connection);
       unauthenticated_.push_back(std::move(peer.connection));
     } else {
       drop(*peer.connection, "");
@@ -55,24 +55,24 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
     if (known != nullptr) peer = std::move(*known);
     if (known == nullptr) peer.lost_ns = now_ns_;
     peer.address = std::move(address);
-    peer.is_guest = false;
+    peer.is_non_member = false;
   }
   for (Peer& peer : peers_)
-    if (peer.is_guest && peer.connection != nullptr) made.push_back(std::move(peer));
+    if (peer.is_non_member && peer.connection != nullptr) made.push_back(std::move(peer));
   peers_ = std::move(made);
 }
 
-void PeerMesh::say_state(const State& state) {
+void PeerMesh::set_local_state(const State& state) {
   self_.hello.is_empty = state.is_empty ? 1 : 0;
   self_.hello.is_log_only = state.is_log_only ? 1 : 0;
-  self_.takes_guests = !state.hears_leader && !state.leads;
+  self_.accepts_non_members = !state.hears_leader && !state.leads;
   dials_all_ = !state.hears_leader;
 }
 
-void PeerMesh::say_farewell(Connection& connection) {
-  connection.is_farewell = true;
+void PeerMesh::send_removal_notice(Connection& connection) {
+  connection.is_removed = true;
   const auto gone = std::ranges::find(removed_, connection.link->peer(), &RemovedPeer::node);
-  if (gone == removed_.end()) return;  // a learner whose adding came to nothing: there is nothing to be told
+  if (gone == removed_.end()) return;  // The learner's addition was never committed, so no notice is needed.
   write_frame(PeerFrameKind::removed, object_bytes(RemovedBody{gone->index}), connection.link->output());
 }
 
@@ -88,8 +88,8 @@ const PeerMesh::Peer* PeerMesh::find_node(consensus::NodeId node) const {
 PeerMesh::Connection* PeerMesh::find(io::ConnectionId id) {
   for (const Peer& peer : peers_)
     if (peer.connection != nullptr && peer.connection->id == id) return peer.connection.get();
-  const auto stranger = std::ranges::find(unauthenticated_, id, [](const auto& connection) { return connection->id; });
-  return stranger == unauthenticated_.end() ? nullptr : stranger->get();
+  const auto incoming = std::ranges::find(unauthenticated_, id, [](const auto& connection) { return connection->id; });
+  return incoming == unauthenticated_.end() ? nullptr : incoming->get();
 }
 
 PeerMesh::Peer* PeerMesh::owner(const Connection& connection) {
@@ -119,7 +119,7 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   connection->link = std::make_unique<PeerLink>(self_, side, nonce, dialled);
   connection->connected = side == PeerSide::acceptor;
   connection->handshake_deadline_ns = now_ns_ + options_.handshake_timeout_ns;
-  connection->heard_ns = connection->said_ns = now_ns_;
+  connection->last_received_ns = connection->last_sent_ns = now_ns_;
   return connection;
 }
 
@@ -128,20 +128,20 @@ int PeerMesh::poll(const Now& now, PeerHandler& handler) {
   const std::span<const io::NetworkEvent> events = network_.poll();
   for (const io::NetworkEvent& event : events) take_event(event, handler);
   drop_silent();
-  give_signs_of_life();
-  std::erase_if(peers_, [](const Peer& peer) { return peer.is_guest && peer.connection == nullptr; });
+  send_keepalives();
+  std::erase_if(peers_, [](const Peer& peer) { return peer.is_non_member && peer.connection == nullptr; });
   for (Peer& peer : peers_)
     if (peer.connection == nullptr && dials(peer) && dial_due_ns(peer) <= now_ns_) dial(peer);
   return static_cast<int>(events.size());
 }
 
 bool PeerMesh::dials(const Peer& peer) const {
-  return !peer.is_guest && (peer.address.node > self_.hello.node || dials_all_);
+  return !peer.is_non_member && (peer.address.node > self_.hello.node || dials_all_);
 }
 
 std::int64_t PeerMesh::dial_due_ns(const Peer& peer) const {
   if (peer.address.node > self_.hello.node) return peer.dial_at_ns;
-  return std::max(peer.dial_at_ns, peer.lost_ns + options_.stranded_ns);
+  return std::max(peer.dial_at_ns, peer.lost_ns + options_.reverse_dial_delay_ns);
 }
 
 void PeerMesh::dial(Peer& peer) {
@@ -150,7 +150,7 @@ void PeerMesh::dial(Peer& peer) {
     peer.connection = make_connection(*connection, PeerSide::dialer, peer.address.node);
     return;
   }
-  if (is_news(peer.told, connection.error().message))
+  if (should_log(peer.logged, connection.error().message))
     log(LogLevel::warning, "cluster", "node {}: {}", peer.address.node, connection.error().message);
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
@@ -158,16 +158,16 @@ void PeerMesh::dial(Peer& peer) {
 void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
   if (event.kind == io::NetworkEventKind::accepted) {
     while (unauthenticated_.size() >= max_unauthenticated)
-      drop(*unauthenticated_.front(), "others came that have not greeted yet either");
+      drop(*unauthenticated_.front(), "too many unauthenticated connections");
     unauthenticated_.push_back(make_connection(event.connection, PeerSide::acceptor, 0));
     return;
   }
   if (event.kind == io::NetworkEventKind::closed) return closed(event);
   Connection* const connection = find(event.connection);
-  if (connection == nullptr) return;  // it is leaving
+  if (connection == nullptr) return;  // Already closing.
   if (event.kind == io::NetworkEventKind::connected) connection->connected = true;
   if (event.kind == io::NetworkEventKind::sent) connection->sending = false;
-  if (connection->is_farewell) {
+  if (connection->is_removed) {
     if (!connection->sending && connection->link->output().empty()) drop(*connection, "");
     return;
   }
@@ -176,54 +176,54 @@ void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
 
 void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
   PeerLink& link = *connection.link;
-  connection.heard_ns = now_ns_;
+  connection.last_received_ns = now_ns_;
   while (!bytes.empty()) {
     const bool was_open = link.is_open();
     bytes = bytes.subspan(link.take(bytes));
     if (!link.fault().empty()) return drop(connection, link.fault());
     if (!link.is_open()) continue;
     Peer* peer = owner(connection);
-    if (peer == nullptr) peer = introduce(connection);
+    if (peer == nullptr) peer = attach(connection);
     if (peer == nullptr) return;
     if (!was_open) {
-      welcome(*peer);
+      finish_handshake(*peer);
       handler.on_handshake_done(peer->address.node, link.is_log_only());
     }
     if (!link.frame()) continue;
     const auto delivered = deliver(peer->address.node, *link.frame(), handler);
     if (!delivered) return drop(connection, delivered.error().message);
-    if (!*delivered) return drop(connection, "it sent what no sound peer sends");
+    if (!*delivered) return drop(connection, "peer violated the Raft protocol");
   }
 }
 
-/// Whether a sound peer sends that.
+/// Dispatches a frame. Returns false if the handler rejects the message.
 Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler) {
   switch (frame.kind) {
     case PeerFrameKind::alive:
       return true;
     case PeerFrameKind::checkpoint:
-      return hand_on(read_checkpoint(frame.body), [&](const Checkpoint& told) { handler.on_checkpoint(node, told); });
+      return dispatch(read_checkpoint(frame.body), [&](const Checkpoint& body) { handler.on_checkpoint(node, body); });
     case PeerFrameKind::clock:
-      return hand_on(read_clock(frame.body), [&](const ClockBody& clock) { handler.on_clock(node, clock); });
+      return dispatch(read_clock(frame.body), [&](const ClockBody& clock) { handler.on_clock(node, clock); });
     case PeerFrameKind::removed:
-      return hand_on(read_removed(frame.body), [&](const RemovedBody& told) { handler.on_removed(node, told.index); });
+      return dispatch(read_removed(frame.body), [&](const RemovedBody& body) { handler.on_removed(node, body.index); });
     case PeerFrameKind::snapshot_fetch:
-      return hand_on(read_snapshot_fetch(frame.body),
+      return dispatch(read_snapshot_fetch(frame.body),
                      [&](const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
     case PeerFrameKind::snapshot_piece:
-      return hand_on(read_snapshot_piece(frame.body), [&](const SnapshotPiece& piece) {
+      return dispatch(read_snapshot_piece(frame.body), [&](const SnapshotPiece& piece) {
         handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
       });
     case PeerFrameKind::batch_fetch:
-      return hand_on(read_batch_fetch(frame.body),
+      return dispatch(read_batch_fetch(frame.body),
                      [&](const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
     case PeerFrameKind::batch_piece:
-      return hand_on(read_batch_piece(frame.body),
+      return dispatch(read_batch_piece(frame.body),
                      [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
     case PeerFrameKind::term_question:
-      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
+      return dispatch(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
     case PeerFrameKind::term_reply:
-      return hand_on(read_term(frame.body), [&](const TermBody& term) { handler.on_term_reply(node, term); });
+      return dispatch(read_term(frame.body), [&](const TermBody& term) { handler.on_term_reply(node, term); });
     default:
       break;
   }
@@ -231,20 +231,20 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
   return handler.on_message(std::move(message));
 }
 
-/// A stranger has proved who it is. It would not have dialled if the connection known so far were of use to it.
-PeerMesh::Peer* PeerMesh::introduce(Connection& stranger) {
-  Peer* peer = find_node(stranger.link->peer());
-  if (peer == nullptr && std::ranges::find(removed_, stranger.link->peer(), &RemovedPeer::node) != removed_.end()) {
-    say_farewell(stranger);
+/// Attaches a newly authenticated connection to its peer. Drops any older connection, which the peer has abandoned.
+PeerMesh::Peer* PeerMesh::attach(Connection& incoming) {
+  Peer* peer = find_node(incoming.link->peer());
+  if (peer == nullptr && std::ranges::find(removed_, incoming.link->peer(), &RemovedPeer::node) != removed_.end()) {
+    send_removal_notice(incoming);
     return nullptr;
   }
   if (peer == nullptr) {
     peer = &peers_.emplace_back();
-    peer->address.node = stranger.link->peer();
-    peer->is_guest = true;
+    peer->address.node = incoming.link->peer();
+    peer->is_non_member = true;
   }
   if (peer->connection != nullptr) drop(*peer->connection, "");
-  peer->connection = detach(stranger);
+  peer->connection = detach(incoming);
   return peer;
 }
 
@@ -254,78 +254,78 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::detach(Connection& connection) {
     peer->lost_ns = now_ns_;
     return std::move(peer->connection);
   }
-  const auto at = std::ranges::find(unauthenticated_, &connection, [](const auto& stranger) { return stranger.get(); });
+  const auto at = std::ranges::find(unauthenticated_, &connection, [](const auto& incoming) { return incoming.get(); });
   std::unique_ptr<Connection> taken = std::move(*at);
   unauthenticated_.erase(at);
   return taken;
 }
 
-/// Both are sure of each other.
-void PeerMesh::welcome(Peer& peer) {
-  peer.told.fault.clear();
+/// Clears the last logged fault after a handshake, and warns once about a different build.
+void PeerMesh::finish_handshake(Peer& peer) {
+  peer.logged.fault.clear();
   const BuildId& build = peer.connection->link->build();
-  if (build == self_.hello.build || std::exchange(peer.told_build, build) == build) return;
-  log(LogLevel::warning, "cluster", "node {} runs build {} of the program, this node {}, while builds are replaced",
+  if (build == self_.hello.build || std::exchange(peer.logged_build, build) == build) return;
+  log(LogLevel::warning, "cluster", "rolling upgrade: node {} runs build {}, and this node runs {}",
       peer.address.node, build.text(), self_.hello.build.text());
 }
 
-bool PeerMesh::is_news(Told& told, std::string_view fault) const {
-  if (told.fault == fault || now_ns_ < told.quiet_until_ns) return false;
-  told = {std::string(fault), now_ns_ + 1'000'000'000};
+bool PeerMesh::should_log(LoggedFault& logged, std::string_view fault) const {
+  if (logged.fault == fault || now_ns_ < logged.quiet_until_ns) return false;
+  logged = {std::string(fault), now_ns_ + 1'000'000'000};
   return true;
 }
 
-void PeerMesh::tell(const Connection& connection, std::string_view fault) {
+void PeerMesh::log_fault(const Connection& connection, std::string_view fault) {
   Peer* const peer = owner(connection);
-  if (!is_news(peer == nullptr || peer->is_guest ? told_of_strangers_ : peer->told, fault)) return;
-  log(LogLevel::warning, "cluster", "the connection with {} is dropped: {}",
-      peer == nullptr ? "a stranger" : "node " + std::to_string(peer->address.node), fault);
+  if (!should_log(peer == nullptr || peer->is_non_member ? logged_unauthenticated_ : peer->logged, fault)) return;
+  log(LogLevel::warning, "cluster", "closing the connection with {}: {}",
+      peer == nullptr ? "an unauthenticated peer" : "node " + std::to_string(peer->address.node), fault);
 }
 
 void PeerMesh::drop(Connection& connection, const std::string& why) {
-  if (!why.empty()) tell(connection, why);
+  if (!why.empty()) log_fault(connection, why);
   network_.close(connection.id);
-  leaving_.push_back(detach(connection));
+  closing_.push_back(detach(connection));
 }
 
 void PeerMesh::closed(const io::NetworkEvent& event) {
   if (Connection* const connection = find(event.connection); connection != nullptr) {
     const bool was_dialled = connection->connected && owner(*connection) != nullptr;
     if (!event.data.empty())
-      tell(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
+      log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
     else if (was_dialled && !connection->link->is_open())
-      tell(*connection, "it refuses this node, and its log says why");
+      log_fault(*connection, "peer rejected the handshake; see its log for the reason");
     (void)detach(*connection);
   }
-  std::erase_if(leaving_, [&](const auto& connection) { return connection->id == event.connection; });
+  std::erase_if(closing_, [&](const auto& connection) { return connection->id == event.connection; });
 }
 
 void PeerMesh::drop_silent() {
   std::vector<Connection*> silent;
   const auto look = [&](Connection* connection) {
     if (connection == nullptr) return;
-    const bool late = connection->link->is_open() ? connection->heard_ns + options_.silence_ns <= now_ns_
+    const bool late = connection->link->is_open() ? connection->last_received_ns + options_.silence_ns <= now_ns_
                                                   : connection->handshake_deadline_ns <= now_ns_;
     if (late) silent.push_back(connection);
   };
   for (const Peer& peer : peers_) look(peer.connection.get());
-  for (const auto& stranger : unauthenticated_) look(stranger.get());
+  for (const auto& incoming : unauthenticated_) look(incoming.get());
   for (Connection* const connection : silent)
-    drop(*connection, connection->is_farewell       ? ""
-                      : connection->link->is_open() ? "nothing is heard of it"
-                                                    : "it did not greet in time");
+    drop(*connection, connection->is_removed       ? ""
+                      : connection->link->is_open() ? "keepalive timed out"
+                                                    : "handshake timed out");
 }
 
-void PeerMesh::give_signs_of_life() {
+void PeerMesh::send_keepalives() {
   for (const Peer& peer : peers_) {
     Connection* const connection = peer.connection.get();
     if (connection == nullptr || !connection->link->is_open() || connection->sending) continue;
-    if (connection->said_ns + options_.alive_ns > now_ns_ || !connection->link->output().empty()) continue;
+    if (connection->last_sent_ns + options_.keepalive_ns > now_ns_ || !connection->link->output().empty()) continue;
     write_frame(PeerFrameKind::alive, {}, connection->link->output());
   }
 }
 
-std::string* PeerMesh::capacity_for(consensus::NodeId node) {
+std::string* PeerMesh::output_for(consensus::NodeId node) {
   Peer* const peer = find_node(node);
   if (peer == nullptr || peer->connection == nullptr || !peer->connection->link->is_open()) return nullptr;
   std::string& output = peer->connection->link->output();
@@ -333,12 +333,12 @@ std::string* PeerMesh::capacity_for(consensus::NodeId node) {
 }
 
 void PeerMesh::send(const consensus::Message& message, BatchSource& batches) {
-  if (std::string* const output = capacity_for(message.peer); output != nullptr)
+  if (std::string* const output = output_for(message.peer); output != nullptr)
     write_message(message, batches, self_.max_body, *output);
 }
 
 void PeerMesh::send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body) {
-  if (std::string* const output = capacity_for(node); output != nullptr) write_frame(kind, body, *output);
+  if (std::string* const output = output_for(node); output != nullptr) write_frame(kind, body, *output);
 }
 
 void PeerMesh::broadcast(const Checkpoint& checkpoint) {
@@ -353,7 +353,7 @@ void PeerMesh::broadcast(const Checkpoint& checkpoint) {
 void PeerMesh::flush() {
   for (const Peer& peer : peers_)
     if (peer.connection != nullptr) flush(*peer.connection);
-  for (const auto& stranger : unauthenticated_) flush(*stranger);
+  for (const auto& incoming : unauthenticated_) flush(*incoming);
 }
 
 void PeerMesh::flush(Connection& connection) {
@@ -361,7 +361,7 @@ void PeerMesh::flush(Connection& connection) {
   connection.in_flight.clear();
   std::swap(connection.in_flight, connection.link->output());
   connection.sending = true;
-  connection.said_ns = now_ns_;
+  connection.last_sent_ns = now_ns_;
   network_.send(connection.id, std::as_bytes(std::span(connection.in_flight)));
 }
 
@@ -370,15 +370,15 @@ std::int64_t PeerMesh::deadline_ns() const {
   const auto look = [&](const Connection& connection) {
     const bool is_open = connection.link->is_open();
     earliest =
-        std::min(earliest, is_open ? connection.heard_ns + options_.silence_ns : connection.handshake_deadline_ns);
-    // While something is being sent there is nothing to add.
-    if (is_open && !connection.sending) earliest = std::min(earliest, connection.said_ns + options_.alive_ns);
+        std::min(earliest, is_open ? connection.last_received_ns + options_.silence_ns : connection.handshake_deadline_ns);
+    // No keepalive is due while a send is in flight.
+    if (is_open && !connection.sending) earliest = std::min(earliest, connection.last_sent_ns + options_.keepalive_ns);
   };
   for (const Peer& peer : peers_) {
     if (peer.connection != nullptr) look(*peer.connection);
     if (peer.connection == nullptr && dials(peer)) earliest = std::min(earliest, dial_due_ns(peer));
   }
-  for (const auto& stranger : unauthenticated_) look(*stranger);
+  for (const auto& incoming : unauthenticated_) look(*incoming);
   return earliest;
 }
 

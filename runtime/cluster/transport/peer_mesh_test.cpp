@@ -23,7 +23,7 @@ namespace {
 
 struct NoBatches final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
-    return fail(ErrorCode::incomplete, "there are none");
+    return fail(ErrorCode::incomplete, "no batches available");
   }
 };
 
@@ -36,8 +36,8 @@ struct Inbox final : PeerHandler {
     checkpoints.emplace_back(peer, checkpoint);
   }
   void on_removed(consensus::NodeId peer, consensus::Index index) override { removals.emplace_back(peer, index); }
-  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override { storing[peer] = is_log_only; }
-  std::map<consensus::NodeId, bool> storing;
+  void on_handshake_done(consensus::NodeId peer, bool is_log_only) override { log_only[peer] = is_log_only; }
+  std::map<consensus::NodeId, bool> log_only;
   std::deque<consensus::Message> messages;
   std::deque<std::pair<consensus::NodeId, consensus::Index>> removals;
   std::deque<std::pair<consensus::NodeId, Checkpoint>> checkpoints;
@@ -58,7 +58,7 @@ PeerMesh::Options options_of(consensus::NodeId self, const std::array<io::Endpoi
   return options;
 }
 
-/// Three meshes over a fabric, in simulated time; with TLS where they have `credentials`.
+/// Three meshes on a simulated network. They use TLS if `credentials` is set.
 struct Simulated {
   explicit Simulated(std::uint64_t seed, const io::TlsCredentials* its_credentials = nullptr)
       : credentials(its_credentials), fabric(clock, seed) {
@@ -108,7 +108,7 @@ struct Simulated {
 
 }  // namespace
 
-TEST_CASE("every two members get one connection, and messages go to whom they are for") {
+TEST_CASE("all members connect and messages reach their recipients") {
   Simulated net(1);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   net.meshes[0]->send({3, consensus::AppendReply{5, 0, 9}}, net.none);
@@ -123,7 +123,7 @@ TEST_CASE("every two members get one connection, and messages go to whom they ar
   CHECK(net.inboxes[0].checkpoints.front() == std::pair{consensus::NodeId{2}, checkpoint});
 }
 
-TEST_CASE("a member that comes back is connected again, and so is one whose connection nobody ended") {
+TEST_CASE("members reconnect after a restart or a half-open connection") {
   Simulated net(2);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   net.stop(1);
@@ -137,7 +137,7 @@ TEST_CASE("a member that comes back is connected again, and so is one whose conn
   }
 }
 
-TEST_CASE("members find each other over TLS too, and who begins a handshake and falls silent is given up") {
+TEST_CASE("members connect over TLS and a stalled handshake times out") {
   const ScratchDirectory scratch;
   const io::TlsCredentials credentials = testing::TestAuthority(scratch.path(), "authority").credentials("member");
   Simulated net(2, &credentials);
@@ -171,7 +171,7 @@ TEST_CASE("members find each other over TLS too, and who begins a handshake and 
   CHECK(net.all_connected());
 }
 
-TEST_CASE("idle connections stay, silent ones go") {
+TEST_CASE("keepalives preserve idle connections and partitioned connections time out") {
   Simulated net(3);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   const std::uint64_t before = net.fabric.bytes();
@@ -179,14 +179,14 @@ TEST_CASE("idle connections stay, silent ones go") {
     net.turn();
     REQUIRE(net.all_connected());
   }
-  CHECK(net.fabric.bytes() - before < 10'000);  // signs of life are few
+  CHECK(net.fabric.bytes() - before < 10'000);  // Keepalive traffic is small.
   net.fabric.cut(0, 1);
   REQUIRE(net.wait([&] { return !net.meshes[1]->is_connected(1); }, 11'000));
   net.fabric.heal();
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("of those who connect and say nothing only so many are kept, and members get in") {
+TEST_CASE("unauthenticated connections are limited and do not lock out members") {
   Simulated net(5);
   net.stop(2);
   io::Network& outside = net.fabric.plug_in(3, "d:4");
@@ -199,13 +199,13 @@ TEST_CASE("of those who connect and say nothing only so many are kept, and membe
     REQUIRE(outside.connect({.host = "a", .port = 1}));
     iterations(1);
   }
-  iterations(5'000);  // not long enough for a greeting to be late
+  iterations(5'000);  // Shorter than the handshake timeout.
   CHECK(closed == 200 - PeerMesh::max_unauthenticated);
   net.start(2);
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("a peer that sends what no sound one sends is dropped, and may try again") {
+TEST_CASE("a peer is disconnected after a protocol violation and can reconnect") {
   Simulated net(4);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   net.inboxes[1].valid = false;
@@ -215,7 +215,7 @@ TEST_CASE("a peer that sends what no sound one sends is dropped, and may try aga
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("members talk over real sockets that serve clients too") {
+TEST_CASE("peers and clients share a reactor with real sockets") {
   std::array<std::unique_ptr<io::Reactor>, 3> reactors;
   std::array<std::unique_ptr<io::NetworkSplit>, 3> splits;
   std::array<io::Endpoint, 3> at;
@@ -239,7 +239,7 @@ TEST_CASE("members talk over real sockets that serve clients too") {
   const auto wait = [&](auto holds) {
     while (!holds() && clock.steady_ns() < until_ns) {
       for (std::size_t i = 0; i < 3; ++i) {
-        reactors[i]->turn();
+        reactors[i]->run_once();
         CHECK(splits[i]->first().poll().empty());
         meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
         meshes[i]->flush();
@@ -267,7 +267,7 @@ std::vector<PeerAddress> peers_of(consensus::NodeId self, std::initializer_list<
 
 }  // namespace
 
-TEST_CASE("one that was removed is told so, whether it is connected or comes back, and is dialled no more") {
+TEST_CASE("a removed member is notified, also after a restart, and is no longer dialed") {
   Simulated net(3);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   for (consensus::NodeId node : {1U, 2U}) net.meshes[node - 1]->set_peers(peers_of(node, {1, 2}), {{3, 77}});
@@ -277,15 +277,15 @@ TEST_CASE("one that was removed is told so, whether it is connected or comes bac
   CHECK(net.meshes[0]->is_connected(2));
   net.inboxes[2].removals.clear();
   net.wait([] { return false; }, 30'000);
-  CHECK(net.inboxes[2].removals.empty());  // nobody dials it
+  CHECK(net.inboxes[2].removals.empty());  // No peer dials the removed member.
   net.stop(2);
   net.start(2);
-  net.meshes[2]->say_state({.is_empty = false, .hears_leader = false});
+  net.meshes[2]->set_local_state({.is_empty = false, .hears_leader = false});
   REQUIRE(net.wait([&] { return !net.inboxes[2].removals.empty(); }));
   CHECK_FALSE(net.meshes[0]->is_connected(3));
 }
 
-TEST_CASE("a node is a peer from when it is a member, and not before") {
+TEST_CASE("a node can connect only after it becomes a member") {
   Simulated net(4);
   for (consensus::NodeId node : {1U, 2U}) net.meshes[node - 1]->set_peers(peers_of(node, {1, 2}), {});
   CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1) || net.meshes[2]->is_connected(2); }, 20'000));
@@ -294,12 +294,12 @@ TEST_CASE("a node is a peer from when it is a member, and not before") {
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("one that leads gets through to a node that does not know it, if that hears no leader") {
+TEST_CASE("a node without a leader accepts a leader that is missing from its membership") {
   Simulated net(5);
   net.meshes[0]->set_peers(peers_of(1, {1, 2}), {});
-  net.meshes[2]->say_state({.is_empty = false, .hears_leader = false, .leads = true});
+  net.meshes[2]->set_local_state({.is_empty = false, .hears_leader = false, .leads = true});
   CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1); }, 20'000));
-  net.meshes[0]->say_state({.is_empty = false, .hears_leader = false});
+  net.meshes[0]->set_local_state({.is_empty = false, .hears_leader = false});
   REQUIRE(net.wait([&] { return net.meshes[2]->is_connected(1) && net.meshes[0]->is_connected(3); }));
   net.meshes[2]->send({1, consensus::AppendReply{5, 0, 9}}, net.none);
   REQUIRE(net.wait([&] { return !net.inboxes[0].messages.empty(); }));
@@ -308,11 +308,11 @@ TEST_CASE("one that leads gets through to a node that does not know it, if that 
   CHECK(net.meshes[0]->is_connected(3));
 }
 
-TEST_CASE("a voter that comes with an empty log is no peer, a learner is") {
+TEST_CASE("an empty log is rejected for a voter but accepted for a learner") {
   Simulated net(6);
   net.stop(2);
   net.start(2);
-  net.meshes[2]->say_state({.is_empty = true, .hears_leader = false});
+  net.meshes[2]->set_local_state({.is_empty = true, .hears_leader = false});
   CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1) || net.meshes[2]->is_connected(2); }, 20'000));
   for (consensus::NodeId node : {1U, 2U}) {
     auto peers = peers_of(node, {1, 2, 3});
@@ -322,13 +322,13 @@ TEST_CASE("a voter that comes with an empty log is no peer, a learner is") {
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("each greeting says whether a member only stores") {
+TEST_CASE("each handshake reports whether the peer is log-only") {
   Simulated net(7);
-  net.meshes[1]->say_state({.is_log_only = true});
+  net.meshes[1]->set_local_state({.is_log_only = true});
   REQUIRE(net.wait([&] { return net.all_connected(); }));
-  CHECK(net.inboxes[0].storing == std::map<consensus::NodeId, bool>{{2, true}, {3, false}});
-  CHECK(net.inboxes[2].storing == std::map<consensus::NodeId, bool>{{1, false}, {2, true}});
+  CHECK(net.inboxes[0].log_only == std::map<consensus::NodeId, bool>{{2, true}, {3, false}});
+  CHECK(net.inboxes[2].log_only == std::map<consensus::NodeId, bool>{{1, false}, {2, true}});
   net.stop(1);
   net.start(1);
-  REQUIRE(net.wait([&] { return !net.inboxes[0].storing.at(2) && !net.inboxes[2].storing.at(2); }));
+  REQUIRE(net.wait([&] { return !net.inboxes[0].log_only.at(2) && !net.inboxes[2].log_only.at(2); }));
 }

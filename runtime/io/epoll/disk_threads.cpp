@@ -16,7 +16,7 @@
 namespace lockstep::io {
 namespace {
 
-/// What background work sees: nothing that the owner of the real Disk touches.
+/// The Disk passed to background work. It shares no state with the reactor's Disk.
 class BlockingDisk final : public PosixFiles {
  public:
   void close(FileId file) override { ::close(static_cast<int>(file)); }
@@ -27,7 +27,7 @@ class BlockingDisk final : public PosixFiles {
 
  private:
   [[noreturn]] static void reject() {
-    LOCKSTEP_ASSERT(false, "background work uses a Disk's blocking calls only");
+    LOCKSTEP_ASSERT(false, "background work must use only blocking Disk calls");
     std::abort();
   }
 };
@@ -42,7 +42,7 @@ DiskThreads::~DiskThreads() {
 }
 
 void DiskThreads::start() {
-  // Signals are for the program's own threads: a helper inherits a mask that blocks them all.
+  // Workers inherit this mask, so signals are delivered to other threads.
   sigset_t all, before;
   sigfillset(&all);
   pthread_sigmask(SIG_SETMASK, &all, &before);

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DiskThreads: a few helper threads that run blocking disk work and hand its results back to the thread that owns the
-/// Disk. Threads start with the first job. submit() and collect() belong to the owner; results come in the order the
-/// jobs end. The destructor finishes jobs under way and drops those not begun.
+/// Thread pool for blocking disk work, started on the first job. Only the thread that owns the Disk may call submit()
+/// and collect(). Results arrive in completion order. The destructor waits for running jobs and drops queued jobs.
 
 #include <atomic>
 #include <condition_variable>
@@ -21,14 +20,14 @@ namespace lockstep::io {
 
 class DiskThreads {
  public:
-  /// `notify` runs on a helper thread after each result.
+  /// `notify` runs on a worker thread after each job.
   DiskThreads(std::string name, unsigned threads, std::function<void()> notify);
   ~DiskThreads();
   DiskThreads(const DiskThreads&) = delete;
   DiskThreads& operator=(const DiskThreads&) = delete;
 
   void submit(std::function<std::int64_t()> job, std::uint64_t token);
-  /// Moves results to the end of `into`; true when there were any. Costs one load when there are none.
+  /// Appends results to `into` and returns true if there were any. Takes no lock if there are none.
   bool collect(std::vector<DiskCompletion>& into);
 
  private:
@@ -52,8 +51,7 @@ class DiskThreads {
   std::vector<std::jthread> threads_;
 };
 
-/// Runs background work with a Disk that has blocking calls only; returns 0 or -errno, and logs the error whose text
-/// the number cannot carry.
+/// Runs `work` with a Disk that supports only blocking calls. Returns 0 or -errno; the error message is discarded.
 [[nodiscard]] std::int64_t run_background(const std::function<Result<void>(Disk&)>& work);
 
 }  // namespace lockstep::io

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EpollDisk: Disk for hosts that forbid io_uring. Submitted writes and syncs run on two helper threads, background
-/// work on a third. One thread owns it; DiskThreads hands results back.
+/// Disk implementation for hosts without io_uring. Two worker threads run writes and syncs, and a third runs background
+/// work. Not thread-safe.
 
 #include <vector>
 
@@ -14,7 +14,7 @@ namespace lockstep::io {
 
 class EpollDisk final : public PosixFiles {
  public:
-  /// `notify` ends the owner's sleep; it is called on a helper thread after each completion.
+  /// A worker thread calls `notify` after each completion to wake the reactor.
   explicit EpollDisk(const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }
@@ -23,15 +23,15 @@ class EpollDisk final : public PosixFiles {
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) override;
   std::span<const DiskCompletion> poll() override;
 
-  // For the reactor.
-  /// Collects what the helper threads have finished; returns how many completions wait for poll().
+  // Called by the reactor.
+  /// Collects finished jobs. Returns the number of completions ready for poll().
   std::size_t gather();
 
  private:
   DiskOperations operations_;
-  std::vector<DiskCompletion> finished_;  ///< of the writers; their tokens are slots
+  std::vector<DiskCompletion> finished_;  ///< Results from writers_. Tokens are slot numbers.
   std::vector<DiskCompletion> gathered_;
-  std::vector<DiskCompletion> handed_out_;
+  std::vector<DiskCompletion> delivered_;
   DiskThreads writers_;
   DiskThreads background_;
 };

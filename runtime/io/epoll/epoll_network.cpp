@@ -77,7 +77,7 @@ void EpollNetwork::finish_connect(std::uint32_t slot) {
 
 void EpollNetwork::stop_listening() {
   for (Descriptor& listener : listeners_) listener.reset();
-  rest_until_ns_ = INT64_MAX;
+  backoff_until_ns_ = INT64_MAX;
 }
 
 std::span<const NetworkEvent> EpollNetwork::poll() {
@@ -104,7 +104,7 @@ void EpollNetwork::on_ready(Tag tag, std::uint32_t readiness) {
   if ((connection.watched & EPOLLIN) != 0) {
     receive_some(tag.slot);
   } else if ((readiness & (EPOLLHUP | EPOLLERR)) != 0) {
-    // epoll reports these whether asked or not; a paused connection would keep wait() from sleeping.
+    // epoll always reports EPOLLHUP and EPOLLERR. Deregister the paused connection so that wait() can sleep.
     ::epoll_ctl(epoll_, EPOLL_CTL_DEL, connection.fd, nullptr);
     connection.registered = false;
     connection.watched = 0;
@@ -120,22 +120,22 @@ void EpollNetwork::accept_some(std::uint32_t listener) {
       continue;
     }
     if (would_block(errno)) return;
-    if (!is_accept_retryable(errno)) return rest(listener);
+    if (!is_accept_retryable(errno)) return pause_listener(listener);
   }
 }
 
-void EpollNetwork::rest(std::uint32_t listener) {
+void EpollNetwork::pause_listener(std::uint32_t listener) {
   log(LogLevel::warning, "io", "{}; accepting again in {} ms", system_error("accept", "a connection", errno).message,
       accept_pause_ns / 1'000'000);
   counts_.accept_pauses.add();
   epoll_event interest{0, {.u64 = Tag{TagKind::accept, 0, listener}.packed()}};
   ::epoll_ctl(epoll_, EPOLL_CTL_MOD, listeners_[listener].get(), &interest);
-  rest_until_ns_ = SystemClock().steady_ns() + accept_pause_ns;
+  backoff_until_ns_ = SystemClock().steady_ns() + accept_pause_ns;
 }
 
-void EpollNetwork::wake_listeners(std::int64_t steady_ns) {
-  if (steady_ns < rest_until_ns_) return;
-  rest_until_ns_ = INT64_MAX;
+void EpollNetwork::resume_listeners(std::int64_t steady_ns) {
+  if (steady_ns < backoff_until_ns_) return;
+  backoff_until_ns_ = INT64_MAX;
   for (std::uint32_t listener = 0; listener < listeners_.size(); ++listener) {
     epoll_event interest{EPOLLIN, {.u64 = Tag{TagKind::accept, 0, listener}.packed()}};
     ::epoll_ctl(epoll_, EPOLL_CTL_MOD, listeners_[listener].get(), &interest);
@@ -194,7 +194,7 @@ void EpollNetwork::receive_some(std::uint32_t slot) {
 void EpollNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   Connection* connection = connections_.find(id);
   if (connection == nullptr) return;
-  LOCKSTEP_ASSERT(!connection->sending, "one send at a time per connection");
+  LOCKSTEP_ASSERT(!connection->sending, "a connection must have at most one send in flight");
   connection->sending = true;
   connection->rest = bytes;
   send_some(ConnectionTable<Connection>::slot_of(id));

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EpollNetwork: Network by level-triggered epoll, for hosts that forbid io_uring. It watches its sockets in the epoll
-/// descriptor of its reactor, which waits and hands readiness to on_ready(). Bytes are read when they are there and a
-/// buffer is free: one receive per connection and turn. One thread.
+/// Level-triggered epoll implementation of Network. The reactor waits for readiness and calls on_ready(). Each
+/// connection receives at most one buffer per poll iteration. Not thread-safe.
 
 #include <cstdint>
 #include <vector>
@@ -21,7 +20,7 @@ namespace lockstep::io {
 
 class EpollNetwork final : public Network {
  public:
-  /// `epoll` is the reactor's descriptor and outlives this.
+  /// `epoll` is the reactor's descriptor and must outlive this object.
   EpollNetwork(int epoll, const ReactorOptions& options, ReactorCounts& counts);
   ~EpollNetwork() override;
   EpollNetwork(const EpollNetwork&) = delete;
@@ -37,20 +36,20 @@ class EpollNetwork final : public Network {
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
 
-  // For the reactor.
+  // Called by the reactor.
   void on_ready(Tag tag, std::uint32_t readiness);
-  /// Listeners whose rest is over accept again.
-  void wake_listeners(std::int64_t steady_ns);
-  /// The steady time at which a resting listener wants to be woken, or INT64_MAX.
-  [[nodiscard]] std::int64_t deadline_ns() const { return rest_until_ns_; }
-  /// The owner should not sleep: events wait for poll(), or the buffers it would free are waited for.
-  [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_handed_out()); }
+  /// Resumes paused listeners once their backoff has expired.
+  void resume_listeners(std::int64_t steady_ns);
+  /// Returns the steady-clock time at which the accept backoff expires, or INT64_MAX.
+  [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
+  /// Returns true if poll() must run before sleeping, to deliver events or to free buffers for waiting connections.
+  [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_delivered()); }
 
  private:
   struct Connection : ConnectionBase {
-    std::uint32_t watched = 0;  ///< the readiness epoll is asked for
+    std::uint32_t watched = 0;  ///< Current epoll event mask.
     bool registered = false;
-    bool dialling = false;  ///< connect() has not come about yet
+    bool dialling = false;  ///< connect() is in progress.
   };
 
   void accept_some(std::uint32_t listener);
@@ -58,9 +57,9 @@ class EpollNetwork final : public Network {
   void finish_connect(std::uint32_t slot);
   void receive_some(std::uint32_t slot);
   void send_some(std::uint32_t slot);
-  /// Brings what epoll watches in line with what the connection waits for.
+  /// Updates the epoll event mask to match the connection's state.
   void watch(std::uint32_t slot);
-  void rest(std::uint32_t listener);
+  void pause_listener(std::uint32_t listener);
   void end(std::uint32_t slot, int error);
 
   const int epoll_;
@@ -68,10 +67,10 @@ class EpollNetwork final : public Network {
   ReactorCounts& counts_;
   ConnectionTable<Connection> connections_;
   std::vector<Descriptor> listeners_;
-  std::int64_t rest_until_ns_ = INT64_MAX;
+  std::int64_t backoff_until_ns_ = INT64_MAX;
   ReceiveBuffers buffers_;
   std::vector<std::uint32_t> free_buffers_;
-  std::vector<std::uint32_t> starved_;  ///< slots epoll does not watch for reading because no buffer was free
+  std::vector<std::uint32_t> starved_;  ///< Slots waiting for a receive buffer.
   EventQueue events_;
 };
 

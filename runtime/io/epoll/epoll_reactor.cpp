@@ -32,25 +32,25 @@ Result<void> EpollReactor::start() {
 void EpollReactor::bind_owner() {
   const std::thread::id caller = std::this_thread::get_id();
   if (owner_ == std::thread::id()) owner_ = caller;
-  LOCKSTEP_ASSERT(owner_ == caller, "a reactor is turned and waited in by one thread only");
+  LOCKSTEP_ASSERT(owner_ == caller, "a reactor must be polled only by its owning thread");
 }
 
 int EpollReactor::await(std::int64_t timeout_ns) {
   counts_.enters.add();
   const timespec timeout{timeout_ns / 1'000'000'000, timeout_ns % 1'000'000'000};
-  const int room = static_cast<int>(ready_.size());
-  int count = ::epoll_pwait2(epoll_.get(), ready_.data(), room, timeout_ns < 0 ? nullptr : &timeout, nullptr);
+  const int max_events = static_cast<int>(ready_.size());
+  int count = ::epoll_pwait2(epoll_.get(), ready_.data(), max_events, timeout_ns < 0 ? nullptr : &timeout, nullptr);
   if (count < 0 && errno == ENOSYS) {
-    // Before Linux 5.11, and in sandboxes: whole milliseconds, rounded up so that a deadline is never woken for early.
+    // Fallback for sandboxes and Linux before 5.11. Round up to milliseconds to avoid waking early.
     const std::int64_t timeout_ms =
         timeout_ns < 0 ? -1 : std::min<std::int64_t>((timeout_ns + 999'999) / 1'000'000, INT32_MAX);
-    count = ::epoll_wait(epoll_.get(), ready_.data(), room, static_cast<int>(timeout_ms));
+    count = ::epoll_wait(epoll_.get(), ready_.data(), max_events, static_cast<int>(timeout_ms));
   }
   LOCKSTEP_ASSERT(count >= 0 || errno == EINTR, "epoll_pwait2 failed on a valid descriptor");
   return std::max(count, 0);
 }
 
-int EpollReactor::turn() {
+int EpollReactor::run_once() {
   bind_owner();
   if (ready_count_ == 0) ready_count_ = await(0);
   const int count = std::exchange(ready_count_, 0);
@@ -64,7 +64,7 @@ int EpollReactor::turn() {
       network_.on_ready(tag, event.events);
     }
   }
-  if (network_.deadline_ns() != INT64_MAX) network_.wake_listeners(SystemClock().steady_ns());
+  if (network_.deadline_ns() != INT64_MAX) network_.resume_listeners(SystemClock().steady_ns());
   counts_.completions.add(static_cast<std::uint64_t>(count));
   return count + static_cast<int>(disk_.gather());
 }
@@ -73,8 +73,8 @@ void EpollReactor::wait(std::int64_t timeout_ns) {
   bind_owner();
   if (ready_count_ > 0 || network_.wants_poll() || disk_.gather() > 0) return;
   if (network_.deadline_ns() != INT64_MAX) {
-    const std::int64_t rest_ns = std::max<std::int64_t>(network_.deadline_ns() - SystemClock().steady_ns(), 0);
-    timeout_ns = timeout_ns < 0 ? rest_ns : std::min(timeout_ns, rest_ns);
+    const std::int64_t backoff_ns = std::max<std::int64_t>(network_.deadline_ns() - SystemClock().steady_ns(), 0);
+    timeout_ns = timeout_ns < 0 ? backoff_ns : std::min(timeout_ns, backoff_ns);
   }
   if (waker_.begin_sleep()) {
     counts_.sleeps.add();

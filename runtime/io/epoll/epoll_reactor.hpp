@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EpollReactor: a Reactor by level-triggered epoll and helper threads, for hosts that forbid io_uring. Same events and
-/// same order per connection as the io_uring one; a system call per receive and per send.
+/// Reactor for hosts without io_uring, using epoll and disk worker threads. It delivers the same events per connection
+/// as UringReactor, but needs a system call for each receive and send.
 
 #include <sys/epoll.h>
 
@@ -26,7 +26,7 @@ class EpollReactor final : public Reactor {
 
   Network& network() override { return network_; }
   Disk& disk() override { return disk_; }
-  int turn() override;
+  int run_once() override;
   void wait(std::int64_t timeout_ns) override;
   void wake() override { waker_.wake(); }
   std::string_view backend() const override { return "epoll"; }

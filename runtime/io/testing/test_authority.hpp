@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TestAuthority: signs certificates for tests, as files in a directory that the test owns. Test code only.
+/// Certificate authority for tests. Writes PEM files to the given directory.
 
 #include <openssl/evp.h>
 #include <openssl/pem.h>
@@ -27,7 +27,7 @@ class TestAuthority {
     write(path(name_), [&](std::FILE* file) { return PEM_write_X509(file, certificate_.get()); });
   }
 
-  /// A certificate and its key, valid from and until so many seconds from now.
+  /// Issues a certificate and key. The validity period is in seconds relative to now.
   [[nodiscard]] io::TlsFiles issue(const std::string& name, long from_s = -day_s, long until_s = 90 * day_s) {
     const Key key = new_key();
     const Certificate made = make(name, key.get(), from_s, until_s, "critical,CA:FALSE");
@@ -37,10 +37,10 @@ class TestAuthority {
     });
     return {path(name), path(name + "-key"), path(name_)};
   }
-  /// As issue(), loaded.
+  /// Issues a certificate and loads it.
   [[nodiscard]] io::TlsCredentials credentials(const std::string& name) {
     auto loaded = io::TlsCredentials::load(issue(name));
-    LOCKSTEP_ASSERT(loaded.has_value(), "a test's certificate is refused");
+    LOCKSTEP_ASSERT(loaded.has_value(), "test certificate must load");
     return std::move(*loaded);
   }
 
@@ -67,7 +67,7 @@ class TestAuthority {
     X509_EXTENSION* const extension = X509V3_EXT_conf_nid(nullptr, nullptr, NID_basic_constraints, constraints);
     X509_add_ext(made.get(), extension, -1);
     X509_EXTENSION_free(extension);
-    LOCKSTEP_ASSERT(X509_sign(made.get(), key_.get(), EVP_sha256()) != 0, "OpenSSL does not sign");
+    LOCKSTEP_ASSERT(X509_sign(made.get(), key_.get(), EVP_sha256()) != 0, "cannot sign the test certificate");
     return made;
   }
   static void name_in(X509_NAME* into, const std::string& name) {
@@ -77,7 +77,7 @@ class TestAuthority {
   template <class Print>
   static void write(const std::string& path, Print print) {
     std::FILE* const file = std::fopen(path.c_str(), "w");
-    LOCKSTEP_ASSERT(file != nullptr && print(file) == 1 && std::fclose(file) == 0, "a test's file is not written");
+    LOCKSTEP_ASSERT(file != nullptr && print(file) == 1 && std::fclose(file) == 0, "cannot write the test PEM file");
     ::chmod(path.c_str(), S_IRUSR | S_IWUSR);
   }
 

@@ -18,7 +18,7 @@ void on_each_backend(const std::function<void(Backend)>& body) {
   for (const Backend backend : {Backend::epoll, Backend::uring}) {
     auto possible = make_reactor(backend);
     if (!possible) {
-      MESSAGE("left out: " << possible.error().message);
+      MESSAGE("skipped: " << possible.error().message);
       continue;
     }
     const std::string name(possible.value()->backend());
@@ -121,9 +121,9 @@ Server::Server(Backend backend, const ReactorOptions& options) : reactor_(reacto
 }
 
 std::size_t Server::step() {
-  if (reactor_->turn() == 0) {
+  if (reactor_->run_once() == 0) {
     reactor_->wait(1'000'000);
-    reactor_->turn();
+    reactor_->run_once();
   }
   const auto events = network().poll();
   for (const NetworkEvent& event : events) {

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the tests of this folder share: a blocking TCP peer on loopback, a driver that turns a reactor until something
-/// holds, and a loop over the backends. Test code only.
+/// I/O test helpers: blocking loopback clients and a server that records events.
 
 #include <doctest/doctest.h>
 #include <sys/resource.h>
@@ -23,25 +22,25 @@ void on_each_backend(const std::function<void(Backend)>& body);
 
 [[nodiscard]] std::unique_ptr<Reactor> reactor_of(Backend backend, const ReactorOptions& options = {});
 
-/// A blocking socket connected to 127.0.0.1:port, whose receives give up after a minute.
+/// Returns a blocking socket connected to 127.0.0.1:port, with a one-minute receive timeout.
 [[nodiscard]] Descriptor connect_to(std::uint16_t port);
 
 /// Connects an existing blocking socket to 127.0.0.1:port.
 [[nodiscard]] bool try_connect(int fd, std::uint16_t port);
 void connect_socket(int fd, std::uint16_t port);
 
-/// Bytes that show where a stream lost or repeated some: a function of the position.
+/// Returns deterministic pseudo-random bytes, for detecting lost or repeated data.
 [[nodiscard]] std::vector<std::byte> pattern(std::size_t bytes, std::uint64_t seed);
 
 /// Sends all of `bytes`, blocking.
 void send_all(int fd, std::span<const std::byte> bytes);
-/// Receives exactly `count` bytes, or fewer when the peer ends.
+/// Receives `count` bytes, or fewer if the peer closes the connection.
 [[nodiscard]] std::vector<std::byte> receive_exactly(int fd, std::size_t count);
 
-/// Number of open descriptors of this process.
+/// Returns the number of open descriptors in this process.
 [[nodiscard]] std::size_t open_descriptors();
 
-/// Lowers a soft resource limit of this process for a while.
+/// Lowers a soft resource limit until restore() or destruction.
 class LowerLimit {
  public:
   LowerLimit(int resource, rlim_t value);
@@ -55,7 +54,7 @@ class LowerLimit {
   rlimit before_{};
 };
 
-/// A server in the test's own thread: collects what each connection received, and remembers every event.
+/// Server that runs on the test's thread and records events and received data.
 class Server {
  public:
   explicit Server(Backend backend, const ReactorOptions& options = {});
@@ -64,20 +63,20 @@ class Server {
   [[nodiscard]] Network& network() { return reactor_->network(); }
   [[nodiscard]] std::uint16_t port() const { return port_; }
 
-  /// Turns and polls once, sleeping up to a millisecond when there is nothing; returns the number of events.
+  /// Polls once, sleeping up to 1 ms if idle. Returns the number of events.
   std::size_t step();
-  /// Steps until `done` holds; fails the test after a minute.
+  /// Polls until `done` returns true. Fails the test after one minute.
   void until(const std::function<bool()>& done);
-  /// Steps for a while during which nothing should happen.
+  /// Polls for the given duration.
   void settle(int milliseconds);
 
-  /// Steps until one more connection is accepted; its id.
+  /// Waits for the next connection and returns its id.
   ConnectionId accept();
   void send(ConnectionId id, std::span<const std::byte> bytes) { network().send(id, bytes); }
 
   std::map<ConnectionId, std::vector<std::byte>> received;
   std::map<ConnectionId, int> sent;
-  std::map<ConnectionId, int> closed_error;  ///< present once `closed` has come
+  std::map<ConnectionId, int> closed_error;  ///< Set by the `closed` event.
   std::vector<ConnectionId> accepted;
   std::size_t closes = 0;
   std::function<void(const NetworkEvent&)> on_event = [](const NetworkEvent&) {};
@@ -88,7 +87,7 @@ class Server {
   std::size_t taken_ = 0;
 };
 
-/// What all connections together have received.
+/// Returns the total bytes received on all connections.
 [[nodiscard]] std::size_t received_bytes(const Server& server);
 
 /// Closes a socket so that its peer sees a reset.

@@ -25,9 +25,9 @@ struct Release {
 using PrivateKey = std::unique_ptr<EVP_PKEY, Release<EVP_PKEY, EVP_PKEY_free>>;
 using StoreContext = std::unique_ptr<X509_STORE_CTX, Release<X509_STORE_CTX, X509_STORE_CTX_free>>;
 
-/// What OpenSSL has to say about what has just failed. Its queue is empty afterwards.
+/// Returns the OpenSSL error message and clears the error queue.
 std::string openssl_error() {
-  const unsigned long error = ERR_peek_error();  // the first is the cause
+  const unsigned long error = ERR_peek_error();  // The first error is the root cause.
   ERR_clear_error();
   if (ERR_SYSTEM_ERROR(error)) return errno_text(ERR_GET_REASON(error));
   const char* const reason = ERR_reason_error_string(error);
@@ -46,10 +46,10 @@ Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
   // Without this, OpenSSL would ask the terminal for a password.
   const auto has_no_password = [](char*, int, int, void*) { return -1; };
   const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
-  if (key == nullptr) return reject(what, files.key, openssl_error() + "; it must be in PEM and have no password");
+  if (key == nullptr) return reject(what, files.key, openssl_error() + "; the key must be in PEM format without a password");
   if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1)
     return reject(what, files.key,
-                  fmt::format("{}; it belongs to another certificate than {}", openssl_error(), files.certificate));
+                  fmt::format("{}; the key does not match the certificate {}", openssl_error(), files.certificate));
   return {};
 }
 
@@ -58,24 +58,23 @@ std::int64_t expiry_of(const X509* certificate) {
   return ASN1_TIME_to_tm(X509_get0_notAfter(certificate), &at) == 1 ? ::timegm(&at) : 0;
 }
 
-/// Judges this node's certificate as the other side will, in either role. Returns when the first expires of those that
-/// lead from it to the authority.
-Result<std::int64_t> judge(SSL_CTX& context, const TlsFiles& files) {
+/// Verifies this node's certificate for client and server use. Returns the earliest expiry time in its chain.
+Result<std::int64_t> verify_chain(SSL_CTX& context, const TlsFiles& files) {
   X509* const own = SSL_CTX_get0_certificate(&context);
-  STACK_OF(X509)* between = nullptr;
-  SSL_CTX_get0_chain_certs(&context, static_cast<void*>(&between));
+  STACK_OF(X509)* intermediates = nullptr;
+  SSL_CTX_get0_chain_certs(&context, static_cast<void*>(&intermediates));
   std::int64_t expiry_s = INT64_MAX;
   for (const int purpose : {X509_PURPOSE_SSL_CLIENT, X509_PURPOSE_SSL_SERVER}) {
     const StoreContext check(X509_STORE_CTX_new());
     LOCKSTEP_ASSERT(check != nullptr &&
-                        X509_STORE_CTX_init(check.get(), SSL_CTX_get_cert_store(&context), own, between) == 1 &&
+                        X509_STORE_CTX_init(check.get(), SSL_CTX_get_cert_store(&context), own, intermediates) == 1 &&
                         X509_STORE_CTX_set_purpose(check.get(), purpose) == 1,
-                    "OpenSSL cannot check a certificate");
+                    "cannot initialize OpenSSL certificate verification");
     if (X509_verify_cert(check.get()) != 1) {
       const char* const why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(check.get()));
       ERR_clear_error();
       return reject("the certificate", files.certificate,
-                    fmt::format("{}; make one that is valid now, signed by {}, and good for TLS clients and servers",
+                    fmt::format("{}; use a currently valid certificate that is signed by {} and allows client and server authentication",
                                 why, files.authority));
     }
     const STACK_OF(X509)* const chain = X509_STORE_CTX_get0_chain(check.get());
@@ -92,21 +91,21 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
   made.context_.reset(SSL_CTX_new(TLS_method()), SSL_CTX_free);
   SSL_CTX* const context = made.context_.get();
   LOCKSTEP_ASSERT(context != nullptr && SSL_CTX_set_min_proto_version(context, TLS1_3_VERSION) == 1,
-                  "OpenSSL has no TLS 1.3");
+                  "OpenSSL must support TLS 1.3");
   SSL_CTX_set_verify(context, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, nullptr);
   SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
   SSL_CTX_set_num_tickets(context, 0);
-  // What is left of a write may lie elsewhere than its beginning did.
+  // A partial write may resume from a different buffer address.
   SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-  // The authority may itself be signed by one that vouches for others than the members.
+  // Allow an intermediate CA as the trust anchor, because its root may also sign for non-members.
   X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);
 
   if (SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)
-    return reject("the certificate of the authority", files.authority, openssl_error());
+    return reject("the CA certificate", files.authority, openssl_error());
   if (SSL_CTX_use_certificate_chain_file(context, files.certificate.c_str()) != 1)
     return reject("the certificate", files.certificate, openssl_error());
   LOCKSTEP_TRY(load_key(*context, files));
-  made.expiry_s_ = LOCKSTEP_TRY(judge(*context, files));
+  made.expiry_s_ = LOCKSTEP_TRY(verify_chain(*context, files));
   return made;
 }
 

@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TlsCredentials: what this node shows of itself in TLS, and whom it believes: its certificate and private key, and
-/// the authority that must have signed the other side's. TLS 1.3 only, both sides show a certificate, no session
-/// tickets. No names are compared: whoever the authority signed for belongs here, and who of them it is, is for the
-/// owner of the connection to find out.
+/// This node's certificate, private key and trusted CAs. Connections use mutual TLS 1.3 without session tickets. Host
+/// names are not checked: any certificate signed by the CA is accepted, and the caller must identify the peer.
 ///
-/// Read once, from PEM files, and checked as the other side will; a new certificate wants a new start. Any thread.
+/// The PEM files are read once, so replacing a certificate requires a restart. Thread-safe.
 
 #include <cstdint>
 #include <memory>
@@ -19,20 +17,18 @@ struct ssl_ctx_st;
 namespace lockstep::io {
 
 struct TlsFiles {
-  std::string certificate;  ///< this node's; behind it whatever stands between it and the authority
-  std::string key;          ///< its private key, which nobody but the file's owner may read
-  std::string authority;    ///< one certificate or several: while one authority replaces another, both
+  std::string certificate;  ///< This node's certificate, followed by any intermediates.
+  std::string key;          ///< Private key. Must be accessible only to the file's owner.
+  std::string authority;    ///< CA certificates. Include the old and the new CA during rotation.
 };
 
 class TlsCredentials {
  public:
-  /// An Error (usage) names the file and says what is to be done: also for a certificate that has expired, or that the
-  /// authority did not sign.
+  /// Loads and verifies the files. Fails with ErrorCode::usage if they are invalid, expired or not signed by the CA.
   [[nodiscard]] static Result<TlsCredentials> load(const TlsFiles& files);
 
-  /// When the first certificate expires of those that vouch for this node: seconds since 1970.
+  /// Returns the earliest expiry in this node's certificate chain, in Unix seconds.
   [[nodiscard]] std::int64_t expiry_s() const { return expiry_s_; }
-  /// OpenSSL's SSL_CTX, to make connections of.
   [[nodiscard]] ssl_ctx_st* context() const { return context_.get(); }
 
  private:

@@ -16,7 +16,7 @@ using lockstep::testing::TestAuthority;
 
 namespace {
 
-/// Why these are refused.
+/// Requires loading to fail and returns the error message.
 std::string rejection(const TlsFiles& files) {
   const auto loaded = TlsCredentials::load(files);
   REQUIRE_FALSE(loaded);
@@ -24,14 +24,14 @@ std::string rejection(const TlsFiles& files) {
   return loaded.error().message;
 }
 
-bool says(const std::string& text, const std::string& part) {
+bool contains_text(const std::string& text, const std::string& part) {
   CAPTURE(text);
   return text.find(part) != std::string::npos;
 }
 
 }  // namespace
 
-TEST_CASE("a certificate that the authority signed is good until it, or the authority's, expires") {
+TEST_CASE("credentials expire with the earliest certificate in the chain") {
   const ScratchDirectory scratch;
   TestAuthority authority(scratch.path(), "authority");
   const auto near = TlsCredentials::load(authority.issue("near"));
@@ -43,30 +43,30 @@ TEST_CASE("a certificate that the authority signed is good until it, or the auth
   CHECK(far->expiry_s() - std::time(nullptr) <= 365 * TestAuthority::day_s);
 }
 
-TEST_CASE("what the other side would refuse is refused here, by the file's name") {
+TEST_CASE("invalid credentials fail to load and the error names the file") {
   const ScratchDirectory scratch;
   TestAuthority authority(scratch.path(), "authority");
-  TestAuthority stranger(scratch.path(), "stranger");
+  TestAuthority untrusted(scratch.path(), "stranger");
   const TlsFiles good = authority.issue("good");
 
   const TlsFiles expired = authority.issue("expired", -2 * TestAuthority::day_s, -TestAuthority::day_s);
-  CHECK(says(rejection(expired), expired.certificate + ": certificate has expired"));
-  CHECK(says(rejection(authority.issue("early", TestAuthority::day_s)), "not yet valid"));
-  TlsFiles foreign = stranger.issue("foreign");
+  CHECK(contains_text(rejection(expired), expired.certificate + ": certificate has expired"));
+  CHECK(contains_text(rejection(authority.issue("early", TestAuthority::day_s)), "not yet valid"));
+  TlsFiles foreign = untrusted.issue("foreign");
   foreign.authority = good.authority;
-  CHECK(says(rejection(foreign), foreign.certificate + ": unable to get"));
+  CHECK(contains_text(rejection(foreign), foreign.certificate + ": unable to get"));
 
   TlsFiles mixed = good;
   mixed.key = authority.issue("other").key;
-  CHECK(says(rejection(mixed), "belongs to another certificate than " + good.certificate));
+  CHECK(contains_text(rejection(mixed), "does not match the certificate " + good.certificate));
   TlsFiles swapped = good;
   swapped.certificate = good.key;
-  CHECK(says(rejection(swapped), "the certificate " + good.key + ": no start line"));
+  CHECK(contains_text(rejection(swapped), "the certificate " + good.key + ": no start line"));
   for (std::string TlsFiles::* const file : {&TlsFiles::certificate, &TlsFiles::key, &TlsFiles::authority}) {
     TlsFiles missing = good;
     missing.*file += ".not";
-    CHECK(says(rejection(missing), missing.*file + ": "));
+    CHECK(contains_text(rejection(missing), missing.*file + ": "));
   }
   ::chmod(good.key.c_str(), 0640);
-  CHECK(says(rejection(good), "chmod 600"));
+  CHECK(contains_text(rejection(good), "chmod 600"));
 }

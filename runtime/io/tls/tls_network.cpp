@@ -15,30 +15,29 @@ namespace lockstep::io {
 
 namespace {
 
-/// Of a send that is encrypted at once; the network holds no more of it.
+/// Sends are encrypted in chunks of this size to bound buffering.
 constexpr std::size_t part_bytes = 256U << 10U;
 constexpr std::size_t record_bytes = SSL3_RT_MAX_PLAIN_LENGTH;
-/// After which other keys are used: a fraction of what AES-GCM bears (RFC 8446, 5.5), and a gigabyte at most.
+/// Key update interval: at most 1 GiB, well below the AES-GCM limit (RFC 8446, 5.5).
 constexpr std::uint32_t records_per_key = 1U << 16U;
 
-/// A fatal alert, protocol_version, as it stands in RFC 8446: what who talks without TLS is answered, so that it can
-/// tell why it is not understood.
+/// Fatal protocol_version alert (RFC 8446). Sent to a plaintext peer so that it can diagnose the mismatch.
 constexpr unsigned char not_tls_alert[] = {0x15, 3, 3, 0, 2, 2, 70};
 
-constexpr const char* everybody = "either all have a certificate, or none";
+constexpr const char* tls_mismatch_hint = "enable TLS on all members or on none";
 
 bool begins_tls(std::byte first) {
   return first == std::byte{SSL3_RT_HANDSHAKE} || first == std::byte{SSL3_RT_ALERT};
 }
 
-/// Why the last call failed, as an operator should read it.
+/// Describes the last TLS failure.
 std::string reason(const SSL* ssl) {
   if (const long verdict = SSL_get_verify_result(ssl); verdict != X509_V_OK)
-    return fmt::format("its certificate is refused: {}", X509_verify_cert_error_string(verdict));
-  const unsigned long error = ERR_peek_error();  // the first is the cause
+    return fmt::format("peer certificate rejected: {}", X509_verify_cert_error_string(verdict));
+  const unsigned long error = ERR_peek_error();  // The first error is the root cause.
   const char* const text = ERR_reason_error_string(error);
   const bool is_alert = ERR_GET_LIB(error) == ERR_LIB_SSL && ERR_GET_REASON(error) >= SSL_AD_REASON_OFFSET;
-  return fmt::format("{}: {}", is_alert ? "it refuses this node's TLS" : "TLS",
+  return fmt::format("{}: {}", is_alert ? "peer rejected the TLS connection" : "TLS",
                      text != nullptr ? text : "the connection is broken");
 }
 
@@ -49,16 +48,16 @@ struct TlsNetwork::Session {
     void operator()(SSL* connection) const { SSL_free(connection); }
   };
   std::unique_ptr<SSL, Free> ssl;
-  bool heard = false;           ///< anything at all
-  bool handshake_done = false;  ///< it was dialled, and has been sent the beginning of a handshake
-  bool left = false;            ///< its owner has closed it
-  std::string fault;            ///< why it is being ended here; empty: it is not
+  bool received_any = false;           ///< At least one byte has arrived.
+  bool hello_sent = false;  ///< Outbound only: the ClientHello was sent.
+  bool closed_locally = false;            ///< The caller has called close().
+  std::string fault;            ///< Error message, or empty if the session has not failed.
 
-  std::span<const std::byte> unsent;  ///< of the owner's send, what is not encrypted yet
-  bool owes_sent = false;             ///< the owner waits for `sent`
-  std::uint32_t records = 0;          ///< sent so far
-  std::vector<std::byte> sealed;      ///< what the network sends, and room
-  bool sending = false;               ///< the network has not said `sent`
+  std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
+  bool sent_event_pending = false;             ///< The caller is waiting for `sent`.
+  std::uint32_t records = 0;          ///< Number of TLS records sent.
+  std::vector<std::byte> ciphertext;      ///< Send buffer for the underlying network.
+  bool sending = false;               ///< A send is in flight on the underlying network.
 };
 
 TlsNetwork::TlsNetwork(Network& network, TlsCredentials credentials)
@@ -71,8 +70,8 @@ void TlsNetwork::begin(ConnectionId id, bool dials) {
   session->ssl.reset(SSL_new(credentials_.context()));
   BIO* const in = BIO_new(BIO_s_mem());
   BIO* const out = BIO_new(BIO_s_mem());
-  LOCKSTEP_ASSERT(session->ssl != nullptr && in != nullptr && out != nullptr, "OpenSSL has no memory");
-  SSL_set_bio(session->ssl.get(), in, out);  // which owns them
+  LOCKSTEP_ASSERT(session->ssl != nullptr && in != nullptr && out != nullptr, "OpenSSL is out of memory");
+  SSL_set_bio(session->ssl.get(), in, out);  // Takes ownership of both BIOs.
   if (dials)
     SSL_set_connect_state(session->ssl.get());
   else
@@ -82,7 +81,7 @@ void TlsNetwork::begin(ConnectionId id, bool dials) {
 
 TlsNetwork::Session* TlsNetwork::find(ConnectionId id) {
   const auto found = sessions_.find(id);
-  return found == sessions_.end() || found->second->left ? nullptr : found->second.get();
+  return found == sessions_.end() || found->second->closed_locally ? nullptr : found->second.get();
 }
 
 Result<ConnectionId> TlsNetwork::connect(const Endpoint& to) {
@@ -95,11 +94,11 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   events_.clear();
   ended_.clear();
   const std::span<const NetworkEvent> arrived = network_.poll();
-  // Decrypted, an event's bytes are fewer, but they may complete a record of which the rest came before.
-  std::size_t most = 0;
+  // Reserve one extra record per event, because new data may complete a partially received record.
+  std::size_t max_bytes = 0;
   for (const NetworkEvent& event : arrived)
-    if (event.kind == NetworkEventKind::received) most += event.data.size() + record_bytes;
-  if (received_.size() < most) received_.resize(most);
+    if (event.kind == NetworkEventKind::received) max_bytes += event.data.size() + record_bytes;
+  if (received_.size() < max_bytes) received_.resize(max_bytes);
   received_bytes_ = 0;
   for (const NetworkEvent& event : arrived) take(event);
   return events_;
@@ -113,11 +112,11 @@ void TlsNetwork::take(const NetworkEvent& event) {
   }
   if (event.kind == NetworkEventKind::closed) return end(event);
   Session* const session = find(event.connection);
-  if (session == nullptr) return;  // a NetworkSplit may have had it before the owner closed the connection
+  if (session == nullptr) return;  // NetworkSplit may have queued the event before close().
   if (event.kind == NetworkEventKind::sent) return finish_send(event.connection, *session);
   if (event.kind == NetworkEventKind::received) return decrypt(event.connection, *session, event.data);
   events_.push_back(event);
-  session->handshake_done = true;
+  session->hello_sent = true;
   SSL_do_handshake(session->ssl.get());
   push(event.connection, *session);
 }
@@ -125,17 +124,17 @@ void TlsNetwork::take(const NetworkEvent& event) {
 void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes) {
   if (!session.fault.empty()) return;
   SSL* const ssl = session.ssl.get();
-  if (!std::exchange(session.heard, true) && !begins_tls(bytes.front())) {
+  if (!std::exchange(session.received_any, true) && !begins_tls(bytes.front())) {
     BIO_write(SSL_get_wbio(ssl), not_tls_alert, sizeof not_tls_alert);
-    return fail(id, session, fmt::format("it talks without TLS, and this node with it: {}", everybody));
+    return fail(id, session, fmt::format("peer does not use TLS; {}", tls_mismatch_hint));
   }
   BIO_write(SSL_get_rbio(ssl), bytes.data(), static_cast<int>(bytes.size()));
   ERR_clear_error();
   std::byte* const into = received_.data() + received_bytes_;
-  const std::size_t room = bytes.size() + record_bytes;
+  const std::size_t capacity = bytes.size() + record_bytes;
   std::size_t got = 0;
   int result = 0;
-  while ((result = SSL_read(ssl, into + got, static_cast<int>(room - got))) > 0)
+  while ((result = SSL_read(ssl, into + got, static_cast<int>(capacity - got))) > 0)
     got += static_cast<std::size_t>(result);
   const int state = SSL_get_error(ssl, result);
   if (got != 0) events_.push_back({.kind = NetworkEventKind::received, .connection = id, .data = {into, got}});
@@ -148,14 +147,14 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
 void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   Session* const session = find(id);
   if (session == nullptr) return;
-  LOCKSTEP_ASSERT(!session->owes_sent && !bytes.empty(), "one send at a time per connection, and of something");
-  session->owes_sent = true;
+  LOCKSTEP_ASSERT(!session->sent_event_pending && !bytes.empty(), "a send must be non-empty and must not overlap another send");
+  session->sent_event_pending = true;
   session->unsent = bytes;
   push(id, *session);
 }
 
 void TlsNetwork::close(ConnectionId id) {
-  if (Session* const session = find(id); session != nullptr) session->left = true;
+  if (Session* const session = find(id); session != nullptr) session->closed_locally = true;
   network_.close(id);
 }
 
@@ -172,15 +171,15 @@ void TlsNetwork::push(ConnectionId id, Session& session) {
     session.unsent = session.unsent.subspan(static_cast<std::size_t>(put));
     if (++session.records % records_per_key == 0) {
       SSL_key_update(ssl, SSL_KEY_UPDATE_NOT_REQUESTED);
-      SSL_do_handshake(ssl);  // says so to the other side
+      SSL_do_handshake(ssl);  // Emits the KeyUpdate message.
     }
   }
   const std::size_t bytes = BIO_ctrl_pending(out);
   if (bytes == 0) return;
-  if (session.sealed.size() < bytes) session.sealed.resize(bytes);
-  BIO_read(out, session.sealed.data(), static_cast<int>(bytes));
+  if (session.ciphertext.size() < bytes) session.ciphertext.resize(bytes);
+  BIO_read(out, session.ciphertext.data(), static_cast<int>(bytes));
   session.sending = true;
-  network_.send(id, std::span(session.sealed).first(bytes));
+  network_.send(id, std::span(session.ciphertext).first(bytes));
 }
 
 void TlsNetwork::finish_send(ConnectionId id, Session& session) {
@@ -188,12 +187,12 @@ void TlsNetwork::finish_send(ConnectionId id, Session& session) {
   push(id, session);
   if (session.sending) return;
   if (!session.fault.empty()) return network_.close(id);
-  if (!session.owes_sent || !session.unsent.empty()) return;
-  session.owes_sent = false;
+  if (!session.sent_event_pending || !session.unsent.empty()) return;
+  session.sent_event_pending = false;
   events_.push_back({.kind = NetworkEventKind::sent, .connection = id});
 }
 
-/// OpenSSL, or who calls this, has left an alert to be sent: it goes first, if nothing is on its way.
+/// Records the error, sends any pending alert and then closes the connection.
 void TlsNetwork::fail(ConnectionId id, Session& session, std::string why) {
   session.fault = std::move(why);
   push(id, session);
@@ -202,15 +201,15 @@ void TlsNetwork::fail(ConnectionId id, Session& session, std::string why) {
 
 void TlsNetwork::end(const NetworkEvent& event) {
   const auto found = sessions_.find(event.connection);
-  LOCKSTEP_ASSERT(found != sessions_.end(), "an end of a connection that was never announced");
+  LOCKSTEP_ASSERT(found != sessions_.end(), "a closed connection must have a TLS session");
   Session& session = *found->second;
-  if (session.fault.empty() && !session.left && session.handshake_done && !session.heard)
+  if (session.fault.empty() && !session.closed_locally && session.hello_sent && !session.received_any)
     session.fault =
-        fmt::format("it ended the connection at the first word of TLS: perhaps it talks without; {}", everybody);
-  NetworkEvent& told = events_.emplace_back(event);
+        fmt::format("peer closed the connection during the TLS handshake and may not use TLS; {}", tls_mismatch_hint);
+  NetworkEvent& closed_event = events_.emplace_back(event);
   if (!session.fault.empty()) {
-    told.error = EPROTO;
-    told.data = std::as_bytes(std::span(session.fault));
+    closed_event.error = EPROTO;
+    closed_event.data = std::as_bytes(std::span(session.fault));
   }
   ended_.push_back(std::move(found->second));
   sessions_.erase(found);

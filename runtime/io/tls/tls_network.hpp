@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TlsNetwork: a Network whose connections are encrypted, over one whose are not. Its owner need not know: what it is
-/// told, and when, is what the network below tells. A connection is announced as soon as it is there; the first send
-/// waits until the other side has shown a certificate that the authority signed, and nothing is received before that.
+/// Adds TLS to another Network. `accepted` and `connected` are reported before the handshake. No application data is
+/// sent or received until the peer's certificate is verified.
 ///
-///     owner   send ──▶ records ──▶ send   network
-///             received ◀── records ◀── received
+/// * There is no handshake timeout. The caller must close silent connections.
+/// * A TLS failure is reported as `closed`, with a message in `data`.
+/// * No close_notify is sent. The caller's protocol must detect truncation.
+/// * Sends are encrypted one chunk at a time to bound memory use.
+/// * Pausing a connection during the handshake also blocks its sends.
 ///
-/// A handshake takes no longer than its owner waits for a first word: closing a connection that says nothing is the
-/// owner's business with and without TLS. What ends a connection here is told in words with `closed`. A connection ends
-/// without a word to the other side (no close_notify): what is cut off is for the owner's protocol to notice.
-///
-/// A connection's memory is bounded: a send is encrypted a part at a time, the next when the network has the last one.
-/// Paused before its handshake is over, a connection does not send either. One thread, the one that owns `network`.
+/// Use only on the thread that owns the underlying network.
 
 #include <cstddef>
 #include <memory>
@@ -28,7 +25,7 @@ namespace lockstep::io {
 
 class TlsNetwork final : public Network {
  public:
-  /// `network` outlives it, and is used by nobody else.
+  /// `network` must outlive this object and have no other users.
   TlsNetwork(Network& network, TlsCredentials credentials);
   ~TlsNetwork() override;
   TlsNetwork(const TlsNetwork&) = delete;
@@ -47,12 +44,12 @@ class TlsNetwork final : public Network {
   struct Session;
 
   void begin(ConnectionId id, bool dials);
-  /// Null when the connection is dead, as far as its owner knows.
+  /// Returns null if the connection is unknown or close() was called.
   [[nodiscard]] Session* find(ConnectionId id);
   void take(const NetworkEvent& event);
-  /// Takes what came; hands on what it says, and answers it.
+  /// Decrypts `bytes`, queues a `received` event and sends any handshake response.
   void decrypt(ConnectionId id, Session& session, std::span<const std::byte> bytes);
-  /// Hands the network what is to go next, unless it still has something of this connection's.
+  /// Encrypts and sends the next chunk, unless a send is in flight.
   void push(ConnectionId id, Session& session);
   void finish_send(ConnectionId id, Session& session);
   void fail(ConnectionId id, Session& session, std::string why);
@@ -61,9 +58,9 @@ class TlsNetwork final : public Network {
   Network& network_;
   TlsCredentials credentials_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
-  std::vector<std::unique_ptr<Session>> ended_;  ///< since the last poll(); what `closed` says lies in them
+  std::vector<std::unique_ptr<Session>> ended_;  ///< Keeps `closed` messages valid until the next poll().
   std::vector<NetworkEvent> events_;
-  std::vector<std::byte> received_;  ///< what the events of the last poll() brought, decrypted
+  std::vector<std::byte> received_;  ///< Plaintext for the events of the last poll().
   std::size_t received_bytes_ = 0;
 };
 

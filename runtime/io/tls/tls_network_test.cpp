@@ -32,13 +32,13 @@ std::string random_text(std::size_t bytes, std::uint64_t seed) {
   return text_of(test::pattern(bytes, seed));
 }
 
-/// One end of one connection, and what became of it.
+/// Records the events at one end of a connection.
 struct End {
   explicit End(Network& its_network) : network(its_network) {}
 
   void poll() {
     for (const NetworkEvent& event : network.poll()) {
-      CHECK_FALSE(closed);  // which comes last
+      CHECK_FALSE(closed);  // `closed` must be the last event.
       if (event.kind == NetworkEventKind::accepted || event.kind == NetworkEventKind::connected) id = event.connection;
       if (event.kind == NetworkEventKind::accepted || event.kind == NetworkEventKind::connected) open = true;
       if (event.kind == NetworkEventKind::received) received += text_of(event.data);
@@ -65,7 +65,7 @@ struct End {
   std::string in_flight;
 };
 
-/// Two networks in one process, either with TLS or without, and a connection from the first to the second.
+/// Two connected simulated networks, each with optional TLS.
 struct Pair {
   explicit Pair(std::uint64_t seed = 1) : fabric(clock, seed) {}
 
@@ -105,17 +105,17 @@ struct Pair {
   std::optional<End> acceptor;
 };
 
-/// Two nodes of one authority, and one of another.
+/// Credentials for two nodes that share a CA and for one node with a different CA.
 struct Nodes {
   ScratchDirectory scratch;
   TestAuthority authority{scratch.path(), "authority"};
   TestAuthority other{scratch.path(), "other"};
   TlsCredentials one = authority.credentials("one");
   TlsCredentials two = authority.credentials("two");
-  TlsCredentials stranger = other.credentials("stranger");
+  TlsCredentials untrusted = other.credentials("stranger");
 };
 
-bool says(const std::string& text, const std::string& part) {
+bool contains_text(const std::string& text, const std::string& part) {
   CAPTURE(text);
   CAPTURE(part);
   return text.find(part) != std::string::npos;
@@ -123,7 +123,7 @@ bool says(const std::string& text, const std::string& part) {
 
 }  // namespace
 
-TEST_CASE("what two sides say arrives whole, and each send is reported once, when all of it is gone") {
+TEST_CASE("TLS delivers data intact in both directions and reports each send once") {
   const Nodes nodes;
   for (std::uint64_t seed = 1; seed <= 5; ++seed) {
     Pair pair(seed);
@@ -131,7 +131,7 @@ TEST_CASE("what two sides say arrives whole, and each send is reported once, whe
     REQUIRE(pair.wait_open());
     const std::string question = random_text(3'000'000, seed);
     const std::string reply = random_text(seed, seed);
-    pair.dialler->send(question);  // before the handshake is over
+    pair.dialler->send(question);  // The handshake is still in progress.
     pair.acceptor->send(reply);
     CHECK(pair.dialler->sent == 0);
     REQUIRE(pair.wait([&] { return pair.dialler->sent == 1 && pair.acceptor->sent == 1; }));
@@ -147,7 +147,7 @@ TEST_CASE("what two sides say arrives whole, and each send is reported once, whe
   }
 }
 
-TEST_CASE("a connection outlives its keys") {
+TEST_CASE("a connection survives a key update") {
   const Nodes nodes;
   Pair pair;
   pair.fabric.set_delay_us(1);
@@ -163,12 +163,12 @@ TEST_CASE("a connection outlives its keys") {
   CHECK(pair.wait([&] { return pair.dialler->received == "y"; }));
 }
 
-TEST_CASE("whom another authority signed is not talked to, and both sides say why") {
+TEST_CASE("a certificate from another CA is rejected and both sides report the reason") {
   const Nodes nodes;
-  for (const bool unknown_peer_dials : {false, true}) {
-    CAPTURE(unknown_peer_dials);
+  for (const bool untrusted_dials : {false, true}) {
+    CAPTURE(untrusted_dials);
     Pair pair;
-    pair.connect(unknown_peer_dials ? &nodes.stranger : &nodes.one, unknown_peer_dials ? &nodes.two : &nodes.stranger);
+    pair.connect(untrusted_dials ? &nodes.untrusted : &nodes.one, untrusted_dials ? &nodes.two : &nodes.untrusted);
     REQUIRE(pair.wait_open());
     pair.dialler->send("a secret");
     pair.acceptor->send("another");
@@ -176,12 +176,12 @@ TEST_CASE("whom another authority signed is not talked to, and both sides say wh
     CHECK(pair.dialler->received.empty());
     CHECK(pair.acceptor->received.empty());
     CHECK(pair.dialler->error == EPROTO);
-    CHECK(says(pair.dialler->why, "its certificate is refused: "));
-    CHECK(says(pair.acceptor->why, "it refuses this node's TLS: "));
+    CHECK(contains_text(pair.dialler->why, "peer certificate rejected: "));
+    CHECK(contains_text(pair.acceptor->why, "peer rejected the TLS connection: "));
   }
 }
 
-TEST_CASE("one side with TLS and one without end the connection, and know why") {
+TEST_CASE("a connection between TLS and plaintext peers closes with a diagnosis") {
   const Nodes nodes;
   Pair to_plain;
   to_plain.connect(&nodes.one, nullptr);
@@ -189,18 +189,18 @@ TEST_CASE("one side with TLS and one without end the connection, and know why") 
   CHECK(to_plain.acceptor->received.starts_with("\x16\x03"));
   to_plain.acceptor->network.close(to_plain.acceptor->id);
   REQUIRE(to_plain.wait_closed());
-  CHECK(says(to_plain.dialler->why, "at the first word of TLS"));
+  CHECK(contains_text(to_plain.dialler->why, "during the TLS handshake"));
 
   Pair from_plain;
   from_plain.connect(nullptr, &nodes.two);
   REQUIRE(from_plain.wait_open());
   from_plain.dialler->send("a greeting");
   REQUIRE(from_plain.wait_closed());
-  CHECK(says(from_plain.acceptor->why, "it talks without TLS"));
+  CHECK(contains_text(from_plain.acceptor->why, "peer does not use TLS"));
   CHECK(from_plain.dialler->received == std::string("\x15\x03\x03\x00\x02\x02\x46", 7));
 }
 
-TEST_CASE("garbage ends a connection, whatever it looks like, and brings its owner nothing") {
+TEST_CASE("random input is never delivered as application data") {
   const Nodes nodes;
   std::mt19937_64 random(7);
   for (int round = 0; round < 200; ++round) {
@@ -209,36 +209,36 @@ TEST_CASE("garbage ends a connection, whatever it looks like, and brings its own
     pair.connect(nullptr, &nodes.two);
     REQUIRE(pair.wait_open());
     std::string garbage = random_text(1 + random() % 2000, random());
-    if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // a record, of 16 bytes
+    if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // Record header.
     pair.dialler->send(garbage);
     pair.wait([&] { return pair.acceptor->closed; }, 100);
-    pair.dialler->network.close(pair.dialler->id);  // it may have begun a record that does not end
+    pair.dialler->network.close(pair.dialler->id);  // The acceptor may be waiting for the rest of a record.
     REQUIRE(pair.wait_closed());
     CHECK(pair.acceptor->received.empty());
     CHECK(pair.acceptor->sent == 0);
   }
 }
 
-TEST_CASE("a connection that is cut in the middle of a record brings what was whole, and ends") {
+TEST_CASE("a connection cut mid-record delivers a prefix of the data and closes") {
   const Nodes nodes;
   for (std::uint64_t seed = 1; seed <= 30; ++seed) {
     CAPTURE(seed);
     Pair pair(seed);
     pair.connect(&nodes.one, &nodes.two);
     REQUIRE(pair.wait_open());
-    const std::string said = random_text(2'000'000, seed);
-    pair.dialler->send(said);
+    const std::string request = random_text(2'000'000, seed);
+    pair.dialler->send(request);
     pair.wait([&] { return pair.acceptor->received.size() > seed * 50'000; });
     pair.fabric.tear_one();
     pair.wait([&] { return pair.dialler->closed || pair.acceptor->closed; });
     for (End* end : {&*pair.dialler, &*pair.acceptor})
       if (!end->closed) end->network.close(end->id);
     REQUIRE(pair.wait_closed());
-    CHECK(said.starts_with(pair.acceptor->received));
+    CHECK(request.starts_with(pair.acceptor->received));
   }
 }
 
-TEST_CASE("a connection that its owner has closed says nothing more, though there was something on its way") {
+TEST_CASE("close() discards queued events") {
   const Nodes nodes;
   ManualClock clock;
   PeerFabric fabric(clock, 1);
@@ -249,26 +249,26 @@ TEST_CASE("a connection that its owner has closed says nothing more, though ther
   End dialler(here);
   End acceptor(there);
   REQUIRE(here.connect({.host = "b", .port = 2}));
-  const auto turn = [&] {
+  const auto step = [&] {
     CHECK(split.first().poll().empty());
     acceptor.poll();
     dialler.poll();
     clock.advance(1'000'000);
   };
-  for (int iterations = 0; iterations < 20; ++iterations) turn();
+  for (int iterations = 0; iterations < 20; ++iterations) step();
   REQUIRE(acceptor.open);
   dialler.send("too late");
   acceptor.send("too late");
   clock.advance(10'000'000);
-  CHECK(split.first().poll().empty());  // which gathers for both
+  CHECK(split.first().poll().empty());  // Queues events for both sides.
   there.close(acceptor.id);
-  for (int iterations = 0; iterations < 20; ++iterations) turn();
+  for (int iterations = 0; iterations < 20; ++iterations) step();
   CHECK(acceptor.received.empty());
   CHECK(acceptor.sent == 0);
   CHECK(acceptor.closed);
 }
 
-TEST_CASE("over real sockets, pausing and resuming at random keeps both streams whole") {
+TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
   const Nodes nodes;
   test::on_each_backend([&](Backend backend) {
     const auto reactors = std::array{test::reactor_of(backend, {.receive_buffers = 16, .receive_buffer_bytes = 4096}),
@@ -280,18 +280,18 @@ TEST_CASE("over real sockets, pausing and resuming at random keeps both streams 
     End acceptor(there);
     End dialler(here);
     REQUIRE(here.connect(*at));
-    const std::string said = random_text(4 << 20, 1);
+    const std::string request = random_text(4 << 20, 1);
     const std::string replied = random_text(1 << 20, 2);
     std::mt19937 random(3);
     SystemClock clock;
     const std::int64_t until_ns = clock.steady_ns() + 60'000'000'000;
     bool paused = false;
     const auto is_done = [&] {
-      return acceptor.received.size() == said.size() && dialler.received.size() == replied.size() &&
+      return acceptor.received.size() == request.size() && dialler.received.size() == replied.size() &&
              dialler.sent == 1 && acceptor.sent == 1;
     };
     while (!is_done() && clock.steady_ns() < until_ns) {
-      for (const auto& reactor : reactors) reactor->turn();
+      for (const auto& reactor : reactors) reactor->run_once();
       const std::size_t before = acceptor.received.size();
       if (acceptor.open && !acceptor.in_flight.empty() && random() % 3 == 0) {
         paused ? there.resume(acceptor.id) : there.pause(acceptor.id);
@@ -300,12 +300,12 @@ TEST_CASE("over real sockets, pausing and resuming at random keeps both streams 
       acceptor.poll();
       dialler.poll();
       if (paused) CHECK(acceptor.received.size() == before);
-      if (dialler.open && dialler.in_flight.empty()) dialler.send(said);
+      if (dialler.open && dialler.in_flight.empty()) dialler.send(request);
       if (acceptor.open && acceptor.in_flight.empty()) acceptor.send(replied);
       for (const auto& reactor : reactors) reactor->wait(100'000);
     }
     REQUIRE(is_done());
-    CHECK(acceptor.received == said);
+    CHECK(acceptor.received == request);
     CHECK(dialler.received == replied);
   });
 }

@@ -17,10 +17,10 @@ BufferRing::~BufferRing() {
 }
 
 Result<void> BufferRing::open(IoUring& ring, ReceiveBuffers& buffers, std::uint16_t group) {
-  LOCKSTEP_ASSERT(ring_ == nullptr, "a buffer ring is opened once");
+  LOCKSTEP_ASSERT(ring_ == nullptr, "a buffer ring must be opened only once");
   const std::uint32_t count = buffers.count();
   if (!std::has_single_bit(count) || count > 32768)
-    return fail(ErrorCode::usage, fmt::format("{} receive buffers: give a power of two up to 32768", count));
+    return fail(ErrorCode::usage, fmt::format("invalid receive buffer count {}; use a power of two up to 32768", count));
   mapped_bytes_ = count * sizeof(io_uring_buf);
   void* memory = ::mmap(nullptr, mapped_bytes_, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (memory == MAP_FAILED) return system_failure("map", "a buffer ring", errno);
@@ -35,24 +35,24 @@ Result<void> BufferRing::open(IoUring& ring, ReceiveBuffers& buffers, std::uint1
     return system_failure("register", fmt::format("a ring of {} receive buffers", count), -result);
   buffers_ = &buffers;
   group_ = group;
-  for (std::uint32_t index = 0; index < count; ++index) give_back(index);
+  for (std::uint32_t index = 0; index < count; ++index) recycle(index);
   publish();
   return {};
 }
 
-void BufferRing::give_back(std::uint32_t index) {
+void BufferRing::recycle(std::uint32_t index) {
   const auto buffer = buffers_->buffer(index);
   const int mask = io_uring_buf_ring_mask(buffers_->count());
   io_uring_buf_ring_add(ring_, buffer.data(), static_cast<unsigned>(buffer.size()), static_cast<std::uint16_t>(index),
-                        mask, static_cast<int>(given_back_));
-  ++given_back_;
+                        mask, static_cast<int>(recycled_));
+  ++recycled_;
 }
 
 void BufferRing::publish() {
-  if (given_back_ == 0) return;
-  io_uring_buf_ring_advance(ring_, static_cast<int>(given_back_));
-  available_ += given_back_;
-  given_back_ = 0;
+  if (recycled_ == 0) return;
+  io_uring_buf_ring_advance(ring_, static_cast<int>(recycled_));
+  available_ += recycled_;
+  recycled_ = 0;
 }
 
 }  // namespace lockstep::io

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// BufferRing: the receive buffers that the kernel may choose from (a provided buffer ring). Buffers given back are
-/// published to the kernel together, once per turn. The kernel does not tell how many it has left, so they are counted
-/// here: published minus consumed. One thread; the memory of `buffers` and of this outlives the ring it is opened on.
+/// An io_uring provided buffer ring. Recycled buffers are published in batches. This class counts available buffers
+/// because the kernel does not report them. It and its buffers must outlive the IoUring. Not thread-safe.
 
 #include <liburing.h>
 
@@ -22,17 +21,17 @@ class BufferRing {
   BufferRing(const BufferRing&) = delete;
   BufferRing& operator=(const BufferRing&) = delete;
 
-  /// Registers as `group` and gives all of `buffers`. Their count is a power of two up to 32768.
+  /// Registers all `buffers` as `group`. Their count must be a power of two up to 32768.
   [[nodiscard]] Result<void> open(IoUring& ring, ReceiveBuffers& buffers, std::uint16_t group);
 
   [[nodiscard]] std::uint16_t group() const { return group_; }
-  /// Buffers the kernel can fill now.
+  /// Returns the number of buffers available to the kernel.
   [[nodiscard]] std::uint32_t available() const { return available_; }
 
-  /// The kernel has filled one: every completion that names a buffer counts, whatever its result.
+  /// Must be called for every completion that carries a buffer id, even a failed one.
   void consumed() { --available_; }
-  void give_back(std::uint32_t index);
-  /// Shows the kernel what was given back since the last call.
+  void recycle(std::uint32_t index);
+  /// Makes recycled buffers available to the kernel.
   void publish();
 
  private:
@@ -41,7 +40,7 @@ class BufferRing {
   ReceiveBuffers* buffers_ = nullptr;
   std::uint16_t group_ = 0;
   std::uint32_t available_ = 0;
-  std::uint32_t given_back_ = 0;
+  std::uint32_t recycled_ = 0;
 };
 
 }  // namespace lockstep::io

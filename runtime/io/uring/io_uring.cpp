@@ -16,9 +16,9 @@ namespace {
 
 constexpr unsigned common_flags = IORING_SETUP_CQSIZE | IORING_SETUP_CLAMP;
 
-// COOP_TASKRUN stands in for DEFER_TASKRUN on Linux 5.19 and 6.0: it too spares the interrupts, and with TASKRUN_FLAG
-// the owner sees that it has to enter.
-constexpr unsigned ladder[] = {
+// Linux 5.19 and 6.0 lack DEFER_TASKRUN. COOP_TASKRUN also avoids interrupts, and TASKRUN_FLAG signals when
+// io_uring_enter is needed.
+constexpr unsigned flag_sets[] = {
     IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN | IORING_SETUP_TASKRUN_FLAG | IORING_SETUP_SUBMIT_ALL |
         IORING_SETUP_R_DISABLED | common_flags,
     IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_COOP_TASKRUN | IORING_SETUP_TASKRUN_FLAG | IORING_SETUP_SUBMIT_ALL |
@@ -27,8 +27,8 @@ constexpr unsigned ladder[] = {
     common_flags,
 };
 
-// The kernel's polling thread runs completions too, so neither DEFER_TASKRUN nor COOP_TASKRUN goes with it.
-constexpr unsigned polled_ladder[] = {
+// SQPOLL is incompatible with DEFER_TASKRUN and COOP_TASKRUN, because the polling thread runs completions.
+constexpr unsigned polled_flag_sets[] = {
     IORING_SETUP_SQPOLL | IORING_SETUP_SQ_AFF | IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_SUBMIT_ALL |
         IORING_SETUP_R_DISABLED | common_flags,
     IORING_SETUP_SQPOLL | IORING_SETUP_SQ_AFF | common_flags,
@@ -57,8 +57,8 @@ constexpr unsigned wants_enter = IORING_SQ_CQ_OVERFLOW | IORING_SQ_TASKRUN;
 
 }  // namespace
 
-std::span<const unsigned> setup_ladder() {
-  return ladder;
+std::span<const unsigned> setup_flag_candidates() {
+  return flag_sets;
 }
 
 std::string setup_flags_text(unsigned flags) {
@@ -72,7 +72,7 @@ std::string setup_flags_text(unsigned flags) {
 }
 
 int IoUring::open(std::uint32_t submission_entries, std::uint32_t completion_entries) {
-  return open_with({}, ladder, submission_entries, completion_entries);
+  return open_with({}, flag_sets, submission_entries, completion_entries);
 }
 
 int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t completion_entries, unsigned cpu,
@@ -80,31 +80,30 @@ int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t complet
   io_uring_params params{};
   params.sq_thread_cpu = cpu;
   params.sq_thread_idle = idle_ms;
-  return open_with(params, polled_ladder, submission_entries, completion_entries);
+  return open_with(params, polled_flag_sets, submission_entries, completion_entries);
 }
 
 int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
                        std::uint32_t completion_entries) {
-  LOCKSTEP_ASSERT(!open_, "a ring is opened once");
+  LOCKSTEP_ASSERT(!open_, "a ring must be opened only once");
   std::uint32_t submissions = submission_entries, completions = completion_entries;
-  int result = climb_down(params, steps, submissions, completions);
-  // The queues count against the user's lockable memory (64 KiB in some containers). Small ones work too: what does not
-  // fit in them waits, in the kernel or here.
+  int result = try_flag_sets(params, steps, submissions, completions);
+  // The queues count against RLIMIT_MEMLOCK (64 KiB in some containers). Smaller queues are safe, because overflow is
+  // buffered.
   while (result == -ENOMEM && submissions > smallest_submission_queue) {
     submissions /= 2;
     completions = std::max(completions / 2, submissions);
-    result = climb_down(params, steps, submissions, completions);
+    result = try_flag_sets(params, steps, submissions, completions);
   }
   if (result == 0 && submissions != submission_entries) {
     log(LogLevel::warning, "io",
-        "io_uring queues cut to {} submissions and {} completions: little lockable memory; "
-        "raise ulimit -l to 8192",
+        "io_uring queues reduced to {} submissions and {} completions by the locked memory limit; raise ulimit -l to 8192",
         submissions, completions);
   }
   return result;
 }
 
-int IoUring::climb_down(const io_uring_params& wanted, std::span<const unsigned> steps,
+int IoUring::try_flag_sets(const io_uring_params& wanted, std::span<const unsigned> steps,
                         std::uint32_t submission_entries, std::uint32_t completion_entries) {
   int result = -EINVAL;
   for (const unsigned flags : steps) {
@@ -118,7 +117,7 @@ int IoUring::climb_down(const io_uring_params& wanted, std::span<const unsigned>
       completion_entries_ = params.cq_entries;
       return 0;
     }
-    // Only "I do not know this flag" is a reason to try fewer.
+    // Only EINVAL indicates an unsupported flag.
     if (result != -EINVAL) break;
   }
   return result;
@@ -128,7 +127,7 @@ int IoUring::bind_to_this_thread() {
   if ((setup_flags_ & IORING_SETUP_R_DISABLED) != 0) {
     if (const int result = abi::enable_rings(ring_); result != 0) return result;
   }
-  // Spares a descriptor look-up per system call. Old kernels lack it, and nothing depends on it.
+  // Optional: saves a descriptor lookup per system call. Fails on old kernels.
   [[maybe_unused]] const int registered = io_uring_register_ring_fd(&ring_);
   owner_ = std::this_thread::get_id();
   bound_ = true;
@@ -144,7 +143,7 @@ void IoUring::close() {
 }
 
 unsigned IoUring::kernel_flags() const {
-  // Pairs with the kernel's store of the flags before it returns from, or wakes, an enter of this thread.
+  // The kernel stores the flags before it wakes this thread or returns from io_uring_enter.
   return __atomic_load_n(ring_.sq.kflags, __ATOMIC_RELAXED);
 }
 
@@ -174,7 +173,7 @@ void IoUring::move_waiting() {
 
 void IoUring::check(const char* operation, int result) {
   enters_.add();
-  // EBUSY and EAGAIN: the kernel is short of room or memory for now; what is queued stays queued.
+  // EBUSY and EAGAIN are transient. Submissions stay queued.
   if (result >= 0 || result == -EINTR || result == -ETIME || result == -EAGAIN || result == -EBUSY) return;
   log(LogLevel::error, "io", "{}", system_error(operation, "on a ring", -result).message);
   LOCKSTEP_ASSERT(false,
@@ -190,10 +189,10 @@ void IoUring::submit_and_gather() {
   const unsigned flags = kernel_flags();
   if ((flags & IORING_SQ_CQ_OVERFLOW) != 0) overflows_.add();
   const bool polled = (setup_flags_ & IORING_SETUP_SQPOLL) != 0;
-  if (polled) submit();  // a system call only where the polling thread sleeps
+  if (polled) submit();  // Makes a system call only if the polling thread is asleep.
   if (!polled && io_uring_sq_ready(&ring_) != 0) {
     check("io_uring_submit_and_get_events", io_uring_submit_and_get_events(&ring_));
-    // More than the queue holds: the rest goes now, or waits for the next turn when the kernel takes nothing.
+    // Submit the backlog until the kernel stops accepting entries. The next call retries the rest.
     for (std::size_t before = 0; !waiting_.empty() && waiting_.size() != before;) {
       before = waiting_.size();
       move_waiting();
@@ -208,7 +207,7 @@ void IoUring::submit_and_sleep(std::int64_t timeout_ns) {
   move_waiting();
   __kernel_timespec timeout{timeout_ns / 1'000'000'000, timeout_ns % 1'000'000'000};
   io_uring_cqe* first = nullptr;
-  // With entries still waiting for room, sleeping would leave them unsubmitted.
+  // Do not sleep while there is an unsubmitted backlog.
   if (!waiting_.empty()) timeout = {};
   __kernel_timespec* limit = timeout_ns < 0 && waiting_.empty() ? nullptr : &timeout;
   check("io_uring_submit_and_wait_timeout", io_uring_submit_and_wait_timeout(&ring_, &first, 1, limit, nullptr));

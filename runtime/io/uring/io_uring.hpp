@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Ring: one io_uring, owned by one thread. It asks for SINGLE_ISSUER | DEFER_TASKRUN (completions run only when the
-/// owner asks, so no other thread is interrupted) and steps down a ladder of setup flags where the kernel refuses.
+/// An io_uring owned by one thread. Prefers SINGLE_ISSUER | DEFER_TASKRUN and falls back to fewer flags on older
+/// kernels. See io_uring_setup_flags(7).
 ///
-/// It may be made and filled in one thread and used in another: the ring is born disabled, and bind_to_this_thread()
-/// enables it for the caller, after which an entry from any other thread is refused by the kernel with EEXIST.
+/// The ring starts disabled, so another thread may create it and queue submissions. After bind_to_this_thread(), the
+/// kernel rejects other threads with EEXIST.
 ///
-/// Opened by open_polled(), a kernel thread takes its submissions instead (SQPOLL). That thread spins, so it wants a
-/// core of its own: where it takes turns with the owner, each waits for whole scheduler slices of the other.
+/// open_polled() uses SQPOLL. The polling thread spins and needs a dedicated core.
 ///
-/// Submissions never fail for want of room: a full queue is flushed, and what the kernel does not take yet waits in
-/// order in a list of its own. Completions are copied out in batches before they are dispatched, so a handler may
-/// queue submissions freely; it must not call reap() again.
-/// Source: io_uring_setup_flags(7).
+/// queue() never fails: entries that do not fit wait in an ordered backlog. A completion handler may call queue(), but
+/// not reap().
 
 #include <liburing.h>
 
@@ -30,9 +27,9 @@
 
 namespace lockstep::io {
 
-/// The setup flags to try, best first.
-[[nodiscard]] std::span<const unsigned> setup_ladder();
-/// "SINGLE_ISSUER|DEFER_TASKRUN|...".
+/// Returns the setup flag combinations in order of preference.
+[[nodiscard]] std::span<const unsigned> setup_flag_candidates();
+/// Formats flags as "SINGLE_ISSUER|DEFER_TASKRUN|...".
 [[nodiscard]] std::string setup_flags_text(unsigned flags);
 
 struct RingCompletion {
@@ -48,16 +45,15 @@ class IoUring {
   IoUring(const IoUring&) = delete;
   IoUring& operator=(const IoUring&) = delete;
 
-  /// 0 or -errno; of a ladder all of whose steps fail, the last step's. Short of lockable memory, smaller queues than
-  /// asked for.
+  /// Returns 0, or -errno from the last attempt. Uses smaller queues if locked memory is insufficient.
   [[nodiscard]] int open(std::uint32_t submission_entries, std::uint32_t completion_entries);
-  /// As open(), with a kernel thread on `cpu` that looks for submissions without being told, and sleeps when there were
-  /// none for `idle_ms` (at least 1: to the kernel 0 means a second).
+  /// Opens the ring with an SQPOLL thread on `cpu` that sleeps after `idle_ms` without submissions. `idle_ms` must be
+  /// at least 1, because the kernel treats 0 as one second.
   [[nodiscard]] int open_polled(std::uint32_t submission_entries, std::uint32_t completion_entries, unsigned cpu,
                                 unsigned idle_ms);
-  /// Enables the ring for the calling thread and registers its descriptor there. 0 or -errno.
+  /// Enables the ring and registers its descriptor for the calling thread. Returns 0 or -errno.
   [[nodiscard]] int bind_to_this_thread();
-  /// Cancels what is in flight. Memory given to the kernel must outlive this call. From the owner, or after its end.
+  /// Cancels in-flight operations. Their buffers must outlive this call. Call on the owning thread or after it exits.
   void close();
 
   [[nodiscard]] io_uring* native() { return &ring_; }
@@ -65,7 +61,7 @@ class IoUring {
   [[nodiscard]] unsigned features() const { return ring_.features; }
   [[nodiscard]] unsigned completion_entries() const { return completion_entries_; }
 
-  /// Queues one submission: `prepare(io_uring_sqe*)` fills it, the tag is set behind.
+  /// Queues a submission that `prepare(io_uring_sqe*)` fills in. `tag` overwrites its user data.
   template <class Prepare>
   void queue(Tag tag, Prepare&& prepare) {
     io_uring_sqe* entry = next_entry();
@@ -73,15 +69,15 @@ class IoUring {
     io_uring_sqe_set_data64(entry, tag.packed());
   }
 
-  /// Submits what is queued and lets deferred completions run. No system call when there is neither. Never blocks.
+  /// Submits queued entries and runs deferred completions without blocking. Makes no system call when idle.
   void submit_and_gather();
-  /// Submits what is queued and sleeps until there is a completion or `timeout_ns` is over (< 0: no limit).
+  /// Submits queued entries and waits for a completion or the timeout (negative: none).
   void submit_and_sleep(std::int64_t timeout_ns);
 
-  /// Completions lie in the queue, or would after submit_and_gather().
+  /// Returns true if completions are ready, or will be after submit_and_gather().
   [[nodiscard]] bool has_completions() const;
 
-  /// Dispatches the completions that lie in the queue as `sink(const RingCompletion&)`; returns how many.
+  /// Calls `sink(const RingCompletion&)` for each ready completion. Returns the count.
   template <class Sink>
   int reap(Sink&& sink) {
     int total = 0;
@@ -94,16 +90,16 @@ class IoUring {
     }
   }
 
-  /// Any thread. Calls that submitted, gathered or slept; of a polled ring few of them are system calls.
+  /// Counts submit, collect and wait calls. With SQPOLL, few of them are system calls. Thread-safe.
   [[nodiscard]] std::uint64_t enters() const { return enters_.value(); }
-  /// Any thread. Times the queue was found overflown: the kernel then keeps completions aside and ends multishot
-  /// requests.
+  /// Counts completion queue overflows, on which the kernel buffers completions and ends multishot requests.
+  /// Thread-safe.
   [[nodiscard]] std::uint64_t overflows() const { return overflows_.value(); }
 
  private:
   int open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
                 std::uint32_t completion_entries);
-  int climb_down(const io_uring_params& wanted, std::span<const unsigned> steps, std::uint32_t submission_entries,
+  int try_flag_sets(const io_uring_params& wanted, std::span<const unsigned> steps, std::uint32_t submission_entries,
                  std::uint32_t completion_entries);
   io_uring_sqe* next_entry();
   void submit();
@@ -117,7 +113,7 @@ class IoUring {
   bool bound_ = false;
   unsigned setup_flags_ = 0;
   unsigned completion_entries_ = 0;
-  std::deque<io_uring_sqe> waiting_;  ///< behind everything in the submission queue
+  std::deque<io_uring_sqe> waiting_;  ///< Backlog of entries that did not fit in the submission queue.
   Counter enters_;
   Counter overflows_;
   std::thread::id owner_;

@@ -17,11 +17,11 @@ using namespace lockstep::io;
 
 namespace {
 
-/// Opens a small ring, or says that this host has none.
-bool open_or_leave_out(IoUring& ring, std::uint32_t submissions, std::uint32_t completions) {
+/// Opens a ring. Returns false if io_uring is unavailable.
+bool open_or_skip(IoUring& ring, std::uint32_t submissions, std::uint32_t completions) {
   const int result = ring.open(submissions, completions);
   if (result == -EPERM || result == -ENOSYS) {
-    MESSAGE("left out: this host forbids io_uring");
+    MESSAGE("skipped: io_uring is unavailable");
     return false;
   }
   REQUIRE(result == 0);
@@ -34,10 +34,10 @@ void queue_nops(IoUring& ring, std::uint32_t first, std::uint32_t count) {
   }
 }
 
-/// The slots of the completions that come until `count` have, in order.
+/// Collects `count` completions and returns their slots in order.
 std::vector<std::uint32_t> slots_of(IoUring& ring, std::size_t count) {
   std::vector<std::uint32_t> slots;
-  for (int turn = 0; slots.size() < count && turn < 1000; ++turn) {
+  for (int iteration = 0; slots.size() < count && iteration < 1000; ++iteration) {
     ring.submit_and_gather();
     ring.reap([&](const RingCompletion& completion) { slots.push_back(completion.tag.slot); });
   }
@@ -52,7 +52,7 @@ std::vector<std::uint32_t> up_to(std::uint32_t count) {
 
 }  // namespace
 
-TEST_CASE("a tag survives the trip through 64 bits and knows a newer generation") {
+TEST_CASE("a tag round-trips through 64 bits and matches only its own generation") {
   const Tag tag{TagKind::send, 0x01ABCDEF, 0xFFFF'FFFE};
   const Tag back = Tag::unpack(tag.packed());
   CHECK(back.kind == TagKind::send);
@@ -61,24 +61,24 @@ TEST_CASE("a tag survives the trip through 64 bits and knows a newer generation"
   CHECK(!back.matches(0x01ABCDF0));
 }
 
-TEST_CASE("the ring opens on a step of the ladder") {
+TEST_CASE("the ring opens with one of the candidate flag combinations") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 8, 64)) return;
-  CHECK(std::ranges::count(setup_ladder(), ring.setup_flags()) == 1);
+  if (!open_or_skip(ring, 8, 64)) return;
+  CHECK(std::ranges::count(setup_flag_candidates(), ring.setup_flags()) == 1);
   CHECK(setup_flags_text(ring.setup_flags()).find("CQSIZE") != std::string::npos);
 }
 
-TEST_CASE("more submissions than the queue holds all complete, in order") {
+TEST_CASE("submissions beyond the queue capacity complete in order") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 4, 1024)) return;
+  if (!open_or_skip(ring, 4, 1024)) return;
   REQUIRE(ring.bind_to_this_thread() == 0);
   queue_nops(ring, 0, 500);
   CHECK(slots_of(ring, 500) == up_to(500));
 }
 
-TEST_CASE("what was queued before the ring was enabled runs first, in order, in the thread that enables it") {
+TEST_CASE("submissions queued before the ring is bound to a thread run first") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 4, 1024)) return;
+  if (!open_or_skip(ring, 4, 1024)) return;
   queue_nops(ring, 0, 50);
   std::vector<std::uint32_t> slots;
   std::thread owner([&] {
@@ -90,33 +90,33 @@ TEST_CASE("what was queued before the ring was enabled runs first, in order, in 
   CHECK(slots == up_to(60));
 }
 
-TEST_CASE("an overflown completion queue loses nothing, keeps the order, and is counted") {
+TEST_CASE("completion queue overflow is counted and preserves all completions in order") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 4, 8)) return;
+  if (!open_or_skip(ring, 4, 8)) return;
   REQUIRE(ring.bind_to_this_thread() == 0);
-  // Each flush of the full submission queue adds completions that nobody reaps.
+  // Each flush of the full submission queue adds unreaped completions.
   queue_nops(ring, 0, 200);
   CHECK(slots_of(ring, 200) == up_to(200));
   CHECK(ring.overflows() > 0);
 }
 
-TEST_CASE("a thread that does not own the ring is refused by the kernel") {
+TEST_CASE("the kernel rejects a thread that does not own the ring") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 8, 64)) return;
+  if (!open_or_skip(ring, 8, 64)) return;
   if ((ring.setup_flags() & IORING_SETUP_SINGLE_ISSUER) == 0) return;
   REQUIRE(ring.bind_to_this_thread() == 0);
   int result = 0;
-  std::thread stranger([&] {
+  std::thread other_thread([&] {
     const int fd = ring.native()->ring_fd;
     result = io_uring_enter(static_cast<unsigned>(fd), 0, 0, IORING_ENTER_GETEVENTS, nullptr);
   });
-  stranger.join();
+  other_thread.join();
   CHECK(result == -EEXIST);
 }
 
-TEST_CASE("closing a ring from a stranger's thread leaves the stranger's own ring registered") {
+TEST_CASE("closing another thread's ring keeps the caller's ring registered") {
   IoUring own;
-  if (!open_or_leave_out(own, 8, 64)) return;
+  if (!open_or_skip(own, 8, 64)) return;
   REQUIRE(own.bind_to_this_thread() == 0);
   IoUring other;
   REQUIRE(other.open(8, 64) == 0);
@@ -127,19 +127,19 @@ TEST_CASE("closing a ring from a stranger's thread leaves the stranger's own rin
   CHECK(slots_of(own, 3) == up_to(3));
 }
 
-TEST_CASE("a sleep with nothing to come ends by its limit") {
+TEST_CASE("waiting on an idle ring times out") {
   IoUring ring;
-  if (!open_or_leave_out(ring, 8, 64)) return;
+  if (!open_or_skip(ring, 8, 64)) return;
   REQUIRE(ring.bind_to_this_thread() == 0);
   ring.submit_and_sleep(1'000'000);
   CHECK(ring.reap([](const RingCompletion&) {}) == 0);
 }
 
-TEST_CASE("a multishot receive that finds no buffer ends with ENOBUFS, and the bytes come after a refill") {
+TEST_CASE("a multishot receive fails with ENOBUFS and can resume after a buffer is recycled") {
   ReceiveBuffers buffers;
   BufferRing buffer_ring;
   IoUring ring;
-  if (!open_or_leave_out(ring, 8, 64)) return;
+  if (!open_or_skip(ring, 8, 64)) return;
   REQUIRE(buffers.map(4, 64));
   REQUIRE(buffer_ring.open(ring, buffers, 0));
   REQUIRE(ring.bind_to_this_thread() == 0);
@@ -171,7 +171,7 @@ TEST_CASE("a multishot receive that finds no buffer ends with ENOBUFS, and the b
   CHECK(seen[4].result == -ENOBUFS);
   CHECK(buffer_ring.available() == 0);
 
-  buffer_ring.give_back(2);
+  buffer_ring.recycle(2);
   buffer_ring.publish();
   CHECK(buffer_ring.available() == 1);
   arm();

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What liburing 2.3 (Debian 12) does not give: the one file that knows which version is installed. It is
-/// raw register calls that the 2.3 library declares but does not export, or lacks, and layouts of newer kernels.
-/// Include this, and never <linux/io_uring.h>, whose io_uring_buf_ring is laid out differently in C++.
+/// Calls and kernel structures missing from liburing 2.3 (Debian 12). Keep all version-specific code here. Never
+/// include <linux/io_uring.h>: its io_uring_buf_ring has a different layout in C++.
 
 #include <liburing.h>
 
@@ -16,16 +15,16 @@ namespace lockstep::io::abi {
 static_assert(offsetof(io_uring_buf_ring, tail) == 14 && sizeof(io_uring_buf) == 16);
 static_assert(sizeof(io_uring_cqe) == 16 && sizeof(io_uring_sqe) == 64);
 
-/// Enables a ring made with IORING_SETUP_R_DISABLED; the calling thread becomes its single issuer. 0 or -errno.
-/// io_uring_enable_rings() is in 2.3's header but not in its library.
+/// Enables an IORING_SETUP_R_DISABLED ring and makes the caller its single issuer. Returns 0 or -errno. liburing 2.3
+/// declares io_uring_enable_rings() but does not export it.
 inline int enable_rings(const io_uring& ring) {
   return io_uring_register(static_cast<unsigned>(ring.ring_fd), IORING_REGISTER_ENABLE_RINGS, nullptr, 0);
 }
 
-/// Makes io_uring_queue_exit() leave the registered ring descriptor alone. Its index belongs to the thread that
-/// registered it; from another thread the call would unregister that thread's own ring.
+/// Stops io_uring_queue_exit() from unregistering the ring descriptor. The index is per thread, so on another thread it
+/// would unregister the wrong ring.
 inline void forget_registered_descriptor(io_uring& ring) {
-  constexpr unsigned registered = 1;  // INT_FLAG_REG_RING of liburing's lib.h
+  constexpr unsigned registered = 1;  // INT_FLAG_REG_RING in liburing.
   ring.int_flags = static_cast<decltype(ring.int_flags)>(ring.int_flags & ~registered);
 }
 
@@ -45,7 +44,7 @@ struct ZeroCopyArea {
 };
 struct ZeroCopyInterfaceQueue {
   std::uint32_t interface_index, queue_index, refill_entries, flags;
-  std::uint64_t area, region;  // addresses of the two above
+  std::uint64_t area, region;  // Addresses of a ZeroCopyArea and a RegionDescription.
   std::uint32_t head_offset, tail_offset, entries_offset, reserved;
   std::uint64_t reserved_offsets[2];
   std::uint32_t id, buffer_bytes;

@@ -41,9 +41,9 @@ std::size_t UringDisk::gather() {
 
 std::span<const DiskCompletion> UringDisk::poll() {
   gather();
-  handed_out_.clear();
-  std::swap(handed_out_, gathered_);
-  return handed_out_;
+  delivered_.clear();
+  std::swap(delivered_, gathered_);
+  return delivered_;
 }
 
 }  // namespace lockstep::io

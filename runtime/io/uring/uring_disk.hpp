@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// UringDisk: Disk by io_uring. Writes and syncs go through the reactor's ring; the kernel runs a sync in a thread of
-/// its own, so a spinning owner does not delay it (a write with RWF_DSYNC it would).
-/// Background work runs on one helper thread. Buffers are not registered: the measured gain is within noise, and
-/// locked memory is scarce. One thread.
+/// io_uring implementation of Disk. Syncs run on a kernel worker, so a spinning reactor thread does not delay them as
+/// it would delay RWF_DSYNC writes. Background work runs on one worker thread. Buffers are not registered, because that
+/// uses locked memory for no measurable gain. Not thread-safe.
 
 #include <vector>
 
@@ -17,7 +16,7 @@ namespace lockstep::io {
 
 class UringDisk final : public PosixFiles {
  public:
-  /// `notify` ends the owner's sleep; it is called on the helper thread after each background completion.
+  /// The worker thread calls `notify` after each background job to wake the reactor.
   UringDisk(IoUring& ring, const std::function<void()>& notify);
 
   void close(FileId file) override { operations_.close(file); }
@@ -26,18 +25,18 @@ class UringDisk final : public PosixFiles {
   void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) override;
   std::span<const DiskCompletion> poll() override;
 
-  // For the reactor.
+  // Called by the reactor.
   void on_completion(const RingCompletion& completion);
-  /// Collects what the helper thread has finished; returns how many completions wait for poll().
+  /// Collects finished background jobs. Returns the number of completions ready for poll().
   std::size_t gather();
-  /// Writes and syncs the kernel still works on.
+  /// Returns the number of incomplete writes and syncs.
   [[nodiscard]] std::uint32_t in_flight() const { return operations_.in_flight(); }
 
  private:
   IoUring& ring_;
   DiskOperations operations_;
   std::vector<DiskCompletion> gathered_;
-  std::vector<DiskCompletion> handed_out_;
+  std::vector<DiskCompletion> delivered_;
   DiskThreads background_;
 };
 

@@ -16,10 +16,10 @@ namespace lockstep::io {
 namespace {
 
 constexpr std::uint16_t buffer_group = 1;
-// A send's length travels in 32 bits, its result in 31.
+// The result of a send must fit in a signed 32-bit integer.
 constexpr std::size_t send_limit_bytes = std::size_t{1} << 30;
 
-bool goes_on(const RingCompletion& completion) {
+bool has_more(const RingCompletion& completion) {
   return (completion.flags & IORING_CQE_F_MORE) != 0;
 }
 
@@ -29,8 +29,8 @@ UringNetwork::UringNetwork(IoUring& ring, const ReactorOptions& options, Reactor
     : ring_(ring), options_(options), counts_(counts), connections_(options.max_connections) {}
 
 UringNetwork::~UringNetwork() {
-  // The kernel drops a closed ring's requests, and the sockets they hold, some time later: until then a listener would
-  // still have its port, and a peer an open connection.
+  // The kernel releases a closed ring's sockets asynchronously. shutdown() frees ports and disconnects peers
+  // immediately.
   for (const Listener& listener : listeners_) {
     if (listener.socket.is_open()) ::shutdown(listener.socket.get(), SHUT_RDWR);
   }
@@ -92,10 +92,9 @@ void UringNetwork::on_connect(const RingCompletion& completion) {
 void UringNetwork::stop_listening() {
   for (Listener& listener : listeners_) {
     if (std::exchange(listener.stopping, true)) continue;
-    // A multishot accept outlives the close of its descriptor and would go on accepting. A shutdown ends it, and frees
-    // the port at once.
+    // close() does not stop a multishot accept. shutdown() stops it and frees the port.
     ::shutdown(listener.socket.get(), SHUT_RDWR);
-    if (listener.resting) listener.socket.reset();
+    if (listener.backing_off) listener.socket.reset();
   }
 }
 
@@ -109,14 +108,14 @@ void UringNetwork::on_accept(const RingCompletion& completion) {
   const std::uint32_t index = completion.tag.slot;
   Listener& listener = listeners_[index];
   if (completion.result >= 0) add_connection(completion.result, index);
-  if (goes_on(completion)) return;
+  if (has_more(completion)) return;
   if (listener.stopping) return listener.socket.reset();
   if (completion.result >= 0 || is_accept_retryable(-completion.result)) return arm_accept(index);
   log(LogLevel::warning, "io", "{}; accepting again in {} ms",
       system_error("accept", "a connection", -completion.result).message, accept_pause_ns / 1'000'000);
   counts_.accept_pauses.add();
-  listener.resting = true;
-  rest_until_ns_ = SystemClock().steady_ns() + accept_pause_ns;
+  listener.backing_off = true;
+  backoff_until_ns_ = SystemClock().steady_ns() + accept_pause_ns;
 }
 
 void UringNetwork::add_connection(int fd, std::uint32_t listener) {
@@ -151,7 +150,7 @@ void UringNetwork::starve(std::uint32_t slot) {
 
 void UringNetwork::prepare() {
   buffer_ring_.publish();
-  // At most one connection per buffer and turn, first come first served: more would only find the ring empty again.
+  // Rearm waiting connections in FIFO order, at most one per available buffer.
   std::size_t candidates = std::min<std::size_t>(starved_.size(), buffer_ring_.available());
   for (; candidates > 0; --candidates) {
     const ConnectionId id = starved_.front();
@@ -163,22 +162,22 @@ void UringNetwork::prepare() {
     counts_.receives_rearmed.add();
     arm_receive(ConnectionTable<Connection>::slot_of(id));
   }
-  if (rest_until_ns_ == INT64_MAX || SystemClock().steady_ns() < rest_until_ns_) return;
-  rest_until_ns_ = INT64_MAX;
+  if (backoff_until_ns_ == INT64_MAX || SystemClock().steady_ns() < backoff_until_ns_) return;
+  backoff_until_ns_ = INT64_MAX;
   for (std::uint32_t listener = 0; listener < listeners_.size(); ++listener) {
-    if (std::exchange(listeners_[listener].resting, false) && !listeners_[listener].stopping) arm_accept(listener);
+    if (std::exchange(listeners_[listener].backing_off, false) && !listeners_[listener].stopping) arm_accept(listener);
   }
 }
 
 std::span<const NetworkEvent> UringNetwork::poll() {
-  return events_.take([&](auto data) { buffer_ring_.give_back(buffers_.index_of(data)); });
+  return events_.take([&](auto data) { buffer_ring_.recycle(buffers_.index_of(data)); });
 }
 
 void UringNetwork::on_completion(const RingCompletion& completion) {
   const Tag tag = completion.tag;
   if (tag.kind == TagKind::accept) return on_accept(completion);
   LOCKSTEP_ASSERT(tag.slot < connections_.slots() && tag.matches(connections_.at(tag.slot).generation),
-                  "a connection was released while the kernel still worked on it");
+                  "a connection must not be released with operations in flight");
   switch (tag.kind) {
     case TagKind::receive:
       return on_receive(completion);
@@ -196,9 +195,9 @@ void UringNetwork::take_data(std::uint32_t slot, const RingCompletion& completio
   if ((completion.flags & IORING_CQE_F_BUFFER) == 0) return;
   Connection& connection = connections_.at(slot);
   const std::uint32_t index = completion.flags >> IORING_CQE_BUFFER_SHIFT;
-  LOCKSTEP_ASSERT(index < buffers_.count(), "the kernel named a receive buffer that does not exist");
+  LOCKSTEP_ASSERT(index < buffers_.count(), "receive buffer id must be in range");
   buffer_ring_.consumed();
-  if (completion.result <= 0 || connection.ending) return buffer_ring_.give_back(index);
+  if (completion.result <= 0 || connection.ending) return buffer_ring_.recycle(index);
   const auto data = buffers_.buffer(index).first(static_cast<std::size_t>(completion.result));
   if (connection.paused) return buffers_.hold(connection.held, data);
   events_.push({.kind = NetworkEventKind::received, .connection = connections_.id_of(slot), .data = data});
@@ -207,7 +206,7 @@ void UringNetwork::take_data(std::uint32_t slot, const RingCompletion& completio
 void UringNetwork::on_receive(const RingCompletion& completion) {
   const std::uint32_t slot = completion.tag.slot;
   take_data(slot, completion);
-  if (goes_on(completion)) return;
+  if (has_more(completion)) return;
   Connection& connection = connections_.at(slot);
   connection.receiving = false;
   if (settle(slot)) return;
@@ -238,7 +237,7 @@ void UringNetwork::peer_ended(std::uint32_t slot, int error) {
 void UringNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   Connection* connection = find_open(id);
   if (connection == nullptr) return;
-  LOCKSTEP_ASSERT(!connection->sending, "one send at a time per connection");
+  LOCKSTEP_ASSERT(!connection->sending, "a connection must have at most one send in flight");
   if (bytes.empty()) return events_.push({.kind = NetworkEventKind::sent, .connection = id});
   connection->sending = true;
   connection->rest = bytes;
@@ -294,14 +293,14 @@ void UringNetwork::resume(ConnectionId id) {
   }
   const std::uint32_t slot = ConnectionTable<Connection>::slot_of(id);
   if (connection->peer_ended) return end(slot, connection->error);
-  // While the cancelled receive is still on its way out, its last completion arms the next.
+  // If the cancelled receive is still in flight, its final completion rearms it.
   if (!connection->receiving) arm_receive(slot);
 }
 
 void UringNetwork::close(ConnectionId id) {
   if (find_open(id) == nullptr) return;
   events_.withdraw(id, [&](const NetworkEvent& event) {
-    if (event.kind == NetworkEventKind::received) buffer_ring_.give_back(buffers_.index_of(event.data));
+    if (event.kind == NetworkEventKind::received) buffer_ring_.recycle(buffers_.index_of(event.data));
     return true;
   });
   end(ConnectionTable<Connection>::slot_of(id), 0);
@@ -311,11 +310,11 @@ void UringNetwork::end(std::uint32_t slot, int error) {
   Connection& connection = connections_.at(slot);
   connection.ending = true;
   connection.error = error;
-  while (!connection.held.empty()) buffer_ring_.give_back(buffers_.index_of(buffers_.unhold(connection.held)));
+  while (!connection.held.empty()) buffer_ring_.recycle(buffers_.index_of(buffers_.unhold(connection.held)));
   ::shutdown(connection.fd, SHUT_RDWR);
   ++connection.outstanding;
   if (connection.outstanding > 1) {
-    // Counted itself: submitted after the descriptor was closed, it would cancel whoever has the number next.
+    // The cancel counts as outstanding. Otherwise it could run after close() and hit a reused descriptor.
     ring_.queue(tag_of(TagKind::cancel, slot),
                 [&](io_uring_sqe* entry) { io_uring_prep_cancel_fd(entry, connection.fd, IORING_ASYNC_CANCEL_ALL); });
     return;

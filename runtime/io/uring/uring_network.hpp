@@ -1,17 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// UringNetwork: Network by io_uring: multishot accept, multishot receive into a provided buffer ring, one send at a
-/// time per connection. One thread; its ring's other users do not matter to it.
+/// io_uring implementation of Network, using multishot accept and multishot receive with a provided buffer ring. Not
+/// thread-safe.
 ///
-/// The kernel ends a multishot receive for many reasons, data in the same completion or not; so whether it goes on
-/// (IORING_CQE_F_MORE) is looked at on every completion. When no buffer is free it ends with ENOBUFS: the connection
-/// then waits in line until buffers have come back; arming it at once would fail at once, for ever.
+/// Any completion, even one with data, can end a multishot receive, so IORING_CQE_F_MORE is always checked. After
+/// ENOBUFS, the connection waits for a free buffer before it is rearmed.
 ///
-///     open --peer ends, an error, close()--> ending: shutdown(), cancel --nothing outstanding--> close(fd), `closed`
+///     open --EOF, error or close()--> ending: shutdown(), cancel --nothing outstanding--> close(fd), `closed`
 ///
-/// Closing a descriptor does not cancel what the kernel does with it, and a slot must not be used again while
-/// completions of its last user are under way: hence the count of what is outstanding.
+/// Closing a descriptor does not cancel its operations, so a slot is released only after all of them complete.
 
 #include <cstdint>
 #include <deque>
@@ -33,7 +31,7 @@ namespace lockstep::io {
 
 class UringNetwork final : public Network {
  public:
-  /// `ring` outlives the use of this, but is closed before this is destroyed.
+  /// `ring` must stay valid while this object is in use, and must be closed before it is destroyed.
   UringNetwork(IoUring& ring, const ReactorOptions& options, ReactorCounts& counts);
   ~UringNetwork() override;
   UringNetwork(const UringNetwork&) = delete;
@@ -49,28 +47,28 @@ class UringNetwork final : public Network {
   void resume(ConnectionId id) override;
   void close(ConnectionId id) override;
 
-  // For the reactor.
+  // Called by the reactor.
   void on_completion(const RingCompletion& completion);
-  /// Before the ring submits: publishes returned buffers and arms what waited for them or for its rest to end.
+  /// Publishes recycled buffers and rearms waiting receives and listeners. Call before submitting.
   void prepare();
-  [[nodiscard]] std::int64_t deadline_ns() const { return rest_until_ns_; }
-  /// The owner should not sleep: events wait for poll(), or the buffers it would free are waited for.
-  [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_handed_out()); }
+  [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
+  /// Returns true if poll() must run before sleeping, to deliver events or to free buffers for waiting connections.
+  [[nodiscard]] bool wants_poll() const { return !events_.empty() || (!starved_.empty() && events_.has_delivered()); }
 
  private:
   struct Connection : ConnectionBase {
-    std::unique_ptr<DiallingSocket> dialled;  ///< while it is being connected: the kernel reads the address
+    std::unique_ptr<DiallingSocket> dialled;  ///< Keeps the address valid during connect.
     bool ending = false;
-    bool receiving = false;         ///< a receive is armed in the kernel
-    bool starved = false;           ///< it stands in the line for buffers
-    bool peer_ended = false;        ///< the end was seen while bytes were held back; comes into force at resume()
-    int error = 0;                  ///< for the `closed` event
-    std::uint32_t outstanding = 0;  ///< completions still to come that name this slot
+    bool receiving = false;         ///< A receive is armed.
+    bool starved = false;           ///< Waiting for a receive buffer.
+    bool peer_ended = false;        ///< EOF or an error is deferred until resume().
+    int error = 0;                  ///< Reported in the `closed` event.
+    std::uint32_t outstanding = 0;  ///< Operations in flight for this slot.
   };
   struct Listener {
     Descriptor socket;
     bool stopping = false;
-    bool resting = false;
+    bool backing_off = false;
   };
 
   [[nodiscard]] Connection* find_open(ConnectionId id);
@@ -83,12 +81,12 @@ class UringNetwork final : public Network {
   void on_connect(const RingCompletion& completion);
   void on_receive(const RingCompletion& completion);
   void on_send(const RingCompletion& completion);
-  /// Bytes or nothing: what a completion of a receive brought.
+  /// Delivers, holds or recycles the buffer of a receive completion.
   void take_data(std::uint32_t slot, const RingCompletion& completion);
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);
   void end(std::uint32_t slot, int error);
-  /// One thing less is outstanding; true when the connection is ending, and thereby perhaps gone.
+  /// Counts one operation as finished. Returns true if the connection is closing; its slot may then have been released.
   bool settle(std::uint32_t slot);
 
   IoUring& ring_;
@@ -96,7 +94,7 @@ class UringNetwork final : public Network {
   ReactorCounts& counts_;
   ConnectionTable<Connection> connections_;
   std::vector<Listener> listeners_;
-  std::int64_t rest_until_ns_ = INT64_MAX;
+  std::int64_t backoff_until_ns_ = INT64_MAX;
   ReceiveBuffers buffers_;
   BufferRing buffer_ring_;
   std::deque<ConnectionId> starved_;

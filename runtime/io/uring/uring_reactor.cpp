@@ -11,8 +11,8 @@
 namespace lockstep::io {
 namespace {
 
-// The kernel runs at most 20 deferred items per enter (since Linux 6.13). A turn goes on while its rounds come that
-// full, but not for ever; an enter for the odd late completion would cost more than it brings.
+// Since Linux 6.13, io_uring_enter runs at most 20 deferred items. Repeat it a bounded number of times while batches
+// are nearly full. A few late completions are not worth another system call.
 constexpr int rounds_per_poll = 16;
 constexpr int full_round = 16;
 
@@ -28,7 +28,7 @@ UringReactor::UringReactor(const ReactorOptions& options)
     : network_(ring_, options, counts_), disk_(ring_, [this] { waker_.wake(); }) {}
 
 UringReactor::~UringReactor() {
-  // The kernel finishes a thread's requests when the thread ends; while it lives, only it may wait for them.
+  // Only the owning thread can wait for its requests. If it has exited, the kernel has already finished them.
   while (owner_ == std::this_thread::get_id() && disk_.in_flight() > 0) {
     ring_.submit_and_sleep(-1);
     ring_.reap([this](const RingCompletion& completion) { dispatch(completion); });
@@ -46,8 +46,8 @@ Result<void> UringReactor::start(const ReactorOptions& options) {
 void UringReactor::bind_owner() {
   const std::thread::id caller = std::this_thread::get_id();
   if (owner_ == caller) return;
-  LOCKSTEP_ASSERT(owner_ == std::thread::id(), "a reactor is turned and waited in by one thread only");
-  LOCKSTEP_ASSERT(ring_.bind_to_this_thread() == 0, "a ring that was set up could not be enabled");
+  LOCKSTEP_ASSERT(owner_ == std::thread::id(), "a reactor must be polled only by its owning thread");
+  LOCKSTEP_ASSERT(ring_.bind_to_this_thread() == 0, "cannot enable the io_uring");
   owner_ = caller;
   arm_wake();
 }
@@ -72,7 +72,7 @@ void UringReactor::dispatch(const RingCompletion& completion) {
   }
 }
 
-int UringReactor::turn() {
+int UringReactor::run_once() {
   bind_owner();
   int seen = 0;
   for (int round = 0; round < rounds_per_poll; ++round) {
@@ -91,8 +91,8 @@ void UringReactor::wait(std::int64_t timeout_ns) {
   if (network_.wants_poll() || disk_.gather() > 0 || ring_.has_completions()) return;
   network_.prepare();
   if (network_.deadline_ns() != INT64_MAX) {
-    const std::int64_t rest_ns = std::max<std::int64_t>(network_.deadline_ns() - SystemClock().steady_ns(), 0);
-    timeout_ns = timeout_ns < 0 ? rest_ns : std::min(timeout_ns, rest_ns);
+    const std::int64_t backoff_ns = std::max<std::int64_t>(network_.deadline_ns() - SystemClock().steady_ns(), 0);
+    timeout_ns = timeout_ns < 0 ? backoff_ns : std::min(timeout_ns, backoff_ns);
   }
   if (waker_.begin_sleep()) {
     counts_.sleeps.add();

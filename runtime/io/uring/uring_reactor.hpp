@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// UringReactor: a Reactor on one io_uring. It may be made, and told to listen, in one thread and turned in another;
-/// the first turn() or wait() makes its caller the owner, and the kernel itself refuses any other from then on.
+/// io_uring implementation of Reactor. Any thread may create it and call listen(). The first run_once() or wait() binds
+/// it to the calling thread.
 
 #include <thread>
 
@@ -17,7 +17,7 @@ namespace lockstep::io {
 
 class UringReactor final : public Reactor {
  public:
-  /// An error with the errno's cause and remedy when this host does not give a ring; see is_forbidden().
+  /// Fails with ring_unavailable() if io_uring cannot be set up.
   [[nodiscard]] static Result<std::unique_ptr<Reactor>> make(const ReactorOptions& options);
 
   explicit UringReactor(const ReactorOptions& options);
@@ -25,7 +25,7 @@ class UringReactor final : public Reactor {
 
   Network& network() override { return network_; }
   Disk& disk() override { return disk_; }
-  int turn() override;
+  int run_once() override;
   void wait(std::int64_t timeout_ns) override;
   void wake() override { waker_.wake(); }
   std::string_view backend() const override { return "io_uring"; }
@@ -40,7 +40,7 @@ class UringReactor final : public Reactor {
   std::thread::id owner_;
   ReactorCounts counts_;
   Waker waker_;
-  std::uint64_t wake_count_ = 0;  ///< the kernel writes the eventfd's value here
+  std::uint64_t wake_count_ = 0;  ///< Buffer for eventfd reads.
   IoUring ring_;
   UringNetwork network_;
   UringDisk disk_;

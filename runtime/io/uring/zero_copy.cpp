@@ -21,7 +21,7 @@
 namespace lockstep::io {
 namespace {
 
-/// A ring for one trial.
+/// Temporary ring for one probe.
 class TrialRing {
  public:
   explicit TrialRing(unsigned flags) : error_(-io_uring_queue_init(8, &ring_, flags)) {}
@@ -39,7 +39,7 @@ class TrialRing {
   int error_;
 };
 
-/// Two ends of a TCP connection; SEND_ZC does not work on other kinds of socket pairs.
+/// Both ends of a TCP connection. SEND_ZC does not support Unix sockets.
 struct Connected {
   Descriptor near, far;
 };
@@ -64,7 +64,7 @@ struct Outcome {
   int result = 0;
   unsigned flags = 0;
 };
-/// The next completion, within a second.
+/// Waits up to one second for a completion.
 std::optional<Outcome> next_completion(io_uring* ring) {
   __kernel_timespec timeout{1, 0};
   io_uring_cqe* entry = nullptr;
@@ -80,9 +80,9 @@ bool is_known(io_uring* ring, int operation) {
   return probe != nullptr && io_uring_opcode_supported(probe.get(), operation) != 0;
 }
 
-constexpr std::uint32_t no_such_queue = 0xffff'fffe;  // the kernel takes ~0 for none at all
+constexpr std::uint32_t no_such_queue = 0xffff'fffe;  // The kernel reserves ~0 for "no queue".
 
-int ask_for_receive_queue(io_uring* ring, unsigned interface_index, std::byte* memory, std::size_t page_bytes) {
+int register_receive_queue(io_uring* ring, unsigned interface_index, std::byte* memory, std::size_t page_bytes) {
   abi::ZeroCopyArea area{};
   area.address = reinterpret_cast<std::uintptr_t>(memory);
   area.bytes = page_bytes;
@@ -131,33 +131,33 @@ ZeroCopyReceiveTrial try_zero_copy_receive() {
                                                                                        &::if_freenameindex);
   if (memory == MAP_FAILED || interfaces == nullptr) return trial;
   for (const struct if_nameindex* each = interfaces.get(); each->if_index != 0; ++each) {
-    const int error = ask_for_receive_queue(ring.get(), each->if_index, static_cast<std::byte*>(memory), page_bytes);
+    const int error = register_receive_queue(ring.get(), each->if_index, static_cast<std::byte*>(memory), page_bytes);
     trial.interfaces.push_back({each->if_name, error});
   }
   ::munmap(memory, 2 * page_bytes);
   return trial;
 }
 
-Capability judge_zero_copy_send(int error) {
+Capability describe_zero_copy_send(int error) {
   return {"zero-copy send (SEND_ZC), not used", true, error == 0 ? "works" : errno_text(error),
-          "plain sends: for replies a copy is cheaper than a notification", ""};
+          "plain sends: copying a reply is cheaper than a zero-copy notification", ""};
 }
 
-Capability judge_zero_copy_receive(const ZeroCopyReceiveTrial& trial) {
+Capability describe_zero_copy_receive(const ZeroCopyReceiveTrial& trial) {
   Capability row{"zero-copy receive (RECV_ZC), not used", true, "", "receives into provided buffers", ""};
-  const auto say = [&](int error) {
+  const auto any_failed_with = [&](int error) {
     return std::ranges::any_of(trial.interfaces, [error](const auto& each) { return each.error == error; });
   };
   if (!trial.known) {
-    row.here = "unknown to this kernel (6.15 is the first)";
-  } else if (say(EPERM)) {
-    row.here = "not known: asking needs CAP_NET_ADMIN";
+    row.here = "requires Linux 6.15 or newer";
+  } else if (any_failed_with(EPERM)) {
+    row.here = "unknown: probing requires CAP_NET_ADMIN";
   } else {
     std::string names;
     for (const auto& each : trial.interfaces) {
       if (each.error == ERANGE) names += fmt::format("{}{}", names.empty() ? "" : ", ", each.name);
     }
-    row.here = names.empty() ? "no interface has it" : fmt::format("could be had on {}", names);
+    row.here = names.empty() ? "no interface supports it" : fmt::format("available on {}", names);
   }
   return row;
 }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Whether this host can send and receive without copying (SEND_ZC, RECV_ZC): two rows of `lockstep doctor`. lockstep
-/// uses neither; docs/reference/performance.md says why, with figures, and what would change that. Trying is apart from
-/// judging, so that any outcome can be judged in a test. Cold path. Any thread.
+/// Probes SEND_ZC and RECV_ZC for `lockstep doctor`. lockstep uses neither; see docs/reference/performance.md.
+/// Thread-safe.
 
 #include <string>
 #include <vector>
@@ -12,22 +11,22 @@
 
 namespace lockstep::io {
 
-/// Sends once over loopback and waits for the notification that the memory may be used again. 0 or an errno.
+/// Sends over loopback and waits for the buffer release notification. Returns 0 or an errno.
 [[nodiscard]] int try_zero_copy_send();
 
 struct ZeroCopyReceiveTrial {
   struct Interface {
     std::string name;
-    int error = 0;  ///< what asking gave: ERANGE where it could be had, else why not
+    int error = 0;  ///< ERANGE means that the interface supports RECV_ZC.
   };
-  bool known = false;  ///< to the kernel: Linux 6.15 or newer
+  bool known = false;  ///< The kernel supports RECV_ZC (Linux 6.15 or newer).
   std::vector<Interface> interfaces;
 };
-/// Asks each interface for a queue that it does not have: the refusal tells whether it could give one, and nothing is
-/// set up. Needs CAP_NET_ADMIN, without which each says EPERM.
+/// Tries to register a nonexistent queue on each interface. The errno reveals support without side effects. Every
+/// attempt fails with EPERM without CAP_NET_ADMIN.
 [[nodiscard]] ZeroCopyReceiveTrial try_zero_copy_receive();
 
-[[nodiscard]] Capability judge_zero_copy_send(int error);
-[[nodiscard]] Capability judge_zero_copy_receive(const ZeroCopyReceiveTrial& trial);
+[[nodiscard]] Capability describe_zero_copy_send(int error);
+[[nodiscard]] Capability describe_zero_copy_receive(const ZeroCopyReceiveTrial& trial);
 
 }  // namespace lockstep::io

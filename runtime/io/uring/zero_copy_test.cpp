@@ -7,39 +7,38 @@
 
 using namespace lockstep::io;
 
-TEST_CASE("whether zero-copy send works is told, and that it is not used") {
-  const Capability works = judge_zero_copy_send(0);
+TEST_CASE("zero-copy send support is reported as informational") {
+  const Capability works = describe_zero_copy_send(0);
   CHECK(works.good);
   CHECK(works.here == "works");
   CHECK(works.instead.find("plain sends") != std::string::npos);
-  const Capability fails = judge_zero_copy_send(EOPNOTSUPP);
-  CHECK(fails.good);  // nothing is missing: it would not be used
+  const Capability fails = describe_zero_copy_send(EOPNOTSUPP);
+  CHECK(fails.good);  // The feature is unused, so its absence is harmless.
   CHECK(fails.here.starts_with("EOPNOTSUPP"));
 }
 
-TEST_CASE("zero-copy receive is told apart: no kernel for it, no right to ask, no interface, an interface") {
+TEST_CASE("the zero-copy receive report distinguishes kernel, permission and interface support") {
   ZeroCopyReceiveTrial trial;
-  CHECK(judge_zero_copy_receive(trial).here == "unknown to this kernel (6.15 is the first)");
+  CHECK(describe_zero_copy_receive(trial).here == "requires Linux 6.15 or newer");
   trial.known = true;
-  CHECK(judge_zero_copy_receive(trial).here == "no interface has it");
+  CHECK(describe_zero_copy_receive(trial).here == "no interface supports it");
   trial.interfaces = {{"lo", EOPNOTSUPP}, {"eth0", EPERM}};
-  CHECK(judge_zero_copy_receive(trial).here == "not known: asking needs CAP_NET_ADMIN");
+  CHECK(describe_zero_copy_receive(trial).here == "unknown: probing requires CAP_NET_ADMIN");
   trial.interfaces = {{"lo", EOPNOTSUPP}, {"eth0", EOPNOTSUPP}};
-  CHECK(judge_zero_copy_receive(trial).here == "no interface has it");
+  CHECK(describe_zero_copy_receive(trial).here == "no interface supports it");
   trial.interfaces = {{"lo", EOPNOTSUPP}, {"eth0", ERANGE}, {"eth1", ERANGE}};
-  CHECK(judge_zero_copy_receive(trial).here == "could be had on eth0, eth1");
-  CHECK(judge_zero_copy_receive(trial).good);
+  CHECK(describe_zero_copy_receive(trial).here == "available on eth0, eth1");
+  CHECK(describe_zero_copy_receive(trial).good);
 }
 
-TEST_CASE("trying zero-copy receive sets nothing up on any interface") {
-  // An interface that gave a queue it does not have would say success.
+TEST_CASE("the zero-copy receive probe registers no queue") {
   for (const auto& each : try_zero_copy_receive().interfaces) {
     CAPTURE(each.name);
     CHECK(each.error > 0);
   }
 }
 
-TEST_CASE("trying zero-copy send ends, with success or with an errno") {
+TEST_CASE("the zero-copy send probe does not time out") {
   const int error = try_zero_copy_send();
   CAPTURE(error);
   CHECK((error >= 0 && error != ETIME));

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the tests of record logs share: records that show where a file lost, repeated or mixed some. Test code only.
+/// RecordLog test helpers. Generated records reveal lost, repeated or interleaved data.
 
 #include <doctest/doctest.h>
 
@@ -19,7 +19,7 @@ namespace lockstep::log_test {
 
 using Bytes = std::vector<std::byte>;
 
-/// Who appended it, its number, and a length and content that both decide.
+/// Test record header. The producer and number determine the length and content.
 struct RecordStart {
   std::uint32_t bytes = 0;
   std::uint32_t producer = 0;
@@ -36,7 +36,7 @@ inline Bytes record(std::uint32_t producer, std::uint64_t number) {
   return bytes;
 }
 
-/// The records first … last - 1 of one producer, back to back.
+/// Returns one producer's records [first, last), concatenated.
 inline Bytes records(std::uint32_t producer, std::uint64_t first, std::uint64_t last) {
   Bytes all;
   for (std::uint64_t number = first; number < last; ++number) {
@@ -54,7 +54,7 @@ inline Bytes content(const std::string& path) {
   return bytes;
 }
 
-/// Runs `body` with each writer that this host has.
+/// Runs `body` with each available writer backend.
 inline void with_each_writer(const std::function<void(RecordLogOptions)>& body) {
   using Writer = RecordLogOptions::Writer;
   const ScratchDirectory directory;
@@ -66,7 +66,7 @@ inline void with_each_writer(const std::function<void(RecordLogOptions)>& body) 
     const auto tried =
         RecordLog::open({.path = directory.file("try" + std::to_string(number)), .ring_bytes = 64, .writer = writer});
     if (!tried && tried.error().code == ErrorCode::unsupported) {
-      MESSAGE("left out: this host forbids io_uring");
+      MESSAGE("skipped: io_uring is unavailable");
       continue;
     }
     body(std::move(options));
@@ -79,7 +79,7 @@ inline void with_each_writer(const std::function<void(RecordLogOptions)>& body) 
   return std::move(*opened);
 }
 
-/// Appends `count` records as `producer`; all must be taken.
+/// Appends `count` records and checks that all are accepted.
 inline void append_records(RecordLog& log, std::uint32_t producer, std::uint64_t count, std::uint64_t first = 0) {
   std::uint64_t taken = 0;
   for (std::uint64_t number = first; number < first + count; ++number)

@@ -68,7 +68,7 @@ class Full(Fault):
     def lacks_space(self):
         status = self.members.status(self.member)
         assert status is not None, f"member {self.member}, whose disk is full, does not tell its status"
-        return status["lacks_space"]
+        return status["disk_full"]
 
     def end(self):
         self.scene.disk.free()

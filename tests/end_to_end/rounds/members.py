@@ -25,7 +25,7 @@ class Members:
             file.write("the key of this test's cluster")
         os.chmod(f"{directory}/key", 0o600)
         for i in numbers:
-            self.write_settings(i, "begin = true")
+            self.write_settings(i, "bootstrap = true")
 
     def write_settings(self, i, empty):
         """`empty`: what an empty directory is to be to it."""
@@ -141,7 +141,7 @@ class Members:
     def leader(self, among=numbers):
         """Who leads and stamps; of several who think so, the one of the newest term. None: nobody."""
         pages = {i: self.status(i) for i in self.running() if i in among}
-        stamping = [(page["term"], i) for i, page in pages.items() if page is not None and page["stamps"]]
+        stamping = [(page["term"], i) for i, page in pages.items() if page is not None and page["accepts_requests"]]
         return max(stamping)[1] if stamping else None
 
     def await_leader(self, among=numbers, seconds=60):

@@ -32,7 +32,7 @@ Capability row(std::string feature, bool good, std::string here, std::string ins
   return {std::move(feature), false, std::move(here), std::move(instead), std::move(remedy)};
 }
 
-/// The word in brackets: "always [madvise] never" -> "madvise".
+/// Returns the word in brackets: "always [madvise] never" -> "madvise".
 std::string chosen(std::string_view choices) {
   const std::size_t open = choices.find('['), close = choices.find(']');
   if (close == std::string_view::npos || open >= close) return std::string(choices);
@@ -45,7 +45,7 @@ void add_kernel(std::vector<Capability>& rows) {
   int major = 0, minor = 0;
   const bool parsed = std::sscanf(name.release, "%d.%d", &major, &minor) == 2;  // NOLINT(cert-err34-c)
   rows.push_back(row("kernel 6.1 or newer", parsed && (major > 6 || (major == 6 && minor >= 1)), name.release,
-                     "whatever the rows about io_uring say", "use Linux 6.1 or newer"));
+                     "see the io_uring rows", "use Linux 6.1 or newer"));
   const auto disabled = number_in("/proc/sys/kernel/io_uring_disabled");
   rows.push_back(row("sysctl kernel.io_uring_disabled", disabled.value_or(0) == 0,
                      disabled ? std::to_string(*disabled) : "absent", "epoll", "sysctl -w kernel.io_uring_disabled=0"));
@@ -63,18 +63,18 @@ void add_limits(std::vector<Capability>& rows) {
   ::getrlimit(RLIMIT_MEMLOCK, &limit);
   const std::string bytes = limit.rlim_cur == RLIM_INFINITY ? "unlimited" : fmt::format("{} KiB", limit.rlim_cur >> 10);
   rows.push_back(
-      {"lockable memory", true, bytes + (has_capability(CAP_IPC_LOCK) ? ", not binding: CAP_IPC_LOCK" : ""), "", ""});
+      {"lockable memory", true, bytes + (has_capability(CAP_IPC_LOCK) ? ", not enforced (CAP_IPC_LOCK)" : ""), "", ""});
   ::getrlimit(RLIMIT_NOFILE, &limit);
   rows.push_back(row("descriptors for 4096 connections", limit.rlim_cur >= 4096 + 256, std::to_string(limit.rlim_cur),
-                     "as many connections as fit", "ulimit -n 8192, or LimitNOFILE= of the service"));
+                     "fewer connections", "ulimit -n 8192, or set LimitNOFILE= in the systemd unit"));
 }
 
 void add_memory(std::vector<Capability>& rows) {
   const std::string free = field_in("/proc/meminfo", "HugePages_Free").value_or("0");
-  rows.push_back(row("free huge pages (2 MiB)", free != "0", free, "transparent huge pages, then plain pages",
+  rows.push_back(row("free huge pages (2 MiB)", free != "0", free, "transparent huge pages or regular pages",
                      "sysctl -w vm.nr_hugepages=N"));
   const std::string choice = chosen(line_of("/sys/kernel/mm/transparent_hugepage/enabled").value_or("absent"));
-  rows.push_back(row("transparent huge pages", choice == "always" || choice == "madvise", choice, "plain pages",
+  rows.push_back(row("transparent huge pages", choice == "always" || choice == "madvise", choice, "regular pages",
                      "echo madvise > /sys/kernel/mm/transparent_hugepage/enabled"));
 }
 
@@ -83,19 +83,19 @@ void add_processors(std::vector<Capability>& rows) {
   CPU_ZERO(&allowed);
   ::sched_getaffinity(0, sizeof allowed, &allowed);
   const int count = CPU_COUNT(&allowed);
-  rows.push_back(row("CPUs this process may use", count >= 2,
-                     fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)), "all roles on one thread",
-                     "give it two CPUs or more"));
+  rows.push_back(row("available CPUs", count >= 2,
+                     fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)), "a single thread",
+                     "allow at least two CPUs"));
   const std::string clock = line_of("/sys/devices/system/clocksource/clocksource0/current_clocksource").value_or("?");
-  rows.push_back(row("clock source read without a system call",
+  rows.push_back(row("vDSO clock source",
                      clock == "tsc" || clock == "kvm-clock" || clock == "arch_sys_counter", clock,
-                     "a system call per reading", "choose tsc in /sys/devices/system/clocksource"));
+                     "a system call per clock read", "choose tsc in /sys/devices/system/clocksource"));
 }
 
 void add_network(std::vector<Capability>& rows) {
   const auto backlog = number_in("/proc/sys/net/core/somaxconn").value_or(0);
-  rows.push_back(row("waiting connections (net.core.somaxconn)", backlog >= 1024, std::to_string(backlog),
-                     "a shorter queue of peers not accepted yet", "sysctl -w net.core.somaxconn=4096"));
+  rows.push_back(row("listen backlog (net.core.somaxconn)", backlog >= 1024, std::to_string(backlog),
+                     "a shorter accept queue", "sysctl -w net.core.somaxconn=4096"));
 }
 
 fs::path nearest_existing(const std::string& directory) {
@@ -105,7 +105,7 @@ fs::path nearest_existing(const std::string& directory) {
   return path;
 }
 
-/// Whether a file made in `directory` can be opened past the page cache; the errno when not.
+/// Returns 0 if `directory` supports O_DIRECT, otherwise the errno.
 int direct_io_error(const fs::path& directory) {
   const Descriptor file(::open(directory.c_str(), O_TMPFILE | O_RDWR | O_DIRECT | O_CLOEXEC, 0600));
   return file.is_open() ? 0 : errno;
@@ -113,16 +113,16 @@ int direct_io_error(const fs::path& directory) {
 
 void add_direct_io(std::vector<Capability>& rows, const fs::path& directory) {
   const int error = direct_io_error(directory);
-  rows.push_back(row("writes past the page cache (O_DIRECT)", error == 0, error == 0 ? "yes" : errno_text(error),
-                     "writes through the page cache, with fdatasync", "put the data directory on ext4 or xfs"));
+  rows.push_back(row("direct I/O (O_DIRECT)", error == 0, error == 0 ? "yes" : errno_text(error),
+                     "buffered writes with fdatasync", "put the data directory on ext4 or xfs"));
   struct statfs space{};
   if (::statfs(directory.c_str(), &space) != 0) return;
   const std::uint64_t free_mib = (std::uint64_t{space.f_bavail} * static_cast<std::uint64_t>(space.f_bsize)) >> 20;
   rows.push_back(row("free space for the journal", free_mib >= 1024, fmt::format("{} MiB", free_mib),
-                     "the node stops when it is used up", "free at least 1 GiB"));
+                     "writes stall when the disk is full", "free at least 1 GiB"));
 }
 
-/// /sys/... of the whole disk that holds `directory`, or nothing where there is none (overlay, tmpfs, network).
+/// Returns the sysfs path of the disk that holds `directory`, or an empty path (overlay, tmpfs, network).
 fs::path disk_of(const fs::path& directory) {
   struct stat status{};
   if (::stat(directory.c_str(), &status) != 0) return {};
@@ -133,10 +133,10 @@ fs::path disk_of(const fs::path& directory) {
   return fs::exists(device / "queue", error) ? device : device.parent_path();
 }
 
-/// CPUs that take the disk's interrupts: a thread that spins on one of them delays the disk.
+/// Returns the CPUs that handle the disk's interrupts. A thread spinning on one of them delays I/O.
 std::string interrupt_cpus(const fs::path& disk) {
   std::error_code error;
-  // A virtio disk's interrupts bear the name of its virtio device, an NVMe disk's the name of its controller.
+  // Interrupts are named after the virtio device or the NVMe controller.
   const std::string virtio = fs::canonical(disk / "device", error).filename().string();
   const std::string name = disk.filename().string();
   const std::string controller = name.starts_with("nvme") ? name.substr(0, name.find('n', 4)) : virtio;
@@ -156,7 +156,7 @@ void add_disk(std::vector<Capability>& rows, const fs::path& directory) {
   add_direct_io(rows, directory);
   const fs::path disk = disk_of(directory);
   if (disk.empty()) {
-    rows.push_back({"disk of " + directory.string(), true, "not a block device of this host", "", ""});
+    rows.push_back({"disk of " + directory.string(), true, "not a local block device", "", ""});
     return;
   }
   const std::string cache = line_of((disk / "queue/write_cache").string()).value_or("?");
@@ -164,7 +164,7 @@ void add_disk(std::vector<Capability>& rows, const fs::path& directory) {
                   cache == "write back" ? "write back: each sync is a flush" : cache, "", ""});
   const std::string cpus = interrupt_cpus(disk);
   if (!cpus.empty())
-    rows.push_back({"CPUs of the disk's interrupts", true, cpus + ": pin no spinning thread there", "", ""});
+    rows.push_back({"CPUs handling disk interrupts", true, cpus + " (do not pin spinning threads there)", "", ""});
 }
 
 }  // namespace
@@ -179,11 +179,11 @@ std::vector<Capability> probe_host(const std::string& data_directory) {
   const fs::path there = nearest_existing(data_directory);
   std::error_code ignored;
   if (!data_directory.empty() && !fs::exists(data_directory, ignored))
-    rows.push_back(row("data directory", false, "not there",
-                       "the disk of " + there.string() + ", where serve would make it",
-                       data_directory + " does not exist; name the one that is meant, or serve it"));
+    rows.push_back(row("data directory", false, "not found",
+                       "the disk of " + there.string() + ", where `serve` would create it",
+                       data_directory + " does not exist; check the path, or run `serve` to create it"));
   add_disk(rows, there);
-  for (Capability& tuning : judge_tuning(read_tuning_facts())) rows.push_back(std::move(tuning));
+  for (Capability& tuning : check_tuning(read_tuning_facts())) rows.push_back(std::move(tuning));
   return rows;
 }
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What of the host decides how well a node runs, besides io_uring itself: the rows of `lockstep doctor` about kernel,
-/// limits, memory, CPUs, network, the disk of the data directory, and what can be tuned (host_tuning.hpp). It only
-/// reads. Cold path. Any thread.
+/// Host checks for `lockstep doctor`: kernel, limits, memory, CPUs, network, disk and tuning. Read-only and
+/// thread-safe.
 
 #include <string>
 #include <vector>
@@ -12,7 +11,7 @@
 
 namespace lockstep::io {
 
-/// `data_directory` may be empty, or not exist yet: its rows are then about its nearest existing parent.
+/// Checks the nearest existing parent if `data_directory` is missing, or the current directory if it is "".
 [[nodiscard]] std::vector<Capability> probe_host(const std::string& data_directory);
 
 }  // namespace lockstep::io

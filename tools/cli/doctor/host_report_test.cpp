@@ -9,7 +9,7 @@
 
 using namespace lockstep::io;
 
-TEST_CASE("the report of the host has a value in every row, and a way out in every bad one") {
+TEST_CASE("every check has a value, and every failed check has a fallback and a remedy") {
   const auto rows = probe_host("no/such/directory/yet");
   CHECK(rows.size() >= 10);
   for (const Capability& row : rows) {
@@ -20,14 +20,14 @@ TEST_CASE("the report of the host has a value in every row, and a way out in eve
   }
   const auto names_disk = [](const Capability& row) { return row.feature.find("O_DIRECT") != std::string::npos; };
   CHECK(std::ranges::any_of(rows, names_disk));
-  const auto says_missing = [](const Capability& row) {
-    return row.here == "not there" && row.remedy.find("no/such/directory/yet does not exist") != std::string::npos;
+  const auto reports_missing = [](const Capability& row) {
+    return row.here == "not found" && row.remedy.find("no/such/directory/yet does not exist") != std::string::npos;
   };
-  CHECK(std::ranges::any_of(rows, says_missing));
-  CHECK_FALSE(std::ranges::any_of(probe_host("."), says_missing));
+  CHECK(std::ranges::any_of(rows, reports_missing));
+  CHECK_FALSE(std::ranges::any_of(probe_host("."), reports_missing));
 }
 
-TEST_CASE("facts from /proc are read by name, and what is not there is nothing") {
+TEST_CASE("/proc readers return nullopt for missing files and fields") {
   CHECK(status_field("Pid").value() > 0);
   CHECK(!status_field("NoSuchField"));
   CHECK(!number_in("/proc/self/no_such_file"));

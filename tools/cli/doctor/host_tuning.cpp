@@ -18,10 +18,10 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// With fewer, setting one aside takes more from a node than the disturbance does.
-constexpr std::size_t cpus_to_set_aside_from = 4;
-// Linux's own limits are 6 MiB and 4 MiB where there is memory enough; a batch on its way to a peer needs as much.
-constexpr std::int64_t least_buffer_bytes = std::int64_t{4} << 20;
+// With fewer CPUs, reserving one for the system costs more than the interference does.
+constexpr std::size_t min_cpus_for_isolation = 4;
+// Linux defaults to 6 MiB (receive) and 4 MiB (send). Replicating a large batch needs about that much.
+constexpr std::int64_t min_buffer_bytes = std::int64_t{4} << 20;
 
 std::vector<int> cpus_without(const std::vector<int>& cpus, const std::set<int>& taken) {
   std::vector<int> rest;
@@ -29,15 +29,15 @@ std::vector<int> cpus_without(const std::vector<int>& cpus, const std::set<int>&
   return rest;
 }
 
-std::string none_to_spare(const TuningFacts& facts) {
-  return fmt::format("{} CPUs: none to set aside", facts.cpus.size());
+std::string too_few_cpus(const TuningFacts& facts) {
+  return fmt::format("{} CPUs: too few to isolate", facts.cpus.size());
 }
 
-bool may_set_aside(const TuningFacts& facts) {
-  return facts.cpus.size() >= cpus_to_set_aside_from;
+bool can_isolate(const TuningFacts& facts) {
+  return facts.cpus.size() >= min_cpus_for_isolation;
 }
 
-/// The CPUs to propose: all but the first, which is left to the system and its interrupts.
+/// Returns the CPUs to isolate: all but the first, which is left for the system and interrupts.
 std::string proposal(const TuningFacts& facts) {
   return list_of_cpus(std::vector<int>(facts.cpus.begin() + 1, facts.cpus.end()));
 }
@@ -48,8 +48,8 @@ std::string move_interrupts(const TuningFacts& facts, const std::vector<int>& nu
   return fmt::format("for i in {}; do echo {} > /proc/irq/$i/smp_affinity_list; done", list, facts.cpus.front());
 }
 
-Capability judge_interrupts(const TuningFacts& facts) {
-  const std::string feature = "CPUs without interrupts of disks and network";
+Capability check_interrupts(const TuningFacts& facts) {
+  const std::string feature = "CPUs without interrupts from disk or network";
   std::set<int> taken;
   std::vector<int> all;
   std::vector<int> on_isolated;
@@ -62,56 +62,56 @@ Capability judge_interrupts(const TuningFacts& facts) {
   const std::vector<int> free = cpus_without(facts.cpus, taken);
   const std::string here = free.empty() ? "none" : list_of_cpus(free);
   if (!on_isolated.empty())
-    return {feature, false, here + "; isolated ones have some", "isolated CPUs that are interrupted",
+    return {feature, false, here + "; isolated CPUs receive interrupts", "interrupts on isolated CPUs",
             move_interrupts(facts, on_isolated)};
-  if (free.empty() && may_set_aside(facts))
-    return {feature, false, here, "threads that interrupts put off", move_interrupts(facts, all)};
-  return {feature, true, free.empty() ? none_to_spare(facts) : here, "", ""};
+  if (free.empty() && can_isolate(facts))
+    return {feature, false, here, "threads delayed by interrupts", move_interrupts(facts, all)};
+  return {feature, true, free.empty() ? too_few_cpus(facts) : here, "", ""};
 }
 
-Capability judge_irqbalance(const TuningFacts& facts) {
-  const std::string feature = "interrupts that stay where they are (irqbalance)";
-  if (!facts.irqbalance_runs) return {feature, true, "irqbalance does not run", "", ""};
-  // It leaves alone what isolcpus= and nohz_full= name.
+Capability check_irqbalance(const TuningFacts& facts) {
+  const std::string feature = "stable interrupt affinity (irqbalance)";
+  if (!facts.irqbalance_runs) return {feature, true, "irqbalance is not running", "", ""};
+  // irqbalance avoids the CPUs listed in isolcpus= and nohz_full=.
   if (!facts.isolated.empty() || !facts.tickless.empty())
-    return {feature, true, "irqbalance runs, and keeps off isolated CPUs", "", ""};
-  if (!may_set_aside(facts)) return {feature, true, "irqbalance runs; " + none_to_spare(facts), "", ""};
-  return {feature, false, "irqbalance runs", "interrupts wherever it moves them",
+    return {feature, true, "irqbalance is running but avoids isolated CPUs", "", ""};
+  if (!can_isolate(facts)) return {feature, true, "irqbalance is running; " + too_few_cpus(facts), "", ""};
+  return {feature, false, "irqbalance is running", "interrupts on any CPU",
           "systemctl disable --now irqbalance, or IRQBALANCE_BANNED_CPULIST= in /etc/default/irqbalance"};
 }
 
-Capability judge_isolation(const TuningFacts& facts) {
-  const std::string feature = "CPUs without other programs (isolcpus)";
+Capability check_isolation(const TuningFacts& facts) {
+  const std::string feature = "isolated CPUs (isolcpus)";
   if (!facts.isolated.empty()) return {feature, true, list_of_cpus(facts.isolated), "", ""};
-  if (!may_set_aside(facts)) return {feature, true, none_to_spare(facts), "", ""};
-  return {feature, false, "none", "CPUs shared with whatever else runs",
+  if (!can_isolate(facts)) return {feature, true, too_few_cpus(facts), "", ""};
+  return {feature, false, "none", "CPUs shared with other processes",
           fmt::format("boot with isolcpus={0}, start the node with taskset -c {0} and pin = true under [threads]",
                       proposal(facts))};
 }
 
-/// The tick and RCU's callbacks matter only where nothing else runs.
-Capability judge_quiet_kernel(const TuningFacts& facts) {
-  const std::string feature = "isolated CPUs without tick and RCU (nohz_full, rcu_nocbs)";
+/// Timer ticks and RCU callbacks matter only on isolated CPUs.
+Capability check_tickless(const TuningFacts& facts) {
+  const std::string feature = "tickless isolated CPUs (nohz_full, rcu_nocbs)";
   if (facts.isolated.empty())
-    return {feature, true, may_set_aside(facts) ? "no CPU is isolated" : none_to_spare(facts), "", ""};
+    return {feature, true, can_isolate(facts) ? "no CPU is isolated" : too_few_cpus(facts), "", ""};
   const std::vector<int> ticking =
       cpus_without(facts.isolated, std::set<int>(facts.tickless.begin(), facts.tickless.end()));
   const bool rcu = facts.rcu_offloaded || ticking.empty();  // nohz_full= implies rcu_nocbs=
   if (ticking.empty() && rcu) return {feature, true, list_of_cpus(facts.isolated), "", ""};
   return {feature, false, fmt::format("tick on {}{}", list_of_cpus(ticking), rcu ? "" : ", RCU callbacks on every CPU"),
-          "a tick each 1 to 4 ms", fmt::format("boot with nohz_full={0} rcu_nocbs={0}", list_of_cpus(facts.isolated))};
+          "a timer tick every 1 to 4 ms", fmt::format("boot with nohz_full={0} rcu_nocbs={0}", list_of_cpus(facts.isolated))};
 }
 
-Capability judge_buffer(const char* feature, const char* sysctl, std::optional<std::int64_t> bytes,
+Capability check_buffer(const char* feature, const char* sysctl, std::optional<std::int64_t> bytes,
                         const char* remedy) {
   const std::string name = fmt::format("{} (net.ipv4.{})", feature, sysctl);
   if (!bytes) return {name, true, "unknown", "", ""};
   std::string here = fmt::format("up to {} KiB", *bytes >> 10);
-  if (*bytes >= least_buffer_bytes) return {name, true, std::move(here), "", ""};
-  return {name, false, std::move(here), "less under way to peers that are far away", remedy};
+  if (*bytes >= min_buffer_bytes) return {name, true, std::move(here), "", ""};
+  return {name, false, std::move(here), "lower throughput to distant peers", remedy};
 }
 
-/// The third number of "min default max".
+/// Returns the third number of "min default max".
 std::optional<std::int64_t> third_number(const std::string& path) {
   std::istringstream words(line_of(path).value_or(""));
   std::int64_t value[3]{};
@@ -119,7 +119,7 @@ std::optional<std::int64_t> third_number(const std::string& path) {
   return value[2];
 }
 
-/// A process of this name anywhere we can see.
+/// Returns true if a process with this name is visible in /proc.
 bool runs(std::string_view name) {
   std::error_code error;
   for (fs::directory_iterator each("/proc", error), end; !error && each != end; each.increment(error)) {
@@ -130,8 +130,8 @@ bool runs(std::string_view name) {
   return false;
 }
 
-/// The numbers of the interrupts of the devices below a class, such as /sys/class/net. A virtio device's are its
-/// parent's on the PCI bus.
+/// Returns the IRQ numbers of the devices in a class such as /sys/class/net. A virtio device uses its PCI parent's
+/// IRQs.
 std::set<int> interrupts_below(const char* directory) {
   std::set<int> numbers;
   std::error_code error;
@@ -146,7 +146,7 @@ std::set<int> interrupts_below(const char* directory) {
   return numbers;
 }
 
-bool has_come(int number) {
+bool has_fired(int number) {
   const std::string prefix = fmt::format("{}:", number);
   std::ifstream file("/proc/interrupts");
   for (std::string line; std::getline(file, line);) {
@@ -221,7 +221,7 @@ TuningFacts read_tuning_facts() {
   std::set<int> numbers = interrupts_below("/sys/class/net");
   numbers.merge(interrupts_below("/sys/class/block"));
   for (const int number : numbers) {
-    if (!has_come(number)) continue;
+    if (!has_fired(number)) continue;
     auto cpus = cpus_of_list(line_of(fmt::format("/proc/irq/{}/effective_affinity_list", number)).value_or(""));
     if (!cpus.empty()) facts.interrupts.push_back({number, std::move(cpus)});
   }
@@ -230,14 +230,14 @@ TuningFacts read_tuning_facts() {
   return facts;
 }
 
-std::vector<Capability> judge_tuning(const TuningFacts& facts) {
-  return {judge_interrupts(facts),
-          judge_irqbalance(facts),
-          judge_isolation(facts),
-          judge_quiet_kernel(facts),
-          judge_buffer("receive buffer of a socket", "tcp_rmem", facts.receive_buffer_bytes,
+std::vector<Capability> check_tuning(const TuningFacts& facts) {
+  return {check_interrupts(facts),
+          check_irqbalance(facts),
+          check_isolation(facts),
+          check_tickless(facts),
+          check_buffer("socket receive buffer", "tcp_rmem", facts.receive_buffer_bytes,
                        "sysctl -w net.ipv4.tcp_rmem='4096 131072 6291456'"),
-          judge_buffer("send buffer of a socket", "tcp_wmem", facts.send_buffer_bytes,
+          check_buffer("socket send buffer", "tcp_wmem", facts.send_buffer_bytes,
                        "sysctl -w net.ipv4.tcp_wmem='4096 16384 4194304'")};
 }
 

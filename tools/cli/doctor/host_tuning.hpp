@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What an operator can do so that a node's threads are left alone: the rows of `lockstep doctor` about interrupts,
-/// irqbalance, isolated and tickless CPUs, and socket buffers. Reading is apart from judging, so that any host can be
-/// judged in a test. It only reads. Cold path. Any thread.
+/// Tuning checks for `lockstep doctor`: interrupts, irqbalance, isolated and tickless CPUs, and socket buffers. Reading
+/// and evaluation are separate so that tests can describe any host. Read-only and thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -15,29 +14,29 @@
 
 namespace lockstep::io {
 
-/// An interrupt of a device that can be moved to other CPUs.
+/// A device interrupt and its CPU affinity.
 struct DeviceInterrupt {
   int number = 0;  ///< /proc/irq/NUMBER
   std::vector<int> cpus;
 };
 
 struct TuningFacts {
-  std::vector<int> cpus;      ///< that this process may use
+  std::vector<int> cpus;      ///< Available to this process.
   std::vector<int> isolated;  ///< isolcpus=
   std::vector<int> tickless;  ///< nohz_full=
   bool rcu_offloaded = false;
   bool irqbalance_runs = false;
-  std::vector<DeviceInterrupt> interrupts;           ///< of disks and network interfaces, those that have come at all
-  std::optional<std::int64_t> receive_buffer_bytes;  ///< the most that net.ipv4.tcp_rmem lets a socket grow to
-  std::optional<std::int64_t> send_buffer_bytes;     ///< net.ipv4.tcp_wmem
+  std::vector<DeviceInterrupt> interrupts;           ///< Disk and network interrupts that have fired.
+  std::optional<std::int64_t> receive_buffer_bytes;  ///< Maximum in net.ipv4.tcp_rmem.
+  std::optional<std::int64_t> send_buffer_bytes;     ///< Maximum in net.ipv4.tcp_wmem.
 };
 
 [[nodiscard]] TuningFacts read_tuning_facts();
-[[nodiscard]] std::vector<Capability> judge_tuning(const TuningFacts& facts);
+[[nodiscard]] std::vector<Capability> check_tuning(const TuningFacts& facts);
 
-/// "0-2,5" -> 0, 1, 2, 5; what is no such list is empty.
+/// Parses "0-2,5" into 0, 1, 2, 5. Returns an empty list for invalid input.
 [[nodiscard]] std::vector<int> cpus_of_list(std::string_view list);
-/// 0, 1, 2, 5 -> "0-2,5".
+/// Formats 0, 1, 2, 5 as "0-2,5".
 [[nodiscard]] std::string list_of_cpus(const std::vector<int>& cpus);
 
 }  // namespace lockstep::io

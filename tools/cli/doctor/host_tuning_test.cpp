@@ -18,11 +18,11 @@ TuningFacts eight_cpus() {
 }
 
 Capability row(const TuningFacts& facts, const char* part) {
-  const auto rows = judge_tuning(facts);
+  const auto rows = check_tuning(facts);
   const auto found =
       std::ranges::find_if(rows, [&](const Capability& each) { return each.feature.find(part) != std::string::npos; });
   REQUIRE(found != rows.end());
-  // What is not as it should be says what is used instead and what to change; what is good says neither.
+  // Only a failed check has a fallback and a remedy.
   CHECK(found->good == found->instead.empty());
   CHECK(found->good == found->remedy.empty());
   CHECK(!found->here.empty());
@@ -31,7 +31,7 @@ Capability row(const TuningFacts& facts, const char* part) {
 
 }  // namespace
 
-TEST_CASE("lists of CPUs are read and written as the kernel does") {
+TEST_CASE("CPU lists use the kernel's format") {
   CHECK(cpus_of_list("0-2,5") == std::vector<int>{0, 1, 2, 5});
   CHECK(cpus_of_list("3") == std::vector<int>{3});
   CHECK(cpus_of_list("").empty());
@@ -42,7 +42,7 @@ TEST_CASE("lists of CPUs are read and written as the kernel does") {
   CHECK(list_of_cpus({4, 6}) == "4,6");
 }
 
-TEST_CASE("interrupts on every CPU are to be moved to the first one, where there are CPUs enough") {
+TEST_CASE("doctor suggests moving interrupts to the first CPU if there are enough CPUs") {
   TuningFacts facts = eight_cpus();
   facts.interrupts = {{36, {0, 1, 2, 3}}, {38, {4, 5, 6, 7}}};
   const Capability crowded = row(facts, "without interrupts");
@@ -56,10 +56,10 @@ TEST_CASE("interrupts on every CPU are to be moved to the first one, where there
 
   facts.cpus = {0, 1};
   CHECK(row(facts, "without interrupts").good);
-  CHECK(row(facts, "without interrupts").here == "2 CPUs: none to set aside");
+  CHECK(row(facts, "without interrupts").here == "2 CPUs: too few to isolate");
 }
 
-TEST_CASE("an interrupt on an isolated CPU is named, even when other CPUs are free of them") {
+TEST_CASE("an interrupt on an isolated CPU is always reported") {
   TuningFacts facts = eight_cpus();
   facts.isolated = {6, 7};
   facts.interrupts = {{36, {0}}, {38, {7}}};
@@ -68,7 +68,7 @@ TEST_CASE("an interrupt on an isolated CPU is named, even when other CPUs are fr
   CHECK(disturbed.remedy == "for i in 38; do echo 0 > /proc/irq/$i/smp_affinity_list; done");
 }
 
-TEST_CASE("irqbalance is in the way only where it may move interrupts to CPUs that matter") {
+TEST_CASE("irqbalance is flagged only if CPUs could be isolated but are not") {
   TuningFacts facts = eight_cpus();
   CHECK(row(facts, "irqbalance").good);
   facts.irqbalance_runs = true;
@@ -80,7 +80,7 @@ TEST_CASE("irqbalance is in the way only where it may move interrupts to CPUs th
   CHECK(row(facts, "irqbalance").good);
 }
 
-TEST_CASE("isolating CPUs is proposed from four CPUs on, and leaves the first to the system") {
+TEST_CASE("with four or more CPUs, doctor suggests isolating all but the first") {
   TuningFacts facts = eight_cpus();
   const Capability shared = row(facts, "isolcpus");
   CHECK(!shared.good);
@@ -92,9 +92,9 @@ TEST_CASE("isolating CPUs is proposed from four CPUs on, and leaves the first to
   CHECK(row(facts, "isolcpus").good);
 }
 
-TEST_CASE("isolated CPUs are to have neither the tick nor RCU's callbacks") {
+TEST_CASE("timer ticks and RCU callbacks on isolated CPUs are flagged") {
   TuningFacts facts = eight_cpus();
-  CHECK(row(facts, "nohz_full").good);  // nothing is isolated: another row says so
+  CHECK(row(facts, "nohz_full").good);  // The isolcpus row reports the lack of isolation.
   facts.isolated = {6, 7};
   const Capability ticking = row(facts, "nohz_full");
   CHECK(!ticking.good);
@@ -105,11 +105,11 @@ TEST_CASE("isolated CPUs are to have neither the tick nor RCU's callbacks") {
   facts.tickless = {6};
   CHECK(row(facts, "nohz_full").here == "tick on 7");
   facts.tickless = {6, 7};
-  facts.rcu_offloaded = false;  // nohz_full= offloads them too
+  facts.rcu_offloaded = false;  // nohz_full= implies rcu_nocbs=.
   CHECK(row(facts, "nohz_full").good);
 }
 
-TEST_CASE("socket buffers smaller than Linux's own are too small; unknown ones are left alone") {
+TEST_CASE("small socket buffers are flagged and unknown sizes are not") {
   TuningFacts facts = eight_cpus();
   CHECK(row(facts, "tcp_rmem").good);
   CHECK(row(facts, "tcp_wmem").good);
@@ -122,10 +122,10 @@ TEST_CASE("socket buffers smaller than Linux's own are too small; unknown ones a
   CHECK(row(facts, "tcp_rmem").good);
 }
 
-TEST_CASE("the facts of this host are read") {
+TEST_CASE("read_tuning_facts works on this host") {
   const TuningFacts facts = read_tuning_facts();
   CHECK(!facts.cpus.empty());
   CHECK(std::ranges::is_sorted(facts.cpus));
   for (const DeviceInterrupt& interrupt : facts.interrupts) CHECK(!interrupt.cpus.empty());
-  CHECK(judge_tuning(facts).size() == 6);
+  CHECK(check_tuning(facts).size() == 6);
 }

@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-# Meson 1.0.1 (Debian 12) does not know cpp_std=c++23, hence cpp_std=none and the flag by hand.
+# Meson 1.0.1 (Debian 12) does not support cpp_std=c++23, so the flag is passed directly.
 project('lockstep', 'cpp',
   version: '0.1.0',
   license: 'Apache-2.0',
   meson_version: '>=1.0.1',
-  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'default_library=static'])
+  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'pkgconfig.relocatable=true'])
 
 cpp = meson.get_compiler('cpp')
 add_project_arguments('-std=c++23', language: 'cpp')
@@ -13,8 +13,12 @@ add_project_arguments(cpp.get_supported_arguments([
     '-ffp-contract=off', '-fno-fast-math', '-fno-omit-frame-pointer',
   ]), language: 'cpp')
 
+if get_option('unity') != 'off'
+  # g++ treats the sources of a unity build as headers, and warns about their file-local types.
+  add_project_arguments(cpp.get_supported_arguments('-Wno-subobject-linkage'), language: 'cpp')
+endif
 if get_option('fuzz')
-  add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')  # coverage in everything the fuzzers reach
+  add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')
 endif
 
 root_dep = declare_dependency(include_directories: '.')
@@ -30,10 +34,23 @@ toml_dep = dependency('tomlplusplus')
 uring_dep = dependency('liburing', version: '>=2.3')
 xxhash_dep = dependency('libxxhash').partial_dependency(includes: true, compile_args: true)
 
-# libraft before 0.22 can lose acknowledged writes.
+# libraft before 0.22 can lose acknowledged writes. Without a suitable package, the pinned source is built.
 raft_dep = declare_dependency()
 if get_option('cluster')
-  raft_dep = dependency('raft', version: '>=0.22', include_type: 'system')
+  raft_dep = dependency('raft', version: ['>=0.22.1', '<0.23'], include_type: 'system', required: false,
+    allow_fallback: false)
+  if not raft_dep.found()
+    package_cache = meson.global_source_root() / 'subprojects/packagecache'
+    if get_option('wrap_mode') != 'nodownload'
+      run_command('tools/install/fetch_libraft.sh', package_cache, check: false)
+    endif
+    raft = subproject('raft', required: false)
+    if not raft.found()
+      error('libraft 0.22 is not installed and its source is unavailable. Install it, put the archive named in',
+        'subprojects/raft.wrap into', package_cache + ', or build without clustering (-Dcluster=false).')
+    endif
+    raft_dep = raft.get_variable('raft_dep')
+  endif
 endif
 
 # Every schema is compiled with these options. The SDK builds typed messages from the generated traits and names.

@@ -63,7 +63,6 @@ while [[ $# -gt 0 ]]; do
 done
 [[ ${#names[@]} -gt 0 ]] || mapfile -t names < <(known)
 
-[[ -f build/bench/build.ninja ]] || meson setup build/bench --buildtype=release -Dprecompiled=true -Db_staticpic=false -Dbench=true >&2
 for name in "${names[@]}"; do
   folder=bench/${name//-/_} stem=bench_${name//-/_} results=build/bench-results/$name
   if [[ -f $folder/$stem.py ]]; then

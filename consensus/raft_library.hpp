@@ -6,9 +6,16 @@
 #include <memory>
 #include <span>
 
+// With the v0 API enabled, as in Debian 13, raft.h has static assertions that define types inside sizeof. C++ rejects
+// them, so they are disabled here. They were already checked when the library was compiled as C.
+#ifdef __clang__
+#pragma clang diagnostic ignored "-Wkeyword-macro"
+#endif
+#define static_assert(...) static_assert(true)
 extern "C" {
 #include <raft.h>
 }
+#undef static_assert
 
 #include "base/error.hpp"
 #include "consensus/entry.hpp"

@@ -80,6 +80,16 @@ Result<std::unique_ptr<Schema>> load_schema(std::span<const std::byte> bfbs) {
   return schema;
 }
 
+/// Prints a buffer of the parser's root type. Returns false on failure. FlatBuffers 23.5 renamed GenerateText to GenText
+/// and made it return an error string. This function is a template so that it can detect which one exists.
+bool table_json(const auto& parser, const std::uint8_t* buffer, std::string& text) {
+  if constexpr (requires { GenText(parser, buffer, &text); }) {
+    return GenText(parser, buffer, &text) == nullptr;
+  } else {
+    return GenerateText(parser, buffer, &text) == true;
+  }
+}
+
 }  // namespace
 
 struct MessageDecoder::State {
@@ -140,8 +150,8 @@ Result<std::string> MessageDecoder::json(std::uint32_t message_type, std::span<c
   }
   if (payload.empty() || !flatbuffers::Verify(*schema->root, *object, as_u8(payload), payload.size())) return reject();
   std::string text;
-  if (!schema->parser->SetRootType(name.c_str()) || !flatbuffers::GenerateText(*schema->parser, as_u8(payload), &text))
-    return fail(ErrorCode::unsupported, fmt::format("FlatBuffers cannot print this {} message", name));
+  if (!schema->parser->SetRootType(name.c_str()) || !table_json(*schema->parser, as_u8(payload), text))
+    return fail(ErrorCode::unsupported, fmt::format("a {} that FlatBuffers cannot print", name));
   return valid_json(text);
 }
 

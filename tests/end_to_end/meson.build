@@ -2,6 +2,7 @@
 # Whole programs over real sockets and files. Each starts its own nodes and leaves none behind.
 subdir('customer')
 subdir('poison')
+alias_target('demo', lockstep, bank, customer, witness)
 end_to_end = {
   'actor_log': [poison],
   'command_line': [bank, kv, lockstep],

@@ -4,18 +4,23 @@ hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [runtime_
 hostile_peer_lib = static_library('hostile_peer', 'hostile_peer.cpp', dependencies: [runtime_dep, pch_dep])
 hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: runtime_dep)
 
-# What the fuzzers look for at random, from fixed seeds, in the suite.
+# Runs the fuzzers' checks on inputs from fixed seeds.
 test('hostile', executable('hostile_test', 'hostile_test.cpp', 'hostile_peer_test.cpp',
   dependencies: [hostile_dep, hostile_peer_dep, doctest_dep, pch_dep]))
 
 if get_option('fuzz')
   fuzzers = []
-  foreach name : ['native', 'resp', 'verify']
-    fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [hostile_dep, pch_dep],
+  foreach name, subject : {
+    'native': hostile_dep,
+    'resp': hostile_dep,
+    'verify': hostile_dep,
+    'peer': hostile_peer_dep,
+    'journal': [replay_dep, fakes_dep],
+  }
+    fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],
       link_args: '-fsanitize=fuzzer')
+    test('fuzz_' + name, fuzzers[-1], suite: 'fuzz', args: ['-max_total_time=24', '-rss_limit_mb=2048', '-timeout=10',
+      '-print_final_stats=1', '-artifact_prefix=@0@/@1@-'.format(meson.current_build_dir(), name)])
   endforeach
-  fuzzers += executable('fuzz_peer', 'fuzz_peer.cpp', dependencies: [hostile_peer_dep, pch_dep], link_args: '-fsanitize=fuzzer')
-  fuzzers += executable('fuzz_journal', 'fuzz_journal.cpp', dependencies: [replay_dep, fakes_dep, pch_dep],
-    link_args: '-fsanitize=fuzzer')
   alias_target('fuzz', fuzzers)
 endif

@@ -1,2 +1,33 @@
 # SPDX-License-Identifier: Apache-2.0
+# The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
+# with CMake's find_package. examples/standalone shows all three.
+public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
+public_args = ['-ffp-contract=off']
+flatc_options = ' '.join(flatc_args)
+
+if meson.is_subproject()
+  meson.override_dependency('lockstep', declare_dependency(link_with: tools_lib, compile_args: public_args,
+    include_directories: public_include_directories, dependencies: [flatbuffers_dep, fmt_dep, thread_dep],
+    variables: {'flatc_options': flatc_options}))
+  subdir_done()
+endif
+
 installed_lib = static_library('lockstep', link_whole: tools_lib, install: true)
+meson.add_install_script('install_headers.sh', get_option('includedir'), meson.current_source_dir(),
+  public_include_directories, install_tag: 'devel')
+
+requires = []
+foreach library : [flatbuffers_dep, fmt_dep, httplib_dep, openssl_dep, prometheus_dep, raft_dep, toml_dep, uring_dep]
+  if library.type_name() == 'pkgconfig'
+    requires += library.name()
+  endif
+endforeach
+# The library is given by name. Given the target, Meson would also export the flags that it was compiled with.
+import('pkgconfig').generate(name: 'lockstep', description: 'Deterministic, replicated state-machine actors',
+  libraries: ['-L${libdir}', '-llockstep', '-pthread'], requires: requires, extra_cflags: public_args,
+  unescaped_variables: {'flatc_options': flatc_options})
+
+foreach name : ['lockstep-config.cmake', 'lockstep-config-version.cmake']
+  configure_file(input: name + '.in', output: name, install_dir: get_option('libdir') / 'cmake/lockstep',
+    install_tag: 'devel', configuration: {'version': meson.project_version(), 'flatc_options': flatc_options})
+endforeach

@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: Apache-2.0
+# Builds libraft's core, like upstream's ./configure --disable-uv --disable-lz4 --disable-v0 --disable-fixture.
+project('raft', 'c', version: '0.22.1', default_options: ['warning_level=0', 'werror=false'])
+
+subdir('include')
+
+sources = []
+foreach name : [
+  'byte', 'client', 'configuration', 'convert', 'election', 'entry', 'err', 'heap', 'membership', 'message',
+  'progress', 'raft', 'random', 'recv', 'recv_append_entries', 'recv_append_entries_result', 'recv_install_snapshot',
+  'recv_request_vote', 'recv_request_vote_result', 'recv_timeout_now', 'replication', 'restore', 'state', 'timeout',
+  'tracing', 'trail',
+]
+  sources += 'src/@0@.c'.format(name)
+endforeach
+
+# The library is compiled the same way in every build of lockstep: with its assertions and without sanitizers.
+raft_lib = static_library('raft', sources, include_directories: 'include',
+  c_args: ['-D_GNU_SOURCE', '-UNDEBUG', '-fno-strict-aliasing', '-fno-sanitize=all'], override_options: 'unity=off')
+raft_dep = declare_dependency(link_with: raft_lib, include_directories: include_directories('include', is_system: true))

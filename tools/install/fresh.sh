@@ -1,0 +1,40 @@
+#!/usr/bin/env bash
+# SPDX-License-Identifier: Apache-2.0
+# usage: fresh.sh SUITE MIRROR COMMAND... < SOURCES.tar
+# Implements ./dev fresh. Must run as root.
+set -euo pipefail
+suite=$1 mirror=$2
+
+# The script runs itself again in new mount and PID namespaces. All mounts and processes end with those namespaces,
+# so the chroot is a plain directory by the time it is deleted.
+if [[ -z ${LOCKSTEP_CHROOT:-} ]]; then
+  LOCKSTEP_CHROOT=$(mktemp -d "/var/tmp/lockstep-$suite.XXXXXX")
+  export LOCKSTEP_CHROOT
+  trap 'rm -rf --one-file-system "$LOCKSTEP_CHROOT"' EXIT
+  unshare --mount --pid --kill-child --mount-proc "$0" "$@"
+  exit
+fi
+shift 2
+trap 'exit 130' INT TERM
+
+# The parent directory has mode 0700, which keeps other users away from the passwordless sudo inside.
+root=$LOCKSTEP_CHROOT/root log=$LOCKSTEP_CHROOT/debootstrap.log
+if ! debootstrap --variant=minbase --include=sudo "$suite" "$root" "$mirror" </dev/null >"$log" 2>&1; then
+  tail -n 20 "$log" >&2
+  echo "dev: debootstrap cannot install '$suite' from $mirror; check the suite name and the mirror" >&2
+  exit 1
+fi
+cp /etc/hosts "$root/etc/"
+apt-config dump Acquire::http Acquire::https >"$root/etc/apt/apt.conf.d/99host"
+echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/disposable"
+mount --bind "$root" "$root"
+mount -t proc proc "$root/proc"
+mount --rbind /sys "$root/sys"
+mount --rbind /dev "$root/dev"
+
+chroot "$root" useradd --create-home user
+echo 'user ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/user"
+as_user() { chroot --userspec=user:user "$root" env -i HOME=/home/user USER=user PATH=/usr/bin:/bin "$@"; }
+as_user mkdir /home/user/lockstep
+as_user tar -x -C /home/user/lockstep
+as_user env -C /home/user/lockstep "$@" </dev/null

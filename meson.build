@@ -21,7 +21,7 @@ if get_option('fuzz')
   add_project_arguments('-fsanitize=fuzzer-no-link', language: 'cpp')
 endif
 
-root_dep = declare_dependency(include_directories: '.')
+root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')
 cli11_dep = dependency('CLI11')
 flatbuffers_dep = dependency('flatbuffers')

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 #include <execinfo.h>
 #include <unistd.h>

@@ -5,7 +5,7 @@
 
 #include <cstdint>
 
-using namespace lockstep;
+namespace lockstep::decimal_test {
 
 TEST_CASE("parse_decimal accepts valid integers") {
   CHECK(parse_decimal<std::uint64_t>("0") == 0);
@@ -22,3 +22,5 @@ TEST_CASE("parse_decimal rejects extra characters, overflow and leading zeros") 
     CHECK_MESSAGE(!parse_decimal<std::int64_t>(text).has_value(), text);
   CHECK_FALSE(parse_decimal<std::uint16_t>("65536").has_value());
 }
+
+}  // namespace lockstep::decimal_test

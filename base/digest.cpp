@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 #define XXH_INLINE_ALL
 #include <xxhash.h>

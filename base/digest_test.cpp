@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 #include <doctest/doctest.h>
 
@@ -9,6 +9,8 @@
 #include <vector>
 
 #include "base/digest_bulk.hpp"
+
+namespace lockstep::digest_test {
 
 using lockstep::Digest;
 
@@ -68,3 +70,5 @@ TEST_CASE("from_hex parses hex output and rejects malformed text") {
                           "00000000000000020000000000000001 ", "g0000000000000020000000000000001"})
     CHECK_FALSE(Digest::from_hex(bad).has_value());
 }
+
+}  // namespace lockstep::digest_test

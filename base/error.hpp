@@ -56,5 +56,5 @@ T take_value(std::expected<T, E>& result) {
   __extension__({                                                                     \
     auto lockstep_result = (__VA_ARGS__);                                             \
     if (!lockstep_result) return std::unexpected(std::move(lockstep_result).error()); \
-    ::lockstep::take_value(lockstep_result);                                                      \
+    ::lockstep::take_value(lockstep_result);                                          \
   })

@@ -9,6 +9,8 @@
 #include <sstream>
 #include <vector>
 
+namespace lockstep::histogram_test {
+
 using lockstep::Histogram;
 
 TEST_CASE("an empty histogram returns zero for all statistics") {
@@ -96,3 +98,5 @@ TEST_CASE("hgrm output is ascending and ends at percentile 1") {
   CHECK(last_percentile == 1);
   CHECK(last_value == doctest::Approx(static_cast<double>(histogram.max()) / 1000).epsilon(0.001));
 }
+
+}  // namespace lockstep::histogram_test

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 

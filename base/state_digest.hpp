@@ -18,7 +18,7 @@
 #include <span>
 #include <vector>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

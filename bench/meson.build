@@ -3,10 +3,13 @@
 test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp', dependencies: [base_dep, doctest_dep]))
 
 if get_option('bench')
+  # Separate units keep the compiler from inlining measured code into the loop that measures it.
+  no_unity = {'override_options': 'unity=off'}
   bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/options.cpp',
     'support/plot.cpp', 'support/regime.cpp', 'support/report.cpp', 'support/results.cpp', 'support/rounds.cpp',
     'support/table.cpp', 'support/tsc.cpp', 'support/usl.cpp',
-    dependencies: [base_dep, thread_dep, dependency('CLI11')])
+    dependencies: [base_dep, thread_dep, dependency('CLI11')],
+  kwargs: no_unity)
   bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, pch_dep])
 
   subdir('actors')

@@ -11,7 +11,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep::consensus {
 

@@ -7,10 +7,10 @@
 
 #include "consensus/testing/engine_group.hpp"
 
+namespace lockstep::mutants_test {
+
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
-
-namespace {
 
 /// Creates a three-node cluster, wrapping each engine with `wrap` if set.
 EngineGroup three(const WrapEngine& wrap) {
@@ -204,8 +204,6 @@ const Script scripts[] = {
     {"figure 8", figure_eight, {"commits old-term entries by counting replicas"}},
 };
 
-}  // namespace
-
 TEST_CASE("each scenario detects its mutants and passes with a correct engine") {
   for (const Script& script : scripts) {
     CAPTURE(script.name);
@@ -216,3 +214,5 @@ TEST_CASE("each scenario detects its mutants and passes with a correct engine") 
     }
   }
 }
+
+}  // namespace lockstep::mutants_test

@@ -8,7 +8,7 @@
 #include <new>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 
@@ -83,10 +83,12 @@ Result<void> RaftCore::start(std::uint64_t now_ms, StoredState state, Update& up
   if (is_sole_voter(newest)) {
     if (state.recovery_target_index == unknown_recovery_target)
       return fail(ErrorCode::ambiguous,
-                  "cannot load Raft state: this node has not finished joining, but its log lists it as the only voter; clear its data directory and join again");
+                  "cannot load Raft state: this node has not finished joining, but its log lists it as the only voter; "
+                  "clear its data directory and join again");
     if (state.recovery_target_index != 0)
       return fail(ErrorCode::ambiguous,
-                  "cannot load Raft state: acknowledged batches may be missing and there is no other voter to recover them from");
+                  "cannot load Raft state: acknowledged batches may be missing and there is no other voter to recover "
+                  "them from");
     if (options_.rules.sole_voter_new_term) {
       state.vote = {state.vote.term + 1, 0};
       update.vote = state.vote;
@@ -225,7 +227,8 @@ Result<void> RaftCore::check_change(const Membership& next) const {
   if (!options_.rules.settled_changes_only) return {};
 
   if (!status_.settled) return reject(ErrorCode::busy, "this leader has not applied an entry of its own term yet");
-  if (raft_.configuration_uncommitted_index != 0) return reject(ErrorCode::busy, "the previous change is not applied yet");
+  if (raft_.configuration_uncommitted_index != 0)
+    return reject(ErrorCode::busy, "the previous change is not applied yet");
   const auto waited_for = find_member(next, promoted_) == nullptr ? std::nullopt : progress(promoted_);
   if (waited_for && waited_for->match_index < promoted_index_)
     return reject(ErrorCode::busy, "the last promoted node has not stored its promotion yet");
@@ -254,7 +257,8 @@ Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership
 
 Result<void> RaftCore::applied(std::uint64_t now_ms, Index index, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  LOCKSTEP_ASSERT(index <= commit_index_ && !installing_, "applied entries must be committed, with no snapshot installation pending");
+  LOCKSTEP_ASSERT(index <= commit_index_ && !installing_,
+                  "applied entries must be committed, with no snapshot installation pending");
   while (applied_index_ < index) {
     const Entry& entry = log_.at(++applied_index_);
     if (leads() && entry.term == raft_current_term(&raft_)) settled_term_ = entry.term;
@@ -284,7 +288,8 @@ Result<SnapshotMark> RaftCore::mark(Index index) const {
   SnapshotMark made{index, index <= applied_index_ ? term_of(index) : 0, 0, {}};
   for (const CommittedMembership& committed : memberships_)
     if (committed.index <= index) made.membership_index = committed.index, made.membership = committed.membership;
-  if (made.term == 0 || made.membership_index == 0) return reject(ErrorCode::usage, "the entry is not applied yet or was compacted");
+  if (made.term == 0 || made.membership_index == 0)
+    return reject(ErrorCode::usage, "the entry is not applied yet or was compacted");
   return made;
 }
 
@@ -319,11 +324,10 @@ Result<void> RaftCore::catch_up(std::uint64_t now_ms, NodeId member, Update& upd
   const Member* const found = find_member(membership_, member);
   if (!leads()) return fail(ErrorCode::busy, "cannot start catch-up: this node is not the leader");
   if (found == nullptr || found->role == MemberRole::voter || member == options_.id)
-    return fail(ErrorCode::usage,
-                fmt::format("cannot start catch-up: node {} is not a learner or spare peer", member));
+    return fail(ErrorCode::usage, fmt::format("cannot start catch-up: node {} is not a learner or spare peer", member));
   if (raft_.leader_state.promotee_id != 0)
-    return fail(ErrorCode::busy, fmt::format("cannot start catch-up: node {} is already catching up",
-                                             raft_.leader_state.promotee_id));
+    return fail(ErrorCode::busy,
+                fmt::format("cannot start catch-up: node {} is already catching up", raft_.leader_state.promotee_id));
   raft_event event{};
   event.type = RAFT_CATCH_UP;
   event.catch_up.server_id = member;

@@ -4,11 +4,10 @@
 #include "consensus/testing/engine_group.hpp"
 #include "consensus/testing/lone_engine.hpp"
 
-using namespace lockstep;
+namespace lockstep::raft_engine_test {
+
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
-
-namespace {
 
 void start_all(EngineGroup& group, NodeId count) {
   for (NodeId id = 1; id <= count; ++id) group.add(id, bootstrap_state(voters(count)));
@@ -17,8 +16,6 @@ void start_all(EngineGroup& group, NodeId count) {
 Snapshot snapshot_at(Index index, Term term, const Membership& members) {
   return {{index, term, 1, members}, std::vector<std::byte>(3, std::byte{7})};
 }
-
-}  // namespace
 
 TEST_CASE("a new leader appends a barrier entry and is settled after applying it") {
   EngineGroup group({});
@@ -326,3 +323,5 @@ TEST_CASE("the engine is deterministic") {
   };
   CHECK(run() == run());
 }
+
+}  // namespace lockstep::raft_engine_test

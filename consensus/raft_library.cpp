@@ -6,7 +6,7 @@
 #include <cstring>
 #include <new>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 
@@ -61,9 +61,9 @@ Result<void> check_raft_library() {
                        probe->pre_vote && probe->state == RAFT_FOLLOWER && raft_last_index(probe) == 0;
   raft_close(probe, nullptr);
   if (!matches)
-    return fail(
-        ErrorCode::unsupported,
-        "cannot use libraft: the loaded library's struct raft layout differs from the build-time header; rebuild against this library");
+    return fail(ErrorCode::unsupported,
+                "cannot use libraft: the loaded library's struct raft layout differs from the build-time header; "
+                "rebuild against this library");
   return {};
 }
 

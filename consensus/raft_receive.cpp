@@ -8,8 +8,8 @@
 #include <tuple>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "consensus/raft_core.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 
@@ -69,7 +69,8 @@ Result<void> RaftCore::receive(std::uint64_t now_ms, Message message, Update& up
       [&](auto& body) -> Result<void> {
         std::string_view fault = fault_of(body);
         if (peer == 0 || peer == options_.id) fault = "sender id is 0 or this node's id";
-        if (!fault.empty()) return fail(ErrorCode::corrupt, fmt::format("invalid Raft message from node {}: {}", peer, fault));
+        if (!fault.empty())
+          return fail(ErrorCode::corrupt, fmt::format("invalid Raft message from node {}: {}", peer, fault));
         return on(peer, body, update);
       },
       message.body);

@@ -9,11 +9,10 @@
 #include "consensus/testing/engine_group.hpp"
 #include "consensus/testing/lone_engine.hpp"
 
-using namespace lockstep;
+namespace lockstep::raft_rules_test {
+
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
-
-namespace {
 
 RaftRules with(bool RaftRules::* rule, bool enabled) {
   RaftRules rules;
@@ -74,8 +73,6 @@ class ChosenAddress {
   bool armed_ = false;
   bool given_ = false;
 };
-
-}  // namespace
 
 TEST_CASE("clamp_in_flight: a completed write does not acknowledge replaced entries") {
   for (const bool enabled : {true, false}) {
@@ -343,8 +340,7 @@ TEST_CASE("rejections_of_newer_snapshots: a lost offer is retried at once with t
   }
 }
 
-TEST_CASE(
-    "step_down_on_lost_entries: a follower receives lost entries again") {
+TEST_CASE("step_down_on_lost_entries: a follower receives lost entries again") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     EngineGroup group(with(&RaftRules::step_down_on_lost_entries, enabled));
@@ -436,3 +432,5 @@ TEST_CASE("pre_vote_each_term: an isolated candidate does not increase its term"
     CHECK(cut_off.status().term == term + 1);
   }
 }
+
+}  // namespace lockstep::raft_rules_test

@@ -4,8 +4,8 @@
 
 #include <utility>
 
-#include "base/assert.hpp"
 #include "consensus/raft_core.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus {
 

@@ -8,10 +8,10 @@
 
 #include "consensus/testing/simulated_cluster.hpp"
 
+namespace lockstep::simulation_test {
+
 using namespace lockstep::consensus;
 using namespace lockstep::consensus::testing;
-
-namespace {
 
 std::uint64_t from_environment(const char* name) {
   const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
@@ -36,7 +36,8 @@ void run_seeds(const char* test, SimulationOptions options) {
     sum.changes += stats.changes, sum.transfers += stats.transfers, sum.recoveries += stats.recoveries;
   }
   const std::string text = fmt::format(
-      "{}: {} acknowledged, {} messages, {} terms, {} crashes, {} snapshots, {} installed, {} membership changes, {} transfers, {} log tails lost",
+      "{}: {} acknowledged, {} messages, {} terms, {} crashes, {} snapshots, {} installed, {} membership changes, {} "
+      "transfers, {} log tails lost",
       test, sum.acknowledged, sum.messages, sum.terms, sum.crashes, sum.snapshots, sum.installs, sum.changes,
       sum.transfers, sum.recoveries);
   if (many != 0) std::puts(text.c_str());
@@ -60,8 +61,6 @@ SimulationOptions with(bool snapshots, bool reorder, bool membership, bool lose_
   options.lose_tail = lose_tail;
   return options;
 }
-
-}  // namespace
 
 TEST_CASE("Raft tolerates crashes and network faults") {
   run_seeds("Raft tolerates crashes and network faults", with(false, false, false, false));
@@ -89,3 +88,5 @@ TEST_CASE("the simulation detects disabled libraft workarounds") {
   CHECK(is_found(&RaftRules::membership_first, with(true, true, true, false), 300));
   CHECK(is_found(&RaftRules::snapshot_within_durable, with(true, true, true, false), 30));
 }
+
+}  // namespace lockstep::simulation_test

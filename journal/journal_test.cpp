@@ -5,8 +5,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::journal_test {
 
 TEST_CASE("batches are read back across segments and restarts") {
   const ScratchDirectory scratch;
@@ -37,5 +36,4 @@ TEST_CASE("batches are read back across segments and restarts") {
   CHECK(std::vector<std::byte>(stored.begin(), stored.end()) == schema);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::journal_test

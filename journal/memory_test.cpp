@@ -11,8 +11,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::memory_test {
 
 const std::string directory = "data";
 constexpr std::uint32_t batch_bytes = 12000;
@@ -117,5 +116,4 @@ TEST_CASE("T59: memory for reading, inspection and recovery is independent of se
   check_bounded({.segment_bytes = 4 << 20, .segments = 1}, {.segment_bytes = 32 << 20, .segments = 1});
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::memory_test

@@ -21,7 +21,7 @@ journal_sources = files(
   'read/segment_scan.cpp',
   'read/preallocated.cpp',
   'read/uncommitted_positions.cpp',
-  'read/verdict.cpp',
+  'read/tail_classification.cpp',
   'repair/inspect.cpp',
   'repair/repair.cpp',
   'repair/segment_builder.cpp',
@@ -44,7 +44,7 @@ journal_lib = static_library('lockstep_journal', journal_sources, dependencies: 
 journal_dep = declare_dependency(link_with: journal_lib, dependencies: journal_deps)
 
 journal_tests = files(
-  'cases_test.cpp',
+  'regression_test.cpp',
   'disk/lock_test.cpp',
   'disk/posix_disk_test.cpp',
   'format/format_test.cpp',
@@ -54,7 +54,7 @@ journal_tests = files(
   'journal_test.cpp',
   'read/corrupt_header_test.cpp',
   'read/reader_test.cpp',
-  'read/verdict_test.cpp',
+  'read/tail_classification_test.cpp',
   'repair/repair_test.cpp',
   'repair/skips_test.cpp',
   'repair/slice_test.cpp',

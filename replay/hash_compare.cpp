@@ -79,7 +79,8 @@ std::string incompatibility(const std::vector<HashSource>& sources) {
     for (std::size_t j = i + 1; j < sources.size(); ++j) {
       if (!sources[i].origin || !sources[j].origin) continue;
       const std::string what = difference(*sources[i].origin, *sources[j].origin);
-      if (!what.empty()) return fmt::format("{} and {} have unrelated journals: {}", sources[i].name, sources[j].name, what);
+      if (!what.empty())
+        return fmt::format("{} and {} have unrelated journals: {}", sources[i].name, sources[j].name, what);
     }
   }
   return {};

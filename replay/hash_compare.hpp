@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "replay/hash_page.hpp"
+#include "replay/hash_response.hpp"
 #include "runtime/core/checkpoint.hpp"
 
 namespace lockstep {

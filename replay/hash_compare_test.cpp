@@ -3,9 +3,7 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::hash_compare_test {
 
 Checkpoint at(std::uint64_t batch, std::uint64_t root) {
   return {batch, batch * 10, 5, {root, 1}, {2, 2}, {batch, 3}};
@@ -21,8 +19,6 @@ HashSource of(HashSource source, const HashOrigin& origin) {
   source.origin = origin;
   return source;
 }
-
-}  // namespace
 
 TEST_CASE("comparing fewer than two sources is incomplete") {
   CHECK(compare_hashes({source("a", {at(1, 7)})}, {}).kind == HashVerdict::Kind::incomplete);
@@ -56,7 +52,8 @@ TEST_CASE("sources with the same origin or an unknown genesis are compatible") {
 }
 
 TEST_CASE("sources are compared at their latest common checkpoint") {
-  const auto verdict = compare_hashes({source("a", {at(1, 7), at(2, 8), at(3, 9)}), source("b", {at(1, 7), at(2, 8)})}, {});
+  const auto verdict =
+      compare_hashes({source("a", {at(1, 7), at(2, 8), at(3, 9)}), source("b", {at(1, 7), at(2, 8)})}, {});
   CHECK(verdict.kind == HashVerdict::Kind::equal);
   CHECK(verdict.batch == 2);
 }
@@ -108,8 +105,7 @@ TEST_CASE("the result is incomplete without a common checkpoint") {
   CHECK(compare_hashes({source("a", {at(1, 7)}), source("b", {at(1, 7)})}, 5).kind == HashVerdict::Kind::incomplete);
 }
 
-TEST_CASE(
-    "a checkpoint skipped by one source is a divergence") {
+TEST_CASE("a checkpoint skipped by one source is a divergence") {
   const auto verdict =
       compare_hashes({source("a", {at(1, 7), at(4, 8), at(9, 9)}), source("b", {at(1, 7), at(5, 8), at(9, 9)})}, {});
   CHECK(verdict.kind == HashVerdict::Kind::diverged);
@@ -123,6 +119,8 @@ TEST_CASE("shutdown entries and shorter retention are not divergences") {
   HashSource stopped = source("stopped", {at(1, 7), at(3, 8), at(4, 9)});
   stopped.closing = {3};
   CHECK(compare_hashes({stopped, source("b", {at(1, 7), at(4, 9)})}, {}).kind == HashVerdict::Kind::equal);
-  CHECK(compare_hashes({source("short", {at(3, 8), at(4, 9)}), source("long", {at(1, 7), at(3, 8), at(4, 9)})}, {}).kind ==
-        HashVerdict::Kind::equal);
+  CHECK(compare_hashes({source("short", {at(3, 8), at(4, 9)}), source("long", {at(1, 7), at(3, 8), at(4, 9)})}, {})
+            .kind == HashVerdict::Kind::equal);
 }
+
+}  // namespace lockstep::hash_compare_test

@@ -37,10 +37,11 @@ Result<SeqRange> parse_seq_range(std::string_view text, std::uint64_t last_seq) 
   const auto dots = text.find("..");
   const auto first = parse_bound(text.substr(0, dots), last_seq);
   const auto past_end = dots == std::string_view::npos ? (first ? std::optional(*first + 1) : std::nullopt)
-                                                     : parse_bound(text.substr(dots + 2), last_seq);
+                                                       : parse_bound(text.substr(dots + 2), last_seq);
   if (!first || !past_end)
-    return fail(ErrorCode::usage, fmt::format("'{}' is not a range of sequence numbers; use N, A..B (B excluded), A..end or -N..end",
-                                              text));
+    return fail(
+        ErrorCode::usage,
+        fmt::format("'{}' is not a range of sequence numbers; use N, A..B (B excluded), A..end or -N..end", text));
   if (*past_end <= *first) return fail(ErrorCode::usage, fmt::format("the range {} is empty", text));
   return SeqRange{*first, *past_end - 1};
 }

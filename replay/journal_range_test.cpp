@@ -3,7 +3,7 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
+namespace lockstep::journal_range_test {
 
 TEST_CASE("half-open, end-relative and single-number ranges are parsed") {
   const auto range = [](std::string_view text) { return parse_seq_range(text, 100).value(); };
@@ -24,3 +24,5 @@ TEST_CASE("malformed and empty ranges are rejected") {
     CHECK(rejected.error().code == ErrorCode::usage);
   }
 }
+
+}  // namespace lockstep::journal_range_test

@@ -2,7 +2,7 @@
 replay_sources = files(
   'flatbuffers_json.cpp',
   'hash_compare.cpp',
-  'hash_page.cpp',
+  'hash_response.cpp',
   'replay.cpp',
   'replay_start.cpp',
   'journal_range.cpp',
@@ -19,7 +19,7 @@ replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps
 
 replay_tests = files(
   'hash_compare_test.cpp',
-  'hash_page_test.cpp',
+  'hash_response_test.cpp',
   'journal_range_test.cpp',
   'message_decoder_test.cpp',
   'recorded_roots_test.cpp',

@@ -80,8 +80,8 @@ Result<std::unique_ptr<Schema>> load_schema(std::span<const std::byte> bfbs) {
   return schema;
 }
 
-/// Prints a buffer of the parser's root type. Returns false on failure. FlatBuffers 23.5 renamed GenerateText to GenText
-/// and made it return an error string. This function is a template so that it can detect which one exists.
+/// Prints a buffer of the parser's root type. Returns false on failure. FlatBuffers 23.5 renamed GenerateText to
+/// GenText and made it return an error string. This function is a template so that it can detect which one exists.
 bool table_json(const auto& parser, const std::uint8_t* buffer, std::string& text) {
   if constexpr (requires { GenText(parser, buffer, &text); }) {
     return GenText(parser, buffer, &text) == nullptr;
@@ -171,8 +171,8 @@ Result<std::vector<std::byte>> MessageDecoder::encode(std::uint32_t message_type
       parser.SetRootType(object->is_struct() ? holder.c_str() : name.c_str()) &&
       parser.ParseJson(object->is_struct() ? fmt::format("{{\"it\": {}}}", text).c_str() : text.c_str());
   if (!parsed)
-    return fail(ErrorCode::usage, fmt::format("cannot parse '{}' as {}: {}; expected fields: {}", text, name, parser.error_,
-                                              field_names(*object)));
+    return fail(ErrorCode::usage, fmt::format("cannot parse '{}' as {}: {}; expected fields: {}", text, name,
+                                              parser.error_, field_names(*object)));
   const std::span bytes(parser.builder_.GetBufferPointer(), parser.builder_.GetSize());
   const auto* first = reinterpret_cast<const std::byte*>(bytes.data());
   std::size_t length = bytes.size();

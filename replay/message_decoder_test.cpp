@@ -12,9 +12,7 @@
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::message_decoder_test {
 
 std::vector<std::byte> schema_block(std::span<const std::byte> bfbs) {
   const std::uint64_t length = bfbs.size();
@@ -27,8 +25,6 @@ std::vector<std::byte> schema_block(std::span<const std::byte> bfbs) {
 std::span<const std::byte> test_schema() {
   return std::as_bytes(std::span(testing::OrderBinarySchema::data(), testing::OrderBinarySchema::size()));
 }
-
-}  // namespace
 
 TEST_CASE("tables and structs are printed using the stored schema") {
   const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
@@ -112,3 +108,5 @@ TEST_CASE("a corrupt schema is rejected") {
   std::memset(block.data() + 16, 0xee, 64);
   CHECK_FALSE(MessageDecoder::from_schema(block).has_value());
 }
+
+}  // namespace lockstep::message_decoder_test

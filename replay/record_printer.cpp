@@ -94,8 +94,8 @@ Result<void> RecordPrinter::check_type() const {
   if (std::ranges::any_of(all, named)) return {};
   std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
   all.resize(std::min(all.size(), shown));
-  return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_,
-                                            fmt::join(all, ", ")));
+  return fail(ErrorCode::usage,
+              fmt::format("no type in this journal matches '{}'; similar types: {}", type_, fmt::join(all, ", ")));
 }
 
 bool RecordPrinter::matches(const RecordView& record) const {

@@ -3,9 +3,7 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::recorded_roots_test {
 
 Checkpoint at(std::uint64_t batch, std::uint64_t root) {
   return {batch, batch * 10, 5, {root, 1}, {2, 2}, {batch, 3}};
@@ -24,8 +22,6 @@ RecordedRoots recorded(std::vector<HashEntry> entries) {
   content.entries = std::move(entries);
   return RecordedRoots(std::move(content));
 }
-
-}  // namespace
 
 TEST_CASE("a matching replay skips intermediate shutdown entries") {
   RecordedRoots roots =
@@ -66,3 +62,5 @@ TEST_CASE("an unrecorded checkpoint is a divergence unless it is after the end o
   CHECK(lost.compared() == 1);
   CHECK(lost.not_recorded() == 1);
 }
+
+}  // namespace lockstep::recorded_roots_test

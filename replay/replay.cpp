@@ -63,8 +63,9 @@ class Feed {
 
   Result<void> take(const BatchView& batch) {
     if (batch.payload.size() > pool_.max_batch_bytes())
-      return fail(ErrorCode::usage, fmt::format("batch {} has {} bytes, which exceeds the limit of {}; raise max_bytes in [batches]",
-                                                batch.header->index, batch.payload.size(), pool_.max_batch_bytes()));
+      return fail(ErrorCode::usage,
+                  fmt::format("batch {} has {} bytes, which exceeds the limit of {}; raise max_bytes in [batches]",
+                              batch.header->index, batch.payload.size(), pool_.max_batch_bytes()));
     last_ = *batch.header;
     journal_bytes_ += block_total_bytes(last_.payload_bytes);
     std::memcpy(pool_.payload(last_.index), batch.payload.data(), batch.payload.size());
@@ -154,8 +155,7 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));
     const std::uint64_t next_seq = feed.last().first_seq + feed.last().record_count;
     if (options.on_progress && !options.on_progress(next_seq))
-      return fail(ErrorCode::incomplete,
-                  fmt::format("replay was interrupted before seq {}", next_seq));
+      return fail(ErrorCode::incomplete, fmt::format("replay was interrupted before seq {}", next_seq));
   }
   executor_threads.stop();
   LOCKSTEP_TRY(take_checkpoints(execution, options, run));

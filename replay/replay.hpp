@@ -31,7 +31,7 @@ struct ReplaySettings {
 };
 
 struct ReplayResult {
-  JournalPosition end;              ///< Zero if there were no batches.
+  JournalPosition end;  ///< Zero if there were no batches.
   BatchHeader last;
   Checkpoint final_state;           ///< Hashes after the last batch.
   std::uint64_t journal_bytes = 0;  ///< On-disk size of the replayed batches.

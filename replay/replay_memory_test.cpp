@@ -14,8 +14,7 @@
 #include "replay/replay.hpp"
 #include "runtime/testing/workload.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::replay_memory_test {
 
 using namespace testing;
 
@@ -164,5 +163,4 @@ TEST_CASE("T59: a slab is kept until all executors finish its batch and is not r
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::replay_memory_test

@@ -20,7 +20,8 @@ namespace {
 constexpr std::size_t ring_bytes = std::size_t{2} << 20U;
 constexpr std::uint32_t replay_executors = 3;
 constexpr std::uint64_t client_session = session_number(0, 0, 1);
-constexpr std::uint64_t shard_memory_bytes = 1ULL << 30U;  // Small, since each run reserves address space for 64 shards.
+constexpr std::uint64_t shard_memory_bytes = 1ULL
+                                             << 30U;  // Small, since each run reserves address space for 64 shards.
 
 Genesis genesis_of(const Application& application, const TestKitOptions& options) {
   return {.application = application.digest(),
@@ -141,7 +142,8 @@ struct TestKitCore::Core {
     InlineReplayer& original = const_cast<InlineReplayer&>(live);
     if (again.end() == original.end() && again.checkpoints() == original.checkpoints()) return;
     const std::string text = fmt::format(
-        "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and Context; check for clocks, addresses, globals and unordered iteration",
+        "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and "
+        "Context; check for clocks, addresses, globals and unordered iteration",
         first_difference(application, journal));
     if (handler) return handler(text);
     std::fputs((text + "\n").c_str(), stderr);

@@ -9,8 +9,7 @@
 #include "lockstep/map.hpp"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::test_kit_test {
 
 using namespace testing;
 using namespace std::chrono_literals;
@@ -121,5 +120,4 @@ TEST_CASE("replay detects a nondeterministic actor") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::test_kit_test

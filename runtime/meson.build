@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
   'cluster/divergence/checkpoint_agreement.cpp',
-  'cluster/divergence/evidence.cpp',
+  'cluster/divergence/marker_files.cpp',
   'cluster/log_entry.cpp',
   'cluster/member_metrics.cpp',
   'cluster/membership/membership_changer.cpp',
@@ -94,7 +94,7 @@ runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_d
 
 runtime_tests = files(
   'cluster/divergence/checkpoint_agreement_test.cpp',
-  'cluster/divergence/evidence_test.cpp',
+  'cluster/divergence/marker_files_test.cpp',
   'cluster/member_metrics_test.cpp',
   'cluster/membership/membership_changer_test.cpp',
   'cluster/membership/membership_history_test.cpp',
@@ -138,7 +138,7 @@ threads_tests += files(
   'io/wake_test.cpp',
   'log/log_fault_test.cpp',
   'log/record_log_test.cpp',
-  'perimeter/perimeters_test.cpp',
+  'perimeter/perimeter_threads_test.cpp',
   'ring/byte_ring_test.cpp',
   'ring/spsc_ring_test.cpp',
 )
@@ -153,4 +153,4 @@ seccomp_tests = files(
 if get_option('cluster')
   runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
 endif
-fakes += files('io/testing/test_support.cpp')
+io_test_support = files('io/testing/test_support.cpp')

@@ -10,10 +10,10 @@
 #include <charconv>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "base/log.hpp"
 #include "consensus/raft_engine.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/transport/peer_addresses.hpp"
 #include "runtime/io/endpoint.hpp"
 
@@ -80,8 +80,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   auto members = LOCKSTEP_TRY(parse_members(config.cluster_members));
   const consensus::Member* const self = consensus::find_member(members, config.cluster_node);
   if (self == nullptr)
-    return fail(ErrorCode::usage,
-                fmt::format("[cluster] node {} is not listed in members", config.cluster_node));
+    return fail(ErrorCode::usage, fmt::format("[cluster] node {} is not listed in members", config.cluster_node));
   auto key = LOCKSTEP_TRY(read_cluster_key(config.cluster_key));
   auto credentials = LOCKSTEP_TRY(load_credentials(config));
   consensus::RaftOptions options;
@@ -127,7 +126,9 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, c
 Result<void> ClusterServices::check_log(const std::string& directory) const {
   if (bootstrap_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
   return fail(ErrorCode::usage,
-              fmt::format("{}: the data directory is empty; to create a cluster, set [cluster] bootstrap = true on each initial member; to join one, set join = true and run `lockstep cluster add`; a member that lost its disk must use a new ID, because its votes are lost",
+              fmt::format("{}: the data directory is empty; to create a cluster, set [cluster] bootstrap = true on "
+                          "each initial member; to join one, set join = true and run `lockstep cluster add`; a member "
+                          "that lost its disk must use a new ID, because its votes are lost",
                           directory));
 }
 

@@ -43,7 +43,9 @@ class ClusterServices {
   [[nodiscard]] const StoredLog& stored() const { return stored_; }
   [[nodiscard]] MembershipChanger& changer() { return changer_; }
   /// Returns true if this start bootstraps a new cluster. Each initial member then creates the first entry locally.
-  [[nodiscard]] bool is_bootstrapping() const { return bootstrap_ && !stored_.state.snapshot && stored_.state.entries.empty(); }
+  [[nodiscard]] bool is_bootstrapping() const {
+    return bootstrap_ && !stored_.state.snapshot && stored_.state.entries.empty();
+  }
 
   struct Parts {
     io::Network& network;  ///< For peer traffic only.

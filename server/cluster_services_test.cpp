@@ -12,7 +12,8 @@
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
-using namespace lockstep;
+namespace lockstep::cluster_services_test {
+
 using namespace lockstep::cluster;
 
 TEST_CASE("parse_members accepts only valid member lists") {
@@ -92,3 +93,5 @@ TEST_CASE("a member restores its log, vote and commit index from the journal") {
   CHECK(log->state.entries[0].term == 1);
   CHECK(log->state.entries[2] == entry_of(2, batches[2].view()).value());
 }
+
+}  // namespace lockstep::cluster_services_test

@@ -14,9 +14,9 @@
 #include <sstream>
 #include <type_traits>
 
-#include "base/assert.hpp"
 #include "base/decimal.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "server/admin/admin_server.hpp"
 
 namespace lockstep {
@@ -27,7 +27,8 @@ struct Key {
   const char* section;
   const char* name;
   const char* help;
-  std::function<std::optional<std::string>(NodeConfig&, const toml::node&)> read;  ///< On failure, describes the valid values.
+  std::function<std::optional<std::string>(NodeConfig&, const toml::node&)>
+      read;  ///< On failure, describes the valid values.
   std::function<std::string(const NodeConfig&)> print;
 };
 
@@ -98,8 +99,7 @@ const std::vector<Key>& config_keys() {
       text("node", "data", &NodeConfig::data, "Data directory for the journal, hard state and hash log."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol (RESP2). Empty disables it."),
-      text("node", "admin", &NodeConfig::admin,
-           "Loopback address of the admin HTTP server. Port 0 picks a free port."),
+      text("node", "admin", &NodeConfig::admin, "Loopback address of the admin HTTP server. Port 0 picks a free port."),
       choice("node", "durability", &NodeConfig::durability,
              {{"fsync", Durability::fsync}, {"write", Durability::write}, {"none", Durability::none}},
              "Reply after the journal is synced (fsync), after it is written (write), or without waiting (none)."),
@@ -115,7 +115,8 @@ const std::vector<Key>& config_keys() {
       integer(
           "threads", "perimeters", [](auto& c) -> auto& { return c.perimeters; }, 1, 64,
           "Number of client I/O threads. The first also runs the sequencer."),
-      text("threads", "layout", &NodeConfig::threads, "Thread layout: auto, one (single-threaded) or dedicated (a thread per executor)."),
+      text("threads", "layout", &NodeConfig::threads,
+           "Thread layout: auto, one (single-threaded) or dedicated (a thread per executor)."),
       integer(
           "threads", "spin_us", [](auto& c) -> auto& { return c.spin_us; }, -1, 1'000'000,
           "Time an idle thread polls before it sleeps. -1 chooses automatically."),
@@ -136,7 +137,8 @@ const std::vector<Key>& config_keys() {
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
           "Disconnect a client that takes longer to complete a frame or its handshake."),
       integer(
-          "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024, "Number of batch buffers. Must be a power of two."),
+          "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
+          "Number of batch buffers. Must be a power of two."),
       integer(
           "batches", "max_bytes", [](auto& c) -> auto& { return c.max_batch_bytes; }, 16 << 10, 8 << 20,
           "Maximum size of a batch."),
@@ -158,9 +160,9 @@ const std::vector<Key>& config_keys() {
       text("cluster", "key_file", &NodeConfig::cluster_key, "File with the shared secret that authenticates members."),
       text("cluster", "certificate", &NodeConfig::cluster_certificate,
            "PEM certificate file for mutual TLS between members. Empty disables TLS."),
-      text("cluster", "certificate_key", &NodeConfig::cluster_certificate_key, "PEM file with the certificate's private key."),
-      text("cluster", "authority", &NodeConfig::cluster_authority,
-           "PEM file with the trusted CA certificates."),
+      text("cluster", "certificate_key", &NodeConfig::cluster_certificate_key,
+           "PEM file with the certificate's private key."),
+      text("cluster", "authority", &NodeConfig::cluster_authority, "PEM file with the trusted CA certificates."),
       flag("cluster", "bootstrap", &NodeConfig::cluster_bootstrap,
            "Create a new cluster if the data directory is empty. Set on all initial members."),
       flag("cluster", "join", &NodeConfig::cluster_join,
@@ -171,9 +173,9 @@ const std::vector<Key>& config_keys() {
           "cluster", "election_ms", [](auto& c) -> auto& { return c.election_ms; }, 10, 60'000,
           "Election timeout. Use at least ten times the disk's worst-case sync latency."),
       integer(
-          "cluster", "heartbeat_ms", [](auto& c) -> auto& { return c.heartbeat_ms; }, 1, 6'000, "Interval between leader heartbeats."),
-      text("log", "actor_file", &NodeConfig::actor_log,
-           "File for cx.log() output. Empty discards the output."),
+          "cluster", "heartbeat_ms", [](auto& c) -> auto& { return c.heartbeat_ms; }, 1, 6'000,
+          "Interval between leader heartbeats."),
+      text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
       integer(
           "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,
           "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
@@ -190,7 +192,8 @@ const std::vector<Key>& config_keys() {
           "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
           "Maximum age of that extra journal, by record timestamp. 0 means no limit."),
       integer(
-          "genesis", "shards", [](auto& c) -> auto& { return c.genesis.shards; }, 1, 4096, "Number of shards. Determines execution order and cannot be changed later."),
+          "genesis", "shards", [](auto& c) -> auto& { return c.genesis.shards; }, 1, 4096,
+          "Number of shards. Determines execution order and cannot be changed later."),
       integer(
           "genesis", "max_rounds", [](auto& c) -> auto& { return c.genesis.max_rounds; }, 1, 4096,
           "Rounds of actor messages per batch. Remaining messages are deferred to the next batch."),
@@ -198,7 +201,8 @@ const std::vector<Key>& config_keys() {
           "genesis", "checkpoint_interval", [](auto& c) -> auto& { return c.genesis.checkpoint_interval; }, 1, 1 << 30,
           "Sequence numbers between checkpoints (state hashes)."),
       integer(
-          "genesis", "seed", [](auto& c) -> auto& { return c.genesis.seed; }, 0, any, "Seed for random(). 0 generates a seed."),
+          "genesis", "seed", [](auto& c) -> auto& { return c.genesis.seed; }, 0, any,
+          "Seed for random(). 0 generates a seed."),
   };
   return keys;
 }
@@ -230,8 +234,7 @@ Result<void> validate_cluster(const NodeConfig& config) {
   if (config.cluster_bootstrap && config.cluster_join)
     return reject("[cluster] bootstrap and join are mutually exclusive");
   if (config.perimeters != 1) return reject("[threads] perimeters must be 1 on a cluster member");
-  if (config.durability != Durability::fsync)
-    return reject("[node] durability must be \"fsync\" on a cluster member");
+  if (config.durability != Durability::fsync) return reject("[node] durability must be \"fsync\" on a cluster member");
   if (config.heartbeat_ms * 3 > config.election_ms)
     return reject("[cluster] election_ms must be at least three times heartbeat_ms");
   return {};
@@ -310,7 +313,8 @@ Result<void> validate(const NodeConfig& config) {
     const auto admin = LOCKSTEP_TRY(parse_endpoint(config.admin));
     if (!is_loopback(admin))
       return reject(
-          fmt::format("admin address {} must be on loopback because the admin server has no authentication; use 127.0.0.1:PORT, with ssh -L or an authenticating reverse proxy for remote access",
+          fmt::format("admin address {} must be on loopback because the admin server has no authentication; use "
+                      "127.0.0.1:PORT, with ssh -L or an authenticating reverse proxy for remote access",
                       config.admin));
   }
   if (!std::has_single_bit(config.batch_slabs))
@@ -325,7 +329,8 @@ Result<void> validate(const NodeConfig& config) {
   if (config.threads != "auto" && config.threads != "one" && config.threads != "dedicated")
     return reject(fmt::format("[threads] layout must be auto, one or dedicated, not '{}'", config.threads));
   if (config.threads == "one" && config.perimeters != 1)
-    return reject("[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
+    return reject(
+        "[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
   return validate_cluster(config);
 }
 

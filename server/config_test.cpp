@@ -3,7 +3,7 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
+namespace lockstep::config_test {
 
 TEST_CASE("a dumped configuration round-trips") {
   NodeConfig config;
@@ -85,3 +85,5 @@ TEST_CASE("validation errors name the invalid setting") {
   config.threads = "many";
   CHECK(validate(config).error().message.find("'many'") != std::string::npos);
 }
+
+}  // namespace lockstep::config_test

@@ -2,7 +2,7 @@
 server_sources = files(
   'admin/admin_server.cpp',
   'admin/bounded_http_server.cpp',
-  'admin/membership_page.cpp',
+  'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
   'config.cpp',
   'cluster_services.cpp',
@@ -20,7 +20,7 @@ server_dep = declare_dependency(link_with: server_lib, dependencies: server_deps
 
 server_tests = files(
   'admin/admin_server_test.cpp',
-  'admin/membership_page_test.cpp',
+  'admin/membership_endpoint_test.cpp',
   'config_test.cpp',
 )
 if get_option('cluster')

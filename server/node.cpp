@@ -8,13 +8,13 @@
 #include <thread>
 #include <vector>
 
-#include "base/assert.hpp"
 #include "base/log.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
-#include "replay/hash_page.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "replay/hash_response.hpp"
 #include "replay/recorded_roots.hpp"
-#include "server/admin/membership_page.hpp"
+#include "server/admin/membership_endpoint.hpp"
 #include "server/admin/prometheus_text.hpp"
 #include "server/node_parts.hpp"
 
@@ -250,7 +250,8 @@ void Node::Parts::wait_until_drained(std::int64_t deadline_ns) {
   const auto stopped = [&] { return std::ranges::all_of(perimeters, [](const auto& p) { return p->stopped(); }); };
   const auto drained = [&] {
     if (is_member())
-      return replicator() == nullptr || !replicator()->is_transferring_leadership();  // Pending batches may never commit.
+      return replicator() == nullptr ||
+             !replicator()->is_transferring_leadership();  // Pending batches may never commit.
     const std::uint64_t sealed = pool.sealed();
     return pool.executed_by_all() == sealed && pool.written().read() == sealed;
   };
@@ -265,8 +266,8 @@ void Node::Parts::log_unfinished_work() const {
   for (const auto& perimeter : perimeters) outstanding += perimeter->metrics().outstanding_total.value();
   if (outstanding == 0 && (unwritten == 0 || is_member())) return;  // A member gets missing batches from its peers.
   log(LogLevel::warning, "node",
-      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding,
-      unwritten, lacks_space() ? " because the disk is full" : "",
+      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
+      lacks_space() ? " because the disk is full" : "",
       is_member() ? "batches already replicated may still commit"
                   : "none were acknowledged; any that reached the disk will execute on the next start");
 }
@@ -292,7 +293,7 @@ Node::~Node() {
   parts_->writer.reset();  // In-flight writes reference the pool's slabs.
 }
 
-int Node::turn() {
+int Node::poll_once() {
   LOCKSTEP_ASSERT(!parts_->layout.own_threads, "manual polling requires the single-threaded layout");
   return parts_->runners[0]->poll();
 }

@@ -50,7 +50,7 @@ class Node {
 
   /// Polls each agent once on the calling thread and returns the work count. Simulators use this instead of start().
   /// Requires the layout "one".
-  int turn();
+  int poll_once();
 
   void start();
   /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after

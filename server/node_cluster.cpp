@@ -18,7 +18,8 @@ namespace lockstep {
 Result<void> Node::Parts::install_snapshot() {
   if (member == nullptr) return {};
   auto installed = LOCKSTEP_TRY(apply_pending_install(reactors[0]->disk(), config.data));
-  if (installed) log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
+  if (installed)
+    log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
   return {};
 }
 
@@ -32,9 +33,10 @@ Result<void> Node::Parts::load_uncommitted() {
     const std::uint64_t index = batch->header->index;
     const std::span<const std::byte> payload = batch->payload;
     if (!pool.can_open(index) || payload.size() > pool.max_batch_bytes())
-      return fail(ErrorCode::usage,
-                  fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
-                              config.data, index));
+      return fail(
+          ErrorCode::usage,
+          fmt::format("{}: uncommitted batch {} does not fit in the batch pool; raise slabs or max_bytes in [batches]",
+                      config.data, index));
     if (!payload.empty()) std::memcpy(pool.payload(index), payload.data(), payload.size());
     pad_for_journal({pool.payload(index), pool.max_batch_bytes()}, payload.size());
     pool.header(index) = *batch->header;
@@ -57,7 +59,8 @@ Result<void> Node::Parts::join_cluster() {
   if (is_bootstrapping) {
     sequencer->append_genesis(encode(genesis), 0);
     const bool sealed = sequencer->seal_control(RecordKind::membership, cluster::encode(member->initial_members()));
-    if (!sealed) return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
+    if (!sealed)
+      return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
   sequencer->set_stamping(false);
   if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted());

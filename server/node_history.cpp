@@ -10,7 +10,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/recorded_roots.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "server/node_parts.hpp"
 
 namespace lockstep {
@@ -23,13 +23,15 @@ constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
 void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& existing, const std::string& data) {
   const GenesisOptions defaults;
   std::string differing;
-  const auto compare_setting = [&](const char* key, std::uint64_t wanted, std::uint64_t default_value, std::uint64_t actual) {
+  const auto compare_setting = [&](const char* key, std::uint64_t wanted, std::uint64_t default_value,
+                                   std::uint64_t actual) {
     if (wanted == actual || wanted == default_value) return;
     differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
   };
   compare_setting("shards", configured.shards, defaults.shards, existing.shards);
   compare_setting("max_rounds", configured.max_rounds, defaults.max_rounds, existing.max_rounds);
-  compare_setting("checkpoint_interval", configured.checkpoint_interval, defaults.checkpoint_interval, existing.checkpoint_interval);
+  compare_setting("checkpoint_interval", configured.checkpoint_interval, defaults.checkpoint_interval,
+                  existing.checkpoint_interval);
   compare_setting("seed", configured.seed, defaults.seed, existing.cluster_seed);
   if (!differing.empty())
     log(LogLevel::warning, "node", "{}: ignoring [genesis] settings that differ from the existing journal: {}", data,
@@ -69,15 +71,17 @@ Result<void> Node::Parts::check_before_recovery(bool has_gaps) {
     genesis = replay_start->genesis.value_or(first_genesis());
   }
   if (genesis.application != application.digest())
-    return fail(ErrorCode::incompatible,
-                fmt::format("{}: written by a different application ({:016x}; this program is {:016x}); serve it with the program that wrote it",
-                            config.data, genesis.application, application.digest()));
+    return fail(ErrorCode::incompatible, fmt::format("{}: written by a different application ({:016x}; this program is "
+                                                     "{:016x}); serve it with the program that wrote it",
+                                                     config.data, genesis.application, application.digest()));
   if (has_gaps) return validate(genesis);
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (!is_member() && state.replica_id != 0)
-    return fail(ErrorCode::incompatible,
-                fmt::format("{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
-                            config.data, state.replica_id));
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format(
+            "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
+            config.data, state.replica_id));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
   if (replay_start->genesis) warn_on_genesis_mismatch(config.genesis, genesis, config.data);
   return validate(genesis);
@@ -112,16 +116,16 @@ Result<void> Node::Parts::open_hash_log(std::uint64_t last_index) {
   const std::string path = config.data + "/" + hash_log_name;
   if (hash_log->recreated())
     log(LogLevel::warning, "node",
-        "{}: recreated the file, which had no header (probably a crash during creation); hashes will be recomputed from the journal",
+        "{}: recreated the file, which had no header (probably a crash during creation); hashes will be recomputed "
+        "from the journal",
         path);
   if (hash_log->torn_bytes() != 0)
-    log(LogLevel::warning, "node",
-        "{}: truncated {} torn or corrupt bytes; the hashes in them are lost", path,
+    log(LogLevel::warning, "node", "{}: truncated {} torn or corrupt bytes; the hashes in them are lost", path,
         hash_log->torn_bytes());
   if (hash_log->truncated_index() != 0)
     log(LogLevel::warning, "node",
-        "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}",
-        path, hash_log->truncated_index(), last_index);
+        "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
+        hash_log->truncated_index(), last_index);
   const Cursor* const durable = config.durability == Durability::fsync ? &execution->pool().written() : nullptr;
   checkpoints = std::make_unique<CheckpointAgent>(execution->collector(), *hash_log, durable);
   return {};
@@ -201,14 +205,15 @@ Result<Execution::Options> Node::Parts::execution_options(const JournalPosition&
   if (is_ahead && !fence) {
     halted_before = poison;
     log(LogLevel::error, "node",
-        "{}: the program crashed {} times executing seq {}; halting before its batch. Queries read the earlier state and requests are rejected. {}",
+        "{}: the program crashed {} times executing seq {}; halting before its batch. Queries read the earlier state "
+        "and requests are rejected. {}",
         config.data, poison->count, poison->seq,
-        is_member()
-            ? fmt::format(
-                  "This member still stores the log and votes. Stop it, run `lockstep cluster unfence --data {}` and restart with a fixed program",
-                  config.data)
-            : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or skip the message: lockstep skip {2} --data {0}",
-                          config.data, CrashMarkers::file_name, poison->seq));
+        is_member() ? fmt::format("This member still stores the log and votes. Stop it, run `lockstep cluster unfence "
+                                  "--data {}` and restart with a fixed program",
+                                  config.data)
+                    : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or skip "
+                                  "the message: lockstep skip {2} --data {0}",
+                                  config.data, CrashMarkers::file_name, poison->seq));
   }
   if (config.handler_timeout_ms != 0)
     watchdog =

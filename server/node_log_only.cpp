@@ -15,7 +15,8 @@ Result<void> Node::Parts::open_fenced(const JournalPosition& end, const Executio
   for (const HashEntry& entry : recorded.entries) checkpoints->remember(checkpoint_of(entry));
   replay_start.reset();
   log(LogLevel::error, "cluster",
-      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
+      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not "
+      "execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
       config.data, fence->batch, config.data);
   return {};
 }

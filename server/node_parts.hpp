@@ -13,7 +13,7 @@
 #include "journal/write/writer.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "runtime/executor/execution.hpp"
@@ -56,7 +56,7 @@ struct Node::Parts {
 
   std::vector<std::unique_ptr<io::Reactor>> reactors;  // One per perimeter; [0] also does journal I/O.
   std::unique_ptr<JournalWriter> writer;               // Null on a halted standalone node.
-  std::optional<Recovered> locked_directory;                  // Holds the directory lock if there is no writer.
+  std::optional<Recovered> locked_directory;           // Holds the directory lock if there is no writer.
   std::optional<CrashMarkers> crash_markers;
   std::optional<CrashMarkers::Crashes> halted_before;
   std::optional<cluster::Fence> fence;  // Set if this member's state diverged.

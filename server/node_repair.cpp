@@ -60,7 +60,8 @@ Result<void> Node::Parts::stop_repair() {
 
 std::vector<Sample> Node::Parts::repair_samples() const {
   const cluster::RepairProgress repair_progress = repair()->progress();
-  const std::uint64_t missing = repair_progress.last < repair_progress.first ? 0 : repair_progress.last - repair_progress.first + 1;
+  const std::uint64_t missing =
+      repair_progress.last < repair_progress.first ? 0 : repair_progress.last - repair_progress.first + 1;
   return {{Sample::Kind::gauge,
            "lockstep_repairing",
            "Journal gaps being repaired from peers. The node serves no clients during repair.",

@@ -23,7 +23,8 @@ std::vector<Sample> Node::Parts::samples() const {
       &M::connections_rejected_total);
   add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
       &M::overdue_total);
-  add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients disconnected for not reading replies.", &M::cut_off_total);
+  add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients disconnected for not reading replies.",
+      &M::cut_off_total);
   add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
   add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
   add(Kind::counter, "lockstep_requests_total", "Requests sequenced.", &M::requests_total);
@@ -31,11 +32,15 @@ std::vector<Sample> Node::Parts::samples() const {
   add(Kind::counter, "lockstep_session_records_total", "Session open, resume and close records sequenced.",
       &M::session_records_total);
   add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
-  add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.", &M::orphans_total);
+  add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
+      &M::orphans_total);
   add(Kind::counter, "lockstep_connection_pauses_total", "Times a connection was paused for backpressure.",
       &M::holds_total);
-  all.push_back(
-      {Kind::gauge, "lockstep_batch_sealed", "Index of the last sealed batch.", static_cast<double>(log_pool().sealed()), {}});
+  all.push_back({Kind::gauge,
+                 "lockstep_batch_sealed",
+                 "Index of the last sealed batch.",
+                 static_cast<double>(log_pool().sealed()),
+                 {}});
   all.push_back({Kind::gauge,
                  "lockstep_batch_executed",
                  "Index of the last batch completed by all executors.",
@@ -80,11 +85,12 @@ void Node::Parts::add_reactor_samples(std::vector<Sample>& all) const {
     for (const auto& reactor : reactors) sum += static_cast<double>(reactor->counters().*counter);
     all.push_back({Sample::Kind::counter, name, help, sum, {}});
   };
-  add("lockstep_completion_queue_overflows_total", "Poll iterations that detected an io_uring completion queue overflow.",
-      &C::queue_overflows);
+  add("lockstep_completion_queue_overflows_total",
+      "Poll iterations that detected an io_uring completion queue overflow.", &C::queue_overflows);
   add("lockstep_receive_buffer_shortages_total", "Times a client waited for a receive buffer.", &C::buffer_shortages);
   add("lockstep_receives_rearmed_total", "Multishot receives rearmed.", &C::receives_rearmed);
-  add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.", &C::accept_pauses);
+  add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.",
+      &C::accept_pauses);
 }
 
 void Node::Parts::add_snapshot_samples(std::vector<Sample>& all) const {

@@ -26,9 +26,7 @@
 #include "server/admin/admin_server.hpp"
 #include "server/node.hpp"
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::node_threads_test {
 
 constexpr std::uint64_t requests_each = 1'500;
 
@@ -154,8 +152,6 @@ Result<ReplayResult> replay(const std::string& data, std::uint32_t executors, bo
   return run;
 }
 
-}  // namespace
-
 TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   const ScratchDirectory directory;
   SystemClock clock;
@@ -207,3 +203,5 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
     CHECK(run->handlers > 2 * 3 * requests_each);
   }
 }
+
+}  // namespace lockstep::node_threads_test

@@ -11,7 +11,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
@@ -55,8 +55,8 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
   return {};
 }
 
-Result<void> archive_diverged_state(Disk& disk, const std::string& directory, const std::string& folder, const HardState& state,
-                      const Fence& fence) {
+Result<void> archive_diverged_state(Disk& disk, const std::string& directory, const std::string& folder,
+                                    const HardState& state, const Fence& fence) {
   const auto sync = [&]() -> Result<void> {
     LOCKSTEP_TRY(disk.sync_directory(folder));
     return disk.sync_directory(directory);
@@ -82,14 +82,14 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.replica_id == 0)
-    return fail(ErrorCode::usage,
-                fmt::format("cannot unfence {}: it belongs to a standalone node", directory));
+    return fail(ErrorCode::usage, fmt::format("cannot unfence {}: it belongs to a standalone node", directory));
   const auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   auto crash_markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
   const auto poison = crash_markers.poison();
   const bool differed = evidence.fence || evidence.is_undecided;
   if (!differed && !poison)
-    return fail(ErrorCode::usage, fmt::format("{}: nothing to unfence: the member is neither fenced nor halted", directory));
+    return fail(ErrorCode::usage,
+                fmt::format("{}: nothing to unfence: the member is neither fenced nor halted", directory));
   Unfenced unfenced;
   unfenced.from_snapshot = state.snapshot_index;
   if (poison) unfenced.crashed_at = poison->seq;

@@ -21,7 +21,7 @@ namespace lockstep::cluster {
 
 struct Unfenced {
   std::uint64_t diverged_at = 0;    ///< Batch at which the state diverged, or 0.
-  std::uint64_t crashed_at = 0;        ///< Sequence number of the poison message, or 0.
+  std::uint64_t crashed_at = 0;     ///< Sequence number of the poison message, or 0.
   std::uint64_t from_snapshot = 0;  ///< Batch of the snapshot to replay from, or 0.
   bool is_compared = false;         ///< The next start verifies against the majority's hash.
   std::string evidence;             ///< Archive folder, or empty.

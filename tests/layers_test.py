@@ -10,7 +10,7 @@ import re
 import unittest
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "clients/cpp"]
+INCLUDE_PATH = [ROOT, ROOT / "actors", ROOT / "base/include", ROOT / "clients/cpp/include"]
 
 # For each parent folder: the layers of its subfolders, lowest first.
 LAYERS = {

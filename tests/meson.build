@@ -16,17 +16,17 @@ unit_tests = {
   'base': [base_tests, base_dep],
   'actors': [[actors_tests, test_messages], actors_dep],
   'journal': [journal_tests, [journal_dep, fakes_dep]],
-  'runtime': [runtime_tests, [server_dep, fakes_dep]],
+  'runtime': [[runtime_tests, io_test_support], [server_dep, fakes_dep]],
   'replay': [replay_tests, [replay_dep, fakes_dep]],
   'server': [server_tests, [server_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
-  'threads': [threads_tests, [tools_dep, fakes_dep, bank_dep, kv_dep]],
+  'threads': [[threads_tests, io_test_support], [tools_dep, fakes_dep, bank_dep, kv_dep]],
   # These tests replace operator new.
   'allocation': [allocation_tests, [replay_dep, fakes_dep]],
   # These tests fork, so their process must have no other threads.
-  'seccomp': [seccomp_tests, [runtime_dep, fakes_dep]],
+  'seccomp': [[seccomp_tests, io_test_support], [runtime_dep, fakes_dep]],
 }
 if get_option('cluster')
   unit_tests += {'consensus': [consensus_tests, [consensus_dep, fakes_dep]]}

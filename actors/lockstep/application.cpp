@@ -5,8 +5,8 @@
 #include <cstring>
 #include <string_view>
 
-#include "base/assert.hpp"
-#include "base/digest.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 namespace {

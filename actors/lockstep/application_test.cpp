@@ -9,8 +9,7 @@
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::application_test {
 
 using namespace testing;
 
@@ -93,5 +92,4 @@ TEST_CASE("an application without a schema has schema id 0") {
   CHECK(app.schema_id() == 0);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::application_test

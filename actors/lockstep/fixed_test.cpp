@@ -5,6 +5,8 @@
 
 #include <random>
 
+namespace lockstep::fixed_test {
+
 using lockstep::Fixed;
 using lockstep::Rounding;
 using Money = Fixed<2>;
@@ -85,3 +87,5 @@ TEST_SUITE("fixed") {
     static_assert(Money::of(2).times(Fixed<1>::of_units(15), Rounding::floor) == Money::of(3));
   }
 }
+
+}  // namespace lockstep::fixed_test

@@ -11,6 +11,8 @@
 #include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
+namespace lockstep::hash_map_test {
+
 using lockstep::HashMap;
 using lockstep::StandaloneArena;
 using lockstep::String;
@@ -18,8 +20,6 @@ using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Numbers {
   using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // Slot padding must stay zero.
@@ -117,8 +117,6 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   CHECK(twins.owns_nothing());
 }
 
-}  // namespace
-
 TEST_SUITE("hash_map") {
   TEST_CASE("random operations on integer keys match std::unordered_map across undo and relocation") {
     run_random_operations<Numbers>(7, 1000, 500);
@@ -189,3 +187,5 @@ TEST_SUITE("hash_map") {
     CHECK(allocated_bytes(fixture) == start);
   }
 }
+
+}  // namespace lockstep::hash_map_test

@@ -28,7 +28,8 @@ class LoadCommand {
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a different message");
+                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a "
+                  "different message");
     to_ = to.address();
     message_type_ = message_id<M>;
     is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };

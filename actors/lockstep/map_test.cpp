@@ -10,6 +10,8 @@
 #include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
+namespace lockstep::map_test {
+
 using lockstep::Map;
 using lockstep::StandaloneArena;
 using lockstep::String;
@@ -17,8 +19,6 @@ using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Price {
   std::int64_t level = 0;
@@ -148,8 +148,6 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
   CHECK(twins.owns_nothing());
 }
 
-}  // namespace
-
 TEST_SUITE("map") {
   TEST_CASE("random operations on integer keys match std::map across undo and relocation") {
     run_random_operations<Numbers>(3, 600, 2000);
@@ -233,3 +231,5 @@ TEST_SUITE("map") {
     CHECK(allocated_bytes(fixture) == start);
   }
 }
+
+}  // namespace lockstep::map_test

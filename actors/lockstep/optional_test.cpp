@@ -12,6 +12,8 @@
 #include "lockstep/testing/twin_state.hpp"
 #include "lockstep/vector.hpp"
 
+namespace lockstep::optional_test {
+
 using lockstep::Array;
 using lockstep::Optional;
 using lockstep::StandaloneArena;
@@ -19,8 +21,6 @@ using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Slots {
   Array<Optional<String>, 4> names;
@@ -30,8 +30,6 @@ struct Slots {
 std::string name_of(std::uint64_t value) {
   return std::string(value % 30, static_cast<char>('a' + value % 26));
 }
-
-}  // namespace
 
 TEST_SUITE("optional and array") {
   TEST_CASE("random operations match std::optional across undo and relocation") {
@@ -94,3 +92,5 @@ TEST_SUITE("optional and array") {
     CHECK(levels == Array<std::uint32_t, 3>{{9, 9, 9}});
   }
 }
+
+}  // namespace lockstep::optional_test

@@ -10,13 +10,13 @@
 #include "lockstep/string.hpp"
 #include "lockstep/testing/twin_state.hpp"
 
+namespace lockstep::pool_test {
+
 using lockstep::Handle;
 using lockstep::Pool;
 using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Order {
   Handle<Order> next;
@@ -33,8 +33,6 @@ struct ModelOrder {
   std::string name;
 };
 using Model = std::map<std::pair<std::uint32_t, std::uint32_t>, ModelOrder>;
-
-}  // namespace
 
 TEST_SUITE("pool") {
   TEST_CASE("random operations, including on stale handles, match a model across undo and relocation") {
@@ -138,3 +136,5 @@ TEST_SUITE("pool") {
     CHECK(fixture.has_image(before));
   }
 }
+
+}  // namespace lockstep::pool_test

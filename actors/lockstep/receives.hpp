@@ -38,10 +38,11 @@ struct MessageList {
   static constexpr bool contains = (std::same_as<M, Ms> || ...);
 
   static_assert((Message<Ms> && ...),
-                "lockstep: a type in Receives or Sends is not a message; list tables or structs that flatc generated with lockstep's options (--cpp-std c++17 --gen-name-strings)");
-  static_assert(
-      distinct<Ms...>(),
-      "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, or rename one of them in its schema");
+                "lockstep: a type in Receives or Sends is not a message; list tables or structs that flatc generated "
+                "with lockstep's options (--cpp-std c++17 --gen-name-strings)");
+  static_assert(distinct<Ms...>(),
+                "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, "
+                "or rename one of them in its schema");
 };
 
 }  // namespace detail

@@ -23,8 +23,8 @@
 #include <string>
 #include <string_view>
 
-#include "base/assert.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
@@ -80,8 +80,7 @@ class Command {
   /// Returns the binary-safe arguments, excluding the name. They are valid for the lifetime of the Command.
   [[nodiscard]] std::span<const std::string_view> arguments() const { return arguments_; }
   [[nodiscard]] std::string_view argument(std::size_t index) const {
-    LOCKSTEP_ASSERT(index < arguments_.size(),
-                    "argument index is out of range; call has_arguments() first");
+    LOCKSTEP_ASSERT(index < arguments_.size(), "argument index is out of range; call has_arguments() first");
     return arguments_[index];
   }
   /// Returns the database chosen with SELECT, initially 0.
@@ -113,7 +112,8 @@ class Command {
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a different message");
+                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a "
+                  "different message");
     static_assert(
         !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },
         "lockstep: a RESP command cannot be a query, since it would not see the commands sent before it; "

@@ -10,13 +10,13 @@
 #include "lockstep/string.hpp"
 #include "lockstep/testing/twin_state.hpp"
 
+namespace lockstep::ring_test {
+
 using lockstep::Ring;
 using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Queues {
   Ring<std::uint16_t> numbers;
@@ -87,8 +87,6 @@ void run_on_model(Model& model, const Op& op) {
   }
 }
 
-}  // namespace
-
 TEST_SUITE("ring") {
   TEST_CASE("random operations match std::deque across undo and relocation") {
     std::mt19937_64 random(9);
@@ -141,3 +139,5 @@ TEST_SUITE("ring") {
     CHECK_THROWS_AS(static_cast<void>(ring.peek(1)), std::out_of_range);
   }
 }
+
+}  // namespace lockstep::ring_test

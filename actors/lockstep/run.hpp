@@ -17,13 +17,13 @@ namespace lockstep {
 /// An application-defined subcommand.
 struct ProgramCommand {
   const char* name = nullptr;
-  const char* description = nullptr;                ///< One line for `--help`.
+  const char* description = nullptr;            ///< One line for `--help`.
   int (*run)(int argc, char** argv) = nullptr;  ///< Takes the arguments after the program name; returns the exit code.
 };
 
 /// Optional program features. The referenced objects must outlive run().
 struct Program {
-  const resp::Application* resp = nullptr;  ///< Enables the Redis protocol if set.
+  const resp::Application* resp = nullptr;                            ///< Enables the Redis protocol if set.
   void (*load)(std::uint64_t index, LoadCommand& command) = nullptr;  ///< Enables `bench` and generates its requests.
   std::span<const ProgramCommand> commands = {};
 };

@@ -8,13 +8,13 @@
 
 #include "lockstep/testing/twin_state.hpp"
 
+namespace lockstep::string_test {
+
 using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Text {
   String text;
@@ -43,8 +43,6 @@ void run(Target& text, const Op& op) {
       break;
   }
 }
-
-}  // namespace
 
 TEST_SUITE("string") {
   TEST_CASE("random operations match std::string across undo and relocation") {
@@ -115,3 +113,5 @@ TEST_SUITE("string") {
     CHECK(from == to);
   }
 }
+
+}  // namespace lockstep::string_test

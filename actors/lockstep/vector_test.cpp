@@ -10,14 +10,14 @@
 #include "lockstep/string.hpp"
 #include "lockstep/testing/twin_state.hpp"
 
+namespace lockstep::vector_test {
+
 using lockstep::StandaloneArena;
 using lockstep::String;
 using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
-
-namespace {
 
 struct Row {
   std::uint64_t id = 7;  // Tests a nonzero default.
@@ -133,8 +133,6 @@ void check_equal(const Table& table, const Model& model) {
   }
 }
 
-}  // namespace
-
 TEST_SUITE("vector") {
   TEST_CASE("random operations match std::vector across undo and relocation") {
     std::mt19937_64 random(1);
@@ -207,3 +205,5 @@ TEST_SUITE("vector") {
     CHECK(fixture.has_image(before));
   }
 }
+
+}  // namespace lockstep::vector_test

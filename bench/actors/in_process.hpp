@@ -13,9 +13,9 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "control_generated.h"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"

@@ -7,10 +7,10 @@
 #include <span>
 
 #include "bank.hpp"
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "base/cpu_relax.hpp"
 #include "bench/support/cpu.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/core/runner.hpp"
 #include "runtime/executor/execution.hpp"

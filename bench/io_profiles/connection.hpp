@@ -11,8 +11,8 @@
 #include <cstring>
 #include <span>
 
-#include "base/assert.hpp"
 #include "bench/io_profiles/message.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {
 

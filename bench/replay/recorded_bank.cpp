@@ -9,10 +9,10 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "bench/support/need.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "replay/recorded_roots.hpp"
 #include "replay/replay.hpp"
 #include "runtime/core/frames.hpp"

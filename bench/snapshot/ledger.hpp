@@ -10,7 +10,7 @@
 #include <memory>
 
 #include "bank.hpp"
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"

@@ -10,8 +10,8 @@
 #include <chrono>
 #include <thread>
 
-#include "base/assert.hpp"
 #include "base/cpu_relax.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {
 

@@ -6,7 +6,7 @@
 #include <numeric>
 #include <random>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {
 

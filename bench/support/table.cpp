@@ -10,7 +10,7 @@
 #include <iterator>
 #include <string_view>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {
 

@@ -7,9 +7,9 @@
 #include <random>
 #include <vector>
 
-using namespace lockstep::bench;
+namespace lockstep::usl_test {
 
-namespace {
+using namespace lockstep::bench;
 
 constexpr std::array counts{1.0, 2.0, 3.0, 4.0, 6.0, 8.0, 12.0, 16.0, 24.0, 32.0, 48.0, 64.0};
 
@@ -25,8 +25,6 @@ std::vector<UslPoint> measured(const UslFit& invariant, double noise) {
   }
   return points;
 }
-
-}  // namespace
 
 TEST_CASE("the fit recovers the parameters that exact rates were made with") {
   const UslFit invariant{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
@@ -85,3 +83,5 @@ TEST_CASE("the plot has the points, the fitted curve, and a straight line that s
   CHECK(plot.lines[2].points.back().second < 20);
   CHECK(usl_plot("t", "x", "y", points, std::nullopt).lines.size() == 1);
 }
+
+}  // namespace lockstep::usl_test

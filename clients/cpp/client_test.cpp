@@ -13,11 +13,10 @@
 
 #include "runtime/testing/served_fixture.hpp"
 
-using namespace lockstep;
+namespace lockstep::client_test {
+
 using namespace lockstep::testing;
 using Kind = ClientError::Kind;
-
-namespace {
 
 Client connected(const ServedFixture& node, std::chrono::milliseconds request_timeout = std::chrono::seconds(20)) {
   auto client = Client::connect({.port = node.port(), .request_timeout = request_timeout});
@@ -41,8 +40,6 @@ struct UnresponsiveListener {
   int descriptor;
   std::uint16_t port = 0;
 };
-
-}  // namespace
 
 TEST_CASE("a request returns a typed reply") {
   for (const io::Backend backend : {io::Backend::epoll, io::Backend::automatic}) {
@@ -361,7 +358,10 @@ TEST_CASE("reconnecting tolerates a slow handshake from the leader") {
 TEST_CASE("an unresponsive node does not consume the whole connect timeout") {
   const UnresponsiveListener unresponsive;
   ServedFixture node;
-  const auto client = Client::connect(
-      {.port = unresponsive.port, .others = {{.port = node.port()}}, .connect_timeout = std::chrono::milliseconds(600)});
+  const auto client = Client::connect({.port = unresponsive.port,
+                                       .others = {{.port = node.port()}},
+                                       .connect_timeout = std::chrono::milliseconds(600)});
   CHECK(client.has_value());
 }
+
+}  // namespace lockstep::client_test

@@ -148,7 +148,8 @@ Client::Connection::Deadline Client::Connection::silence_deadline(Deadline deadl
 }
 
 void Client::Connection::fail_over() {
-  disconnect(fmt::format("timed out waiting for a reply from {}:{}", nodes_[node_index_].host, nodes_[node_index_].port));
+  disconnect(
+      fmt::format("timed out waiting for a reply from {}:{}", nodes_[node_index_].host, nodes_[node_index_].port));
   node_index_ = (node_index_ + 1) % nodes_.size();
 }
 
@@ -330,8 +331,10 @@ void Client::Connection::disconnect(std::string reason) {
 void Client::Connection::expire_session() {
   session_ = 0;
   for (const std::uint64_t request : outstanding_.take_requests())
-    arrived_.emplace(request, std::unexpected(error_of(Kind::unknown,
-                                                       "session expired before the reply arrived; the request may or may not have executed")));
+    arrived_.emplace(
+        request,
+        std::unexpected(error_of(
+            Kind::unknown, "session expired before the reply arrived; the request may or may not have executed")));
 }
 
 /// Records the first fatal error.

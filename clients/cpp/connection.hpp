@@ -78,7 +78,7 @@ class Client::Connection {
   std::size_t redirects_ = 0;  ///< Count of not_leader errors since the last reply.
   std::chrono::steady_clock::time_point first_redirect_at_;
   std::chrono::steady_clock::time_point silent_since_;  ///< Start of the silence timeout.
-  bool awaiting_reply_ = false;                                   ///< A sent frame still needs a reply.
+  bool awaiting_reply_ = false;                         ///< A sent frame still needs a reply.
 
   wire::HelloOk node_;         ///< Latest handshake reply.
   std::uint64_t session_ = 0;  ///< Session to resume, or 0 for a new one.

@@ -5,8 +5,8 @@
 #include <map>
 #include <vector>
 
-#include "base/assert.hpp"
 #include "consensus/testing/forwarding_engine.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::consensus::testing {
 

@@ -239,8 +239,7 @@ void SimulatedCluster::check_matching() {
       while (index >= first && one->log.at(index).term != other->log.at(index).term) --index;
       for (; index >= first; --index)
         if (one->log.at(index) != other->log.at(index))
-          violate(fmt::format("log matching violated: nodes {} and {} differ at index {}", one->id, other->id,
-                              index));
+          violate(fmt::format("log matching violated: nodes {} and {} differ at index {}", one->id, other->id, index));
     }
   }
 }
@@ -289,10 +288,11 @@ std::string SimulatedCluster::describe() const {
     }
     const Status& status = node->engine->status();
     constexpr std::array roles{"follower", "candidate", "leader"};
-    text += fmt::format("node {}: {} term {} leader {} last {} durable {} committed {} applied {}{}{}{}, members", node->id,
-                        roles[static_cast<std::size_t>(status.role)], status.term, status.leader, status.last_index,
-                        status.durable_index, status.commit_index, node->applied, status.settled ? " settled" : "",
-                        status.installing ? " installing" : "", status.recovering ? " recovering" : "");
+    text +=
+        fmt::format("node {}: {} term {} leader {} last {} durable {} committed {} applied {}{}{}{}, members", node->id,
+                    roles[static_cast<std::size_t>(status.role)], status.term, status.leader, status.last_index,
+                    status.durable_index, status.commit_index, node->applied, status.settled ? " settled" : "",
+                    status.installing ? " installing" : "", status.recovering ? " recovering" : "");
     for (const Member& member : node->engine->membership())
       text += fmt::format(" {}{}", member.id, member.role == MemberRole::voter ? "v" : "l");
     text += '\n';

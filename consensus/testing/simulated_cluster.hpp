@@ -61,7 +61,17 @@ class SimulatedCluster {
     Term term;
     std::uint64_t batch;
   };
-  enum class EventKind : std::uint8_t { message, disk, timer, snapshot, fetched, client, chaos, operate, operate_after_election };
+  enum class EventKind : std::uint8_t {
+    message,
+    disk,
+    timer,
+    snapshot,
+    fetched,
+    client,
+    chaos,
+    operate,
+    operate_after_election
+  };
   struct Event {
     std::uint64_t at_us;
     std::uint64_t order;

@@ -48,8 +48,8 @@ void SimulatedDisk::store(const Write& write, std::size_t entries) {
   } else {
     const auto& append = std::get<Append>(write.what);
     if (append.first_index > log_.last_index() + 1 || append.first_index < log_.first_index()) {
-      fault_ = fmt::format("append at index {} is not contiguous with log range {} to {}", append.first_index, log_.first_index(),
-                           log_.last_index());
+      fault_ = fmt::format("append at index {} is not contiguous with log range {} to {}", append.first_index,
+                           log_.first_index(), log_.last_index());
       return;
     }
     log_.replace_from(append.first_index, std::span(append.entries).first(entries));

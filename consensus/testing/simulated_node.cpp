@@ -155,8 +155,7 @@ void SimulatedCluster::apply(Node& node) {
   const Index before = node.applied;
   while (violation_.empty() && !node.engine->status().installing && node.applied < node.engine->status().commit_index) {
     const Index index = node.applied + 1;
-    if (!node.log.holds(index))
-      return violate(fmt::format("node {}: committed entry {} is missing", node.id, index));
+    if (!node.log.holds(index)) return violate(fmt::format("node {}: committed entry {} is missing", node.id, index));
     const Entry& entry = node.log.at(index);
     node.applied = index;
     node.chain = chained(node.chain, entry);
@@ -188,7 +187,8 @@ void SimulatedCluster::snapshot_event(Node& node) {
   const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
   if (!node.taking || node.taking->index <= last) return node.taking.reset();
   auto mark = node.engine->mark(node.taking->index);
-  if (!mark && mark.error().code == ErrorCode::busy) return push(now_us_ + 500 + disk_us_, EventKind::snapshot, node.id);
+  if (!mark && mark.error().code == ErrorCode::busy)
+    return push(now_us_ + 500 + disk_us_, EventKind::snapshot, node.id);
   if (!mark) return violate(mark.error().message);
   ++stats_.snapshots;
   Snapshot snapshot{std::move(*mark), std::vector<std::byte>(sizeof(node.chain))};
@@ -212,7 +212,8 @@ void SimulatedCluster::disk_event(Node& node) {
       node.submitted.clear();
       const auto known = history_.find(node.applied);
       if (known != history_.end() && known->second != node.chain)
-        return violate(fmt::format("node {}: snapshot at index {} conflicts with the committed log", node.id, node.applied));
+        return violate(
+            fmt::format("node {}: snapshot at index {} conflicts with the committed log", node.id, node.applied));
       process_update(node, node.engine->installed(now_ms(), node.update));
     } else if (!node.disk.vote_in_flight()) {
       for (auto& message : std::exchange(node.outbox, {})) transmit(node.id, message);

@@ -170,7 +170,8 @@ void Book::remove(lockstep::Handle<Order> handle, const Order& order, Level& lev
 }
 
 /// Reduces the remaining quantity by up to `by`. Removes the order at zero.
-void Book::reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context, ReportList& reports) {
+void Book::reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context,
+                        ReportList& reports) {
   Order& order = orders[handle];
   Level& level = *levels_of(order.side()).find(order.rank);
   const std::uint32_t quantity = std::min(by, order.remaining);
@@ -182,7 +183,8 @@ void Book::reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const 
   report(subject, {event, Reason::None, subject.price, quantity}, context, reports);
 }
 
-void Book::report(const Subject& subject, const EventDetails& what, const MessageContext& context, ReportList& reports) {
+void Book::report(const Subject& subject, const EventDetails& what, const MessageContext& context,
+                  ReportList& reports) {
   reports.add(ExecutionReport(++reported, context.seq, context.time_ns, context.symbol, subject.key.account,
                               subject.key.order, what.price, what.quantity, subject.remaining, subject.executed,
                               what.resting.account, what.resting.order, what.resting_remaining, best_price(Side::Buy),

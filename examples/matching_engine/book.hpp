@@ -108,7 +108,8 @@ struct Book {
   void trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports);
   void rest(const Subject& incoming);
   void remove(lockstep::Handle<Order> handle, const Order& order, Level& level);
-  void reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context, ReportList& reports);
+  void reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context,
+                    ReportList& reports);
   void report(const Subject& subject, const EventDetails& what, const MessageContext& context, ReportList& reports);
 };
 

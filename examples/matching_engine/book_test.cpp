@@ -13,8 +13,7 @@
 #include "model_book.hpp"
 #include "order_flow.hpp"
 
-namespace matching {
-namespace {
+namespace matching::book_test {
 
 using lockstep::StandaloneArena;
 
@@ -138,8 +137,6 @@ BookMessage order(std::uint64_t number, Side side, std::int64_t price, std::uint
                   OrderKind kind = OrderKind::Limit) {
   return {BookMessage::Kind::enter, {{1, number}, side, kind, price, quantity}};
 }
-
-}  // namespace
 
 TEST_CASE("the book matches the model on adversarial input") {
   for (std::uint64_t seed = 1; seed <= 40; ++seed) {
@@ -309,4 +306,4 @@ TEST_CASE("a halted book rejects new orders but accepts cancels") {
   CHECK(both.reports()[0].event() == Event::Entered);
 }
 
-}  // namespace matching
+}  // namespace matching::book_test

@@ -63,7 +63,9 @@ int depth_command(int argc, char** argv) {
   std::uint32_t levels = 5;
   bool json = false;
   at.add_to(app);
-  app.add_option("--levels", levels, "Number of price levels per side")->check(CLI::Range(1U, max_depth_levels))->capture_default_str();
+  app.add_option("--levels", levels, "Number of price levels per side")
+      ->check(CLI::Range(1U, max_depth_levels))
+      ->capture_default_str();
   app.add_flag("--json", json, "Print the result as JSON");
   return parse_and_run(app, argc, argv, [&] { return print_depth(at, levels, json); });
 }

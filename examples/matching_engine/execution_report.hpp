@@ -18,7 +18,7 @@
 #include <span>
 #include <type_traits>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "matching_engine_generated.h"
 
 namespace matching {

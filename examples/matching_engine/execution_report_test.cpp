@@ -10,8 +10,7 @@
 
 #include "flow_run.hpp"
 
-namespace matching {
-namespace {
+namespace matching::execution_report_test {
 
 std::string hex(const ExecutionReport& report) {
   std::string text;
@@ -19,8 +18,6 @@ std::string hex(const ExecutionReport& report) {
     text += fmt::format("{:02x}", std::to_integer<unsigned>(byte));
   return text;
 }
-
-}  // namespace
 
 TEST_CASE("a report has the documented byte layout") {
   const ExecutionReport report(0x01, 0x02, 0x03, 0x04, 0x05, 0x06, 0x07, 0x08, 0x09, 0x0a, 0x0b, 0x0c, 0x0d, 0x0e, 0x0f,
@@ -42,4 +39,4 @@ TEST_CASE("generated reports depend only on the seed") {
   CHECK(lockstep::xxh3_64(std::as_bytes(std::span(reports))) == 9926512286408664449U);
 }
 
-}  // namespace matching
+}  // namespace matching::execution_report_test

@@ -41,7 +41,9 @@ int generate_command(int argc, char** argv) {
   std::uint64_t seed = 1;
   std::uint64_t lines = 100'000;
   app.add_option("--out", path, "Output file (default: standard output)");
-  app.add_option("--seed", seed, "Random seed. The same seed produces the same file.")->check(integer_at_least(0))->capture_default_str();
+  app.add_option("--seed", seed, "Random seed. The same seed produces the same file.")
+      ->check(integer_at_least(0))
+      ->capture_default_str();
   app.add_option("--lines", lines, "Number of lines to write")->check(integer_at_least(1))->capture_default_str();
   return parse_and_run(app, argc, argv, [&] { return write_flow(path, seed, lines); });
 }

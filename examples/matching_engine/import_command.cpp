@@ -95,8 +95,11 @@ class Importer {
     if (!reply) return failed(oldest.message, oldest.message, last_sent, reply.error());
     const Reports* const reports = reply->as<Reports>();
     if (reports == nullptr)
-      return lockstep::fail(lockstep::ErrorCode::io, fmt::format("line {}: unexpected reply type; check that the node runs the same version of the matching engine",
-                                                                 oldest.message + 1));
+      return lockstep::fail(
+          lockstep::ErrorCode::io,
+          fmt::format(
+              "line {}: unexpected reply type; check that the node runs the same version of the matching engine",
+              oldest.message + 1));
     count(messages[oldest.message], *reports, summary_);
     return {};
   }
@@ -124,8 +127,8 @@ std::string text_of(const Summary& summary) {
   return line("1 new order", Type::new_order, fmt::format(", {} traded on entry", summary.traded_at_entry)) +
          line("2 partial cancel", Type::partial_cancel, "") + line("3 deletion", Type::deletion, "") +
          line("4 execution", Type::execution,
-              fmt::format(": {} matched the named order, {} matched other orders, {} unmatched", summary.named, summary.others,
-                          summary.none)) +
+              fmt::format(": {} matched the named order, {} matched other orders, {} unmatched", summary.named,
+                          summary.others, summary.none)) +
          line("5 hidden execution", Type::hidden_execution, "") + line("6 cross trade", Type::cross, "") +
          line("7 trading halt", Type::halt, "");
 }
@@ -161,7 +164,14 @@ int import_file(const std::string& path, const BookOptions& to, bool json) {
 }
 
 constexpr const char* mapping =
-    "A LOBSTER message file lists the order events of one stock. Each event is sent as follows:\n  1 new order          limit order\n  2 partial cancel     reduction by the line's size; the order keeps its queue position\n  3 deletion           cancel\n  4 execution          immediate-or-cancel order on the opposite side, at the line's price and size\n  5 hidden execution   skipped\n  6 cross trade        skipped\n  7 trading halt       price -1 halts trading; 0 and 1 resume it without an auction\nNew orders use account 1 and keep their ids. Executions use account 2, with the line number as id.\nA file may refer to orders placed before its first line. Their cancels are rejected, and their executions\nmatch other orders or none. The summary counts these cases. Nothing is sent if any line is invalid.";
+    "A LOBSTER message file lists the order events of one stock. Each event is sent as follows:\n  1 new order         "
+    " limit order\n  2 partial cancel     reduction by the line's size; the order keeps its queue position\n  3 "
+    "deletion           cancel\n  4 execution          immediate-or-cancel order on the opposite side, at the line's "
+    "price and size\n  5 hidden execution   skipped\n  6 cross trade        skipped\n  7 trading halt       price -1 "
+    "halts trading; 0 and 1 resume it without an auction\nNew orders use account 1 and keep their ids. Executions use "
+    "account 2, with the line number as id.\nA file may refer to orders placed before its first line. Their cancels "
+    "are rejected, and their executions\nmatch other orders or none. The summary counts these cases. Nothing is sent "
+    "if any line is invalid.";
 
 }  // namespace
 

@@ -13,8 +13,7 @@
 #include "flow_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace matching {
-namespace {
+namespace matching::lobster_test {
 
 using Type = LobsterMessage::Type;
 using Levels = std::vector<std::tuple<std::int64_t, std::uint64_t, std::uint64_t>>;
@@ -30,8 +29,6 @@ std::string write_file(const lockstep::ScratchDirectory& directory, const std::s
   std::ofstream(path) << text;
   return path;
 }
-
-}  // namespace
 
 TEST_CASE("the example line from the LOBSTER documentation parses") {
   const auto message = parse_lobster("34713.685155243,1,206833312,100,118600,-1");
@@ -156,4 +153,4 @@ TEST_CASE("hidden and cross trades are skipped and halts are translated") {
   CHECK(to_book(*parse_lobster("34200.1,7,0,0,1,-1"), 1)->kind == BookMessage::Kind::resume);
 }
 
-}  // namespace matching
+}  // namespace matching::lobster_test

@@ -9,8 +9,7 @@
 #include "model_book.hpp"
 #include "order_flow.hpp"
 
-namespace matching {
-namespace {
+namespace matching::order_book_test {
 
 using Kit = lockstep::TestKit<OrderBook>;
 
@@ -24,8 +23,6 @@ void send(Kit& kit, const BookMessage& message, lockstep::Ref<OrderBook> to = bo
 void limit(Kit& kit, std::uint64_t number, Side side, std::int64_t price, std::uint32_t quantity) {
   kit.send<NewOrder>(book, std::uint64_t{1}, number, side, OrderKind::Limit, price, quantity);
 }
-
-}  // namespace
 
 // After each test, the kit replays the input at different addresses on three executors and compares the results.
 
@@ -145,4 +142,4 @@ TEST_CASE("a reply with max_trades trades fits in one message") {
   });
 }
 
-}  // namespace matching
+}  // namespace matching::order_book_test

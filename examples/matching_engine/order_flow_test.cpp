@@ -8,7 +8,7 @@
 
 #include "flow_run.hpp"
 
-namespace matching {
+namespace matching::order_flow_test {
 
 TEST_CASE("an order flow is deterministic and has the documented message mix") {
   const OrderFlow flow(9);
@@ -76,4 +76,4 @@ TEST_CASE("an order flow keeps the book non-empty and bounded, and most cancels 
   CHECK(late * 10 < reports);
 }
 
-}  // namespace matching
+}  // namespace matching::order_flow_test

@@ -12,8 +12,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::lock_test {
 
 /// A one-batch journal on a real file system, with no writer running.
 struct StoppedJournal {
@@ -90,5 +89,4 @@ TEST_CASE("recovery fails and changes nothing if a killed process's write never 
   CHECK(load_hard_state(stopped.disk, stopped.data)->incarnation == before->incarnation);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::lock_test

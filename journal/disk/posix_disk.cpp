@@ -11,9 +11,6 @@
 namespace lockstep {
 namespace {
 
-int descriptor_of(FileId file) {
-  return static_cast<int>(file);
-}
 
 }  // namespace
 

@@ -12,7 +12,7 @@
 #include "base/aligned_buffer.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
+namespace lockstep::posix_disk_test {
 
 TEST_CASE("files created by root inherit the owner of their directory") {
   if (::geteuid() != 0) return;
@@ -96,4 +96,4 @@ TEST_CASE("background work can use the disk and reports failure as an errno") {
   CHECK(disk.list(scratch.path()).value() == std::vector<std::string>{"a"});
 }
 
-}  // namespace lockstep
+}  // namespace lockstep::posix_disk_test

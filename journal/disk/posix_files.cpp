@@ -22,9 +22,6 @@ constexpr std::size_t zero_block_bytes = std::size_t{1} << 20;
 // Never written. It is non-const so that it goes into .bss and does not enlarge the executable.
 alignas(4096) std::byte zero_block[zero_block_bytes];
 
-int descriptor_of(FileId file) {
-  return static_cast<int>(file);
-}
 
 /// Returns the path of an open file, for error messages.
 std::string name_of(FileId file) {
@@ -90,7 +87,8 @@ Result<FileId> PosixFiles::open(const std::string& path, OpenMode mode) {
     // safe fallback, because durability relies on fdatasync.
     fd = attempt((flags & ~(O_DIRECT | O_EXCL)) | (makes ? O_NOFOLLOW : 0));
     if (fd >= 0)
-      log(LogLevel::warning, "disk", "{}: the file system does not support O_DIRECT; writing through the page cache", path);
+      log(LogLevel::warning, "disk", "{}: the file system does not support O_DIRECT; writing through the page cache",
+          path);
   }
   if (fd < 0) return system_failure("open", path, errno);
   if (is_new) inherit_directory_owner(fd, path);
@@ -142,7 +140,8 @@ Result<void> PosixFiles::sync_directory(const std::string& path) {
 }
 
 Result<void> PosixFiles::zero_fill(FileId file, std::uint64_t bytes) {
-  const int reserved = retry_on_eintr([&] { return ::fallocate(descriptor_of(file), 0, 0, static_cast<off_t>(bytes)); });
+  const int reserved =
+      retry_on_eintr([&] { return ::fallocate(descriptor_of(file), 0, 0, static_cast<off_t>(bytes)); });
   if (reserved != 0 && errno != EOPNOTSUPP) return failure(fmt::format("reserve {} bytes of", bytes), file);
   for (std::uint64_t done = 0; done < bytes; done += zero_block_bytes) {
     const std::size_t piece = std::min<std::uint64_t>(zero_block_bytes, bytes - done);

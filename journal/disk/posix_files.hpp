@@ -28,4 +28,8 @@ class PosixFiles : public Disk {
   Result<FileId> open_directory(const std::string& path) override;
 };
 
+[[nodiscard]] inline int descriptor_of(FileId file) {
+  return static_cast<int>(file);
+}
+
 }  // namespace lockstep

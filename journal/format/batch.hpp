@@ -20,8 +20,8 @@
 #include <optional>
 #include <span>
 
-#include "base/digest.hpp"
 #include "journal/format/record.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -143,7 +143,8 @@ std::optional<SegmentHeaderDefect> segment_header_defect(const SegmentHeader& he
   if (header.magic != segment_magic) return SegmentHeaderDefect{false, "the file is not a lockstep segment"};
   if (header.endian == std::byteswap(endian_marker))
     return SegmentHeaderDefect{true, "the segment was written on a machine with a different byte order"};
-  if (header.checksum != segment_checksum(header)) return SegmentHeaderDefect{false, "segment header checksum mismatch"};
+  if (header.checksum != segment_checksum(header))
+    return SegmentHeaderDefect{false, "segment header checksum mismatch"};
   if (header.version != journal_version || header.flags != 0 || header.block_bytes != disk_block_bytes ||
       !all_zero(std::as_bytes(std::span(header.zero))))
     return SegmentHeaderDefect{true, "the segment was written by a newer version of lockstep"};

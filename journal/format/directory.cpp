@@ -52,18 +52,18 @@ Result<void> require_journal(Disk& disk, const std::string& directory) {
                                                 directory, files.error().message));
   if (files->has_hard_state) return {};
   if (files->is_incomplete())
-    return fail(
-        ErrorCode::corrupt,
-        fmt::format("{} has segments or snapshots but no {}; remove the directory if an interrupted restore or cut left it, otherwise restore it from a backup",
-                    directory, hard_state_name));
-  return fail(ErrorCode::usage,
-              fmt::format("{} contains no journal ({} is missing); specify a node's data directory",
-                          directory, hard_state_name));
+    return fail(ErrorCode::corrupt,
+                fmt::format("{} has segments or snapshots but no {}; remove the directory if an interrupted restore or "
+                            "cut left it, otherwise restore it from a backup",
+                            directory, hard_state_name));
+  return fail(ErrorCode::usage, fmt::format("{} contains no journal ({} is missing); specify a node's data directory",
+                                            directory, hard_state_name));
 }
 
 Result<void> make_data_directory(Disk& disk, const std::string& directory) {
   if (auto made = disk.make_directory(directory); !made)
-    return fail(made.error().code, fmt::format("{}; choose another location for the data directory", made.error().message));
+    return fail(made.error().code,
+                fmt::format("{}; choose another location for the data directory", made.error().message));
   const std::string parent = std::filesystem::path(directory).parent_path().string();
   return disk.sync_directory(parent.empty() ? "." : parent);
 }

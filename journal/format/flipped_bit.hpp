@@ -9,7 +9,7 @@
 #include <cstring>
 #include <optional>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

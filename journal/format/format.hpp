@@ -39,8 +39,8 @@
 #include <cstdint>
 
 #include "base/aligned_buffer.hpp"
-#include "base/digest.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

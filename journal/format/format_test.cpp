@@ -9,8 +9,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::format_test {
 
 const std::vector<std::string> example_files{segment_name(1), hard_state_name, hash_log_name};
 
@@ -104,5 +103,4 @@ TEST_CASE("a payload is padded to the next sector and missing padding is detecte
   CHECK(is_padded_for_journal(buffer.span().first(8192)));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::format_test

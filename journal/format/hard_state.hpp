@@ -43,9 +43,8 @@ inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | h
 /// lead until it has received them again. Persists across restarts.
 enum class RecoveryState : std::uint8_t {
   normal = 0,
-  recovering =
-      1,  ///< Truncated tail or new member: batches up to recovery_target_index may be missing.
-  repairing = 2,  ///< Acknowledged batches are missing and must be fetched from peers.
+  recovering = 1,  ///< Truncated tail or new member: batches up to recovery_target_index may be missing.
+  repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
 /// Recovery target of a joining member, which cannot know what an earlier member with the same id acknowledged.

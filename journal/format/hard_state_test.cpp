@@ -9,8 +9,7 @@
 
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::hard_state_test {
 
 const std::string path = "data/hardstate";
 
@@ -183,5 +182,4 @@ TEST_CASE("a failed store leaves the in-memory value unchanged") {
   CHECK(file->value().term == 1);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::hard_state_test

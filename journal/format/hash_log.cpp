@@ -29,8 +29,11 @@ std::uint64_t offset_of(std::uint64_t entry) {
 
 Result<void> check_header(const HashLogHeader& header, const std::string& path) {
   if (header.magic != hash_log_magic || header.checksum != checksum_of(header))
-    return fail(ErrorCode::corrupt, fmt::format("{}: the header is corrupt; move the file away, and the next startup will rebuild it from the journal",
-                                                path));
+    return fail(
+        ErrorCode::corrupt,
+        fmt::format(
+            "{}: the header is corrupt; move the file away, and the next startup will rebuild it from the journal",
+            path));
   if (header.version != journal_version || header.flags != 0 || header.endian != endian_marker ||
       !all_zero(std::as_bytes(std::span(header.zero))))
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path));
@@ -89,7 +92,8 @@ Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& pat
     beginning.empty = !last;
     if (last)
       return fail(ErrorCode::corrupt,
-                  fmt::format("{}: the header is corrupt (all zeros, followed by entries up to batch {}); move the file away, and the next startup will rebuild it from the journal",
+                  fmt::format("{}: the header is corrupt (all zeros, followed by entries up to batch {}); move the "
+                              "file away, and the next startup will rebuild it from the journal",
                               path, last->index));
   }
   restore(beginning.header);
@@ -182,11 +186,11 @@ Result<void> HashLog::append(HashEntry entry) {
                          : before.state_root != entry.state_root ? "state"
                                                                  : nullptr;
       if (what == nullptr) return {};
-      return fail(
-          ErrorCode::diverged,
-          fmt::format("at batch {} the {} hash differs from {} (root: recorded {}, computed {}; effects: recorded {}, computed {}); run `replay verify` to find out which is correct",
-                      entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
-                      before.effects.short_hex(), entry.effects.short_hex()));
+      return fail(ErrorCode::diverged,
+                  fmt::format("at batch {} the {} hash differs from {} (root: recorded {}, computed {}; effects: "
+                              "recorded {}, computed {}); run `replay verify` to find out which is correct",
+                              entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
+                              before.effects.short_hex(), entry.effects.short_hex()));
     }
     // The batch falls between two entries (changed checkpoint interval or torn log). Drop it to keep the log sorted.
     return {};
@@ -233,9 +237,11 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
   if (!beginning) {
     entries = std::unexpected(beginning.error());
   } else if (beginning->empty) {
-    entries = fail(ErrorCode::incomplete,
-                   fmt::format("{} is empty, probably after a crash during its creation; start a node on the directory to recreate it",
-                               path));
+    entries = fail(
+        ErrorCode::incomplete,
+        fmt::format(
+            "{} is empty, probably after a crash during its creation; start a node on the directory to recreate it",
+            path));
   } else if (auto checked = check_header(beginning->header, path); !checked) {
     entries = std::unexpected(checked.error());
   } else {
@@ -290,9 +296,11 @@ Result<void> check_hash_log(Disk& disk, const std::string& directory, const Clus
 Result<void> check_owner(const HashLogHeader& header, const std::string& path, const ClusterId& cluster_id,
                          std::uint64_t replica_id) {
   if (header.cluster_id == cluster_id && header.replica_id == replica_id) return {};
-  return fail(ErrorCode::incompatible,
-              fmt::format("{} belongs to another cluster or replica: found cluster {}, replica {}; expected cluster {}, replica {}",
-                          path, header.cluster_id.hex(), header.replica_id, cluster_id.hex(), replica_id));
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format(
+          "{} belongs to another cluster or replica: found cluster {}, replica {}; expected cluster {}, replica {}",
+          path, header.cluster_id.hex(), header.replica_id, cluster_id.hex(), replica_id));
 }
 
 Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
@@ -316,9 +324,8 @@ Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string
 
 std::string describe_torn(const HashLogContent& content, const std::string& directory) {
   if (content.torn_bytes == 0) return {};
-  return fmt::format("{}/{}: the last {} bytes are corrupt; entries after batch {} are unreadable",
-                     directory, hash_log_name, content.torn_bytes,
-                     content.entries.empty() ? 0 : content.entries.back().index);
+  return fmt::format("{}/{}: the last {} bytes are corrupt; entries after batch {} are unreadable", directory,
+                     hash_log_name, content.torn_bytes, content.entries.empty() ? 0 : content.entries.back().index);
 }
 
 }  // namespace lockstep

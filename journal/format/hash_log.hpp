@@ -58,10 +58,10 @@ static_assert(offsetof(HashLogHeader, zero) == 56);
 struct HashEntry {
   Digest checksum;  ///< XXH3-128 of bytes [16, 128).
   HashKind kind = HashKind::checkpoint;
-  std::uint32_t flags = 0;     ///< Bits other than hash_entry_durable are ignored.
-  std::uint64_t index = 0;     ///< The entry describes the state after this batch.
+  std::uint32_t flags = 0;  ///< Bits other than hash_entry_durable are ignored.
+  std::uint64_t index = 0;  ///< The entry describes the state after this batch.
   std::uint64_t last_seq = 0;
-  std::int64_t time_ns = 0;    ///< Last timestamp of the batch.
+  std::int64_t time_ns = 0;  ///< Last timestamp of the batch.
   Digest state_root;
   Digest effects;  ///< Running hash of all effects emitted so far.
   Digest chain;    ///< Chain hash of the batch.

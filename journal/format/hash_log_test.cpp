@@ -7,8 +7,7 @@
 
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::hash_log_test {
 
 const ClusterId cluster{1, 2};
 const std::string path = "data/hashlog";
@@ -218,8 +217,7 @@ TEST_CASE("last_durable_root skips corruption, foreign logs and entries without 
   CHECK(check_hash_log(disk, "data", cluster, 0).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE(
-    "an unreadable sector counts as corrupt: other durable entries are found and open truncates there") {
+TEST_CASE("an unreadable sector counts as corrupt: other durable entries are found and open truncates there") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);
@@ -276,5 +274,4 @@ TEST_CASE("looking up a corrupt entry fails") {
   CHECK(content->torn_bytes == 3 * sizeof(HashEntry));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::hash_log_test

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 

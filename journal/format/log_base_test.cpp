@@ -5,7 +5,7 @@
 
 #include <cstring>
 
-using namespace lockstep;
+namespace lockstep::log_base_test {
 
 TEST_CASE("a log base round-trips through the hard state") {
   HardState state;
@@ -43,3 +43,5 @@ TEST_CASE("an invalid log base is rejected") {
   CHECK_FALSE(decode_modified([](HardState& state) { state.config[0] = 0; }));
   CHECK_FALSE(decode_modified([](HardState& state) { state.config[8] = 0; }));
 }
+
+}  // namespace lockstep::log_base_test

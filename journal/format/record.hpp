@@ -19,7 +19,7 @@
 #include <cstdint>
 #include <span>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

@@ -8,10 +8,11 @@
 namespace lockstep {
 
 DurabilityEvidence durability_evidence_of(const HardState& state, const std::optional<HashEntry>& durable_root) {
-  DurabilityEvidence known{.state = state,
-              .anchors = {Anchor{state.snapshot_index, state.snapshot_chain, "the newest snapshot"},
-                          Anchor{state.durable_index, state.durable_chain, "the hard state's durable index"},
-                          Anchor{0, {}, "the hash log's last durable entry"}}};
+  DurabilityEvidence known{
+      .state = state,
+      .anchors = {Anchor{state.snapshot_index, state.snapshot_chain, "the newest snapshot"},
+                  Anchor{state.durable_index, state.durable_chain, "the hard state's durable index"},
+                  Anchor{0, {}, "the hash log's last durable entry"}}};
   // On a recovering member, the leader's committed batches may replace the local ones.
   known.anchors[1].may_be_replaced = state.recovery_state == RecoveryState::recovering;
   if (!durable_root) return known;
@@ -38,8 +39,9 @@ void observe_position(std::span<Anchor> anchors, const JournalPosition& position
     if (anchor.index == position.index) anchor.observed_chain = position.chain;
 }
 
-std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state, std::uint64_t first_index,
-                                    const JournalPosition& last, const std::string& directory) {
+std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state,
+                                      std::uint64_t first_index, const JournalPosition& last,
+                                      const std::string& directory) {
   std::vector<Finding> found;
   const auto add = [&](std::uint64_t index, std::string evidence) {
     found.push_back({directory, 0, 0, index, TailClass::corrupt, std::move(evidence)});
@@ -49,11 +51,13 @@ std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const Har
       add(last.index + 1,
           fmt::format("the journal ends before this batch, but {} is at batch {}", anchor.source, anchor.index));
     if (anchor.is_contradicted())
-      add(anchor.index, fmt::format("the chain hash is {} in the journal, but {} has {}: the files come from different journals",
-                                    anchor.observed_chain->short_hex(), anchor.source, anchor.chain.short_hex()));
+      add(anchor.index,
+          fmt::format("the chain hash is {} in the journal, but {} has {}: the files come from different journals",
+                      anchor.observed_chain->short_hex(), anchor.source, anchor.chain.short_hex()));
   }
   if (first_index > state.snapshot_index + 1)
-    add(first_index, fmt::format("the journal starts at this batch, but the newest snapshot is at batch {}: the batches in between are missing",
+    add(first_index, fmt::format("the journal starts at this batch, but the newest snapshot is at batch {}: the "
+                                 "batches in between are missing",
                                  state.snapshot_index));
   return found;
 }

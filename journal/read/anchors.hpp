@@ -16,7 +16,7 @@
 #include "journal/format/batch.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 
@@ -25,10 +25,12 @@ struct Anchor {
   Digest chain;
   std::string_view source;
   std::optional<Digest> observed_chain = std::nullopt;  ///< The chain hash found in the journal at `index`.
-  bool may_be_replaced = false;              ///< A new leader may overwrite the batch, so a mismatch is allowed.
+  bool may_be_replaced = false;  ///< A new leader may overwrite the batch, so a mismatch is allowed.
 
   /// Returns true if the journal has a conflicting batch at `index`.
-  [[nodiscard]] bool is_contradicted() const { return index != 0 && observed_chain && *observed_chain != chain && !may_be_replaced; }
+  [[nodiscard]] bool is_contradicted() const {
+    return index != 0 && observed_chain && *observed_chain != chain && !may_be_replaced;
+  }
 };
 
 /// The information from outside the segments that a journal is validated against.
@@ -37,9 +39,11 @@ struct DurabilityEvidence {
   std::array<Anchor, 3> anchors;
   std::string_view durable_source = "the hard state";  ///< Source of known_durable(state), for messages.
 };
-[[nodiscard]] DurabilityEvidence durability_evidence_of(const HardState& state, const std::optional<HashEntry>& durable_root);
+[[nodiscard]] DurabilityEvidence durability_evidence_of(const HardState& state,
+                                                        const std::optional<HashEntry>& durable_root);
 /// Combines `state` with the hash log's last durable entry. On a live journal, call this before reading segments.
-[[nodiscard]] Result<DurabilityEvidence> load_durability_evidence(Disk& disk, const std::string& directory, const HardState& state);
+[[nodiscard]] Result<DurabilityEvidence> load_durability_evidence(Disk& disk, const std::string& directory,
+                                                                  const HardState& state);
 
 /// Returns the highest batch known to be durable: the maximum of the durable index and the snapshot index.
 [[nodiscard]] std::uint64_t known_durable(const HardState& state);
@@ -50,7 +54,7 @@ void observe_position(std::span<Anchor> anchors, const JournalPosition& position
 /// Reports anchors that conflict with a journal spanning `first_index` to `last`, and any gap between the snapshot and
 /// `first_index`. Call observe_position() for every position first.
 [[nodiscard]] std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state,
-                                                  std::uint64_t first_index, const JournalPosition& last,
-                                                  const std::string& directory);
+                                                    std::uint64_t first_index, const JournalPosition& last,
+                                                    const std::string& directory);
 
 }  // namespace lockstep

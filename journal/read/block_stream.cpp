@@ -5,9 +5,9 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "journal/disk/corrupt_read.hpp"
 #include "journal/read/corrupt_header.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 

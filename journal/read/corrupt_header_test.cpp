@@ -13,8 +13,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::corrupt_header_test {
 
 const std::string directory = "data";
 
@@ -405,5 +404,4 @@ TEST_CASE("header repair is atomic under a power cut at any step") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::corrupt_header_test

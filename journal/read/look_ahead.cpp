@@ -5,7 +5,7 @@
 
 #include "journal/format/directory.hpp"
 #include "journal/read/segment_scan.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 

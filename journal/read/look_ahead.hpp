@@ -50,7 +50,7 @@ class LookAhead {
   BlockStream segment_;
   std::uint64_t segment_id_;
   bool exhausted_ = true;  ///< The open segment is exhausted, or none is open.
-  BlockLocation end_;         ///< Last known end of the journal; avoids rescanning the rest of the segment.
+  BlockLocation end_;      ///< Last known end of the journal; avoids rescanning the rest of the segment.
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;
   std::vector<Corruption> corruptions_;

@@ -15,7 +15,7 @@
 
 #include "journal/format/hard_state.hpp"
 #include "journal/read/block_stream.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 

@@ -63,8 +63,10 @@ Result<void> JournalReader::find_start() {
     if (position_known_) position_ = *before;
   }
   if (position_known_ && from_index_ != 0 && from_index_ <= position_.index)
-    return fail(ErrorCode::incomplete, fmt::format("{} begins at batch {}: earlier batches were pruned; start from that batch or from a snapshot",
-                                                   directory_, position_.index + 1));
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{} begins at batch {}: earlier batches were pruned; start from that batch or from a snapshot",
+                    directory_, position_.index + 1));
   begins_journal_ = start > 1 && start == hard_state_.oldest_segment_id;
   segment_ = BlockStream(*disk_);
   segment_id_ = start - 1;
@@ -173,7 +175,8 @@ Result<bool> JournalReader::skip_corruption() {
   tail_.reset();
   classified_offset_ = 0;
   const bool is_header_error = sealed_ && segment_.header_known() && segment_.header_defect() &&
-                         segment_.header().segment_id == segment_id_ + 1 && reported_header_id_ != segment_id_ + 1;
+                               segment_.header().segment_id == segment_id_ + 1 &&
+                               reported_header_id_ != segment_id_ + 1;
   if (is_header_error) {
     reported_header_id_ = segment_id_ + 1;
     return true;

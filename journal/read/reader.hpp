@@ -16,7 +16,7 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/read/block_stream.hpp"
 #include "journal/read/look_ahead.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 
@@ -54,7 +54,9 @@ class JournalReader {
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   [[nodiscard]] const HardState& hard_state() const { return hard_state_; }
   /// Returns any later corruption that could hide a TRUNCATE of the last batch returned.
-  [[nodiscard]] std::optional<Error> corruption_ahead() const { return ahead_ ? ahead_->corruption_ahead() : std::nullopt; }
+  [[nodiscard]] std::optional<Error> corruption_ahead() const {
+    return ahead_ ? ahead_->corruption_ahead() : std::nullopt;
+  }
 
  private:
   struct Schema {
@@ -86,12 +88,12 @@ class JournalReader {
   std::uint64_t from_index_;
   BlockStream segment_;
   std::uint64_t segment_id_ = 0;
-  bool sealed_ = true;               ///< The open segment's SEAL has been read, or none is open.
-  std::uint64_t classified_offset_ = 0;  ///< Offset of the last classified tail; avoids rescanning it.
-  bool begins_journal_ = false;      ///< The open or next segment is the oldest of a pruned journal.
-  std::uint64_t reported_header_id_ = 0;     ///< Segment whose corrupt header was already reported.
-  std::optional<Error> pending_error_;         ///< Corruption found while seeking; next() returns it.
-  bool gap_ = false;                 ///< The last error was a valid block out of sequence.
+  bool sealed_ = true;                    ///< The open segment's SEAL has been read, or none is open.
+  std::uint64_t classified_offset_ = 0;   ///< Offset of the last classified tail; avoids rescanning it.
+  bool begins_journal_ = false;           ///< The open or next segment is the oldest of a pruned journal.
+  std::uint64_t reported_header_id_ = 0;  ///< Segment whose corrupt header was already reported.
+  std::optional<Error> pending_error_;    ///< Corruption found while seeking; next() returns it.
+  bool gap_ = false;                      ///< The last error was a valid block out of sequence.
   bool position_known_ = false;
   JournalPosition position_;
   BatchHeader batch_;

@@ -14,8 +14,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::reader_test {
 
 const std::string directory = "data";
 
@@ -161,8 +160,7 @@ TEST_CASE("T65: inspection reports every corrupt block") {
   CHECK(readable == 57);
 }
 
-TEST_CASE(
-    "reader and recovery do not mistake a segment truncated to its header for a preallocated one") {
+TEST_CASE("reader and recovery do not mistake a segment truncated to its header for a preallocated one") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -229,5 +227,4 @@ TEST_CASE("the error for a directory without a journal names the directory") {
   CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::blocks));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::reader_test

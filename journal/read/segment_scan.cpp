@@ -103,7 +103,7 @@ bool is_ignorable(BlockType type) {
 }
 
 EndClassification classify_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
-                       const ScanContext& context) {
+                               const ScanContext& context) {
   const BlockStream::Remainder remainder = segment.scan_after();
   TailEvidence evidence;
   evidence.bad_block = segment.next_block_no();
@@ -132,13 +132,15 @@ JournalPosition position_before(const BlockHeader& block) {
   return {block.index - (is_batch ? 1 : 0), block.first_seq - 1, block.first_time_ns, block.prev_chain};
 }
 
-std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block, bool has_truncates) {
+std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
+                                           bool has_truncates) {
   if (block.verdict == BlockVerdict::newer)
     return Error{ErrorCode::incompatible,
                  fmt::format("{}: offset {}: {}; use a newer lockstep", segment.path(), segment.offset(), block.cause)};
   if (block.verdict == BlockVerdict::valid && block.header->type == BlockType::truncate && !has_truncates)
     return Error{ErrorCode::incompatible,
-                 fmt::format("{}: offset {}: found a TRUNCATE block, but the hard state's truncate flag is not set; the segment comes from a cluster member",
+                 fmt::format("{}: offset {}: found a TRUNCATE block, but the hard state's truncate flag is not set; "
+                             "the segment comes from a cluster member",
                              segment.path(), segment.offset())};
   return std::nullopt;
 }
@@ -160,7 +162,8 @@ std::optional<Error> segment_incompatibility(const BlockStream& segment, const H
   if (!segment.header_known() || (header.cluster_id == state.cluster_id && header.replica_id == state.replica_id))
     return std::nullopt;
   return Error{ErrorCode::incompatible,
-               fmt::format("{} belongs to cluster {}, replica {}, but the hard state belongs to cluster {}, replica {}; restore the correct file, or move the segment away if this node never used it",
+               fmt::format("{} belongs to cluster {}, replica {}, but the hard state belongs to cluster {}, replica "
+                           "{}; restore the correct file, or move the segment away if this node never used it",
                            segment.path(), header.cluster_id.hex(), header.replica_id, state.cluster_id.hex(),
                            state.replica_id)};
 }

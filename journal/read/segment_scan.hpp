@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Scans a segment, summarizes its valid prefix and classifies its tail (journal/read/verdict.hpp). Used by recovery
-/// and `journal verify`. Read-only.
+/// Scans a segment, summarizes its valid prefix and classifies its tail (journal/read/tail_classification.hpp). Used by
+/// recovery and `journal verify`. Read-only.
 
 #include <optional>
 #include <span>
@@ -11,8 +11,8 @@
 #include "journal/format/segment_file.hpp"
 #include "journal/read/anchors.hpp"
 #include "journal/read/block_stream.hpp"
+#include "journal/read/tail_classification.hpp"
 #include "journal/read/uncommitted_positions.hpp"
-#include "journal/read/verdict.hpp"
 
 namespace lockstep {
 
@@ -23,11 +23,10 @@ struct ScanContext {
   std::string_view durable_source = "the hard state";
   bool begins_journal = false;  ///< Oldest segment of a pruned journal; it must hold a durable block.
   bool later_segment_has_blocks = false;
-  bool from_middle = false;    ///< The scan resumes after corruption, so its counts are partial.
-  bool check_records = false;  ///< Also verify each record's checksum.
-  UncommittedPositions* uncommitted =
-      nullptr;                ///< Shared across segments; null forbids TRUNCATE blocks.
-  std::span<Anchor> anchors;  ///< Updated with the chain hashes that the scan finds.
+  bool from_middle = false;                     ///< The scan resumes after corruption, so its counts are partial.
+  bool check_records = false;                   ///< Also verify each record's checksum.
+  UncommittedPositions* uncommitted = nullptr;  ///< Shared across segments; null forbids TRUNCATE blocks.
+  std::span<Anchor> anchors;                    ///< Updated with the chain hashes that the scan finds.
 };
 
 struct SegmentScan {
@@ -59,8 +58,8 @@ struct EndClassification {
   bool blank = false;              ///< The rest of the segment is all zero.
   std::optional<Finding> finding;  ///< Set if the tail is not clean.
 };
-[[nodiscard]] EndClassification classify_end(BlockStream& segment, const BlockExamination& bad, const JournalPosition& position,
-                                     const ScanContext& context);
+[[nodiscard]] EndClassification classify_end(BlockStream& segment, const BlockExamination& bad,
+                                             const JournalPosition& position, const ScanContext& context);
 
 /// Returns true if only zeros follow the header. journal/read/preallocated.hpp decides whether a blank segment with a
 /// corrupt header or a short file has lost data.
@@ -73,7 +72,7 @@ struct EndClassification {
 
 /// Returns an error if the block has an unsupported format or is an unexpected TRUNCATE.
 [[nodiscard]] std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
-                                            bool has_truncates);
+                                                         bool has_truncates);
 
 /// Returns true if readers may skip this block type.
 [[nodiscard]] bool is_ignorable(BlockType type);

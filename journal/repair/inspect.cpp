@@ -93,9 +93,11 @@ Result<void> Inspection::scan_hash_log() {
 void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
-    hash_log_findings_.push_back({directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
-                            fmt::format("hash log has roots up to batch {}, but the journal ends at batch {}; the extra roots are not marked durable, so the next startup removes them",
-                                        recorded_index_, info_.last.index)});
+    hash_log_findings_.push_back(
+        {directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
+         fmt::format("hash log has roots up to batch {}, but the journal ends at batch {}; the extra roots are not "
+                     "marked durable, so the next startup removes them",
+                     recorded_index_, info_.last.index)});
   std::ranges::copy(hash_log_findings_, std::back_inserter(info_.findings));
 }
 
@@ -196,8 +198,10 @@ Result<void> Inspection::scan(std::size_t at) {
     reset_position();
   } else {
     if (defect)
-      corrupt(segment.path(), fmt::format("{}; run 'lockstep journal repair {}' to rewrite the header; the blocks are verified separately",
-                                          defect->cause, directory_));
+      corrupt(
+          segment.path(),
+          fmt::format("{}; run 'lockstep journal repair {}' to rewrite the header; the blocks are verified separately",
+                      defect->cause, directory_));
     LOCKSTEP_TRY(scan_used(segment, info, at));
   }
   info_.segments.push_back(std::move(info));
@@ -206,8 +210,9 @@ Result<void> Inspection::scan(std::size_t at) {
 
 void Inspection::check_flags() {
   if (!has_skips_ || (info_.hard_state.flags & hard_state_has_skips) != 0) return;
-  info_.findings.push_back({fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
-                            "hard state is stale: the journal has a skip record, but the skip flag is not set; the next startup sets it"});
+  info_.findings.push_back(
+      {fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
+       "hard state is stale: the journal has a skip record, but the skip flag is not set; the next startup sets it"});
 }
 
 /// Checks that the state can be rebuilt, either from a snapshot or from the first batch.

@@ -8,7 +8,7 @@
 #include <vector>
 
 #include "journal/format/hard_state.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 

@@ -8,7 +8,6 @@
 #include <optional>
 #include <ranges>
 
-#include "base/assert.hpp"
 #include "journal/disk/file_copy.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/read/corrupt_header.hpp"
@@ -16,6 +15,7 @@
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/segment_builder.hpp"
 #include "journal/write/recovery.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -31,8 +31,9 @@ Result<SegmentHeader> header_for(Disk& disk, const std::string& directory, std::
                    segment.header().segment_id == id && segment.header().cluster_id == state.cluster_id;
   if (own) return segment.header();
   if (const auto header = derived_segment_header(disk, directory, id, state, true)) return *header;
-  return fail(ErrorCode::corrupt, fmt::format("{}: cannot reconstruct the header of {}; restore {} from a backup or another replica",
-                                              directory, segment_name(id), directory));
+  return fail(ErrorCode::corrupt,
+              fmt::format("{}: cannot reconstruct the header of {}; restore {} from a backup or another replica",
+                          directory, segment_name(id), directory));
 }
 
 /// Renames `temporary` over the segment, after saving a *.bad copy of the old file.
@@ -95,8 +96,8 @@ Result<void> GapFiller::check_batches() const {
     const BatchHeader& header = *batch.header;
     const auto reject = [&](std::string_view why) {
       return fail(ErrorCode::diverged,
-                  fmt::format("batch {} does not fit the gap after batch {} in {}/{}: {}", header.index,
-                              position.index, directory_, segment_name(gap_.segment_id), why));
+                  fmt::format("batch {} does not fit the gap after batch {} in {}/{}: {}", header.index, position.index,
+                              directory_, segment_name(gap_.segment_id), why));
     };
     if (header.index != position.index + 1) return reject("index is not contiguous");
     if (header.first_seq != position.seq + 1) return reject("sequence numbers are not contiguous");
@@ -106,7 +107,8 @@ Result<void> GapFiller::check_batches() const {
     if (gap_.chain && header.index > gap_.last_index) return reject("index is beyond the end of the gap");
     if (gap_.chain && header.index == gap_.last_index && header.chain != *gap_.chain)
       return reject("chain hash does not match the block after the gap");
-    if (gap_.term_after != 0 && term > gap_.term_after) return reject("term is higher than that of the batch after the gap");
+    if (gap_.term_after != 0 && term > gap_.term_after)
+      return reject("term is higher than that of the batch after the gap");
   }
   return {};
 }
@@ -144,7 +146,7 @@ Result<void> GapFiller::collect_valid_blocks() {
 /// alone is not enough, because indexes repeat after a TRUNCATE. An open-ended gap starts at `gap_.before` even if the
 /// next block is contiguous.
 std::size_t GapFiller::find_gap() const {
-  if (gap_.header != Gap::Header::intact || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
+  if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
     if (kept_[i - 1].after == gap_.before &&
         (!gap_.chain ||
@@ -158,7 +160,8 @@ Result<void> GapFiller::add_schema(SegmentBuilder& file) {
   const std::uint64_t wanted = !kept_.empty()      ? kept_.front().header.schema_id
                                : !batches_.empty() ? batches_.front().batch.header->schema_id
                                                    : 0;
-  const bool has_one = std::ranges::any_of(kept_, [](const KeptBlock& k) { return k.header.type == BlockType::schema; });
+  const bool has_one =
+      std::ranges::any_of(kept_, [](const KeptBlock& k) { return k.header.type == BlockType::schema; });
   if (wanted == 0 || has_one) return {};
   auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
   for (const std::uint64_t id : files.segments) {
@@ -184,8 +187,8 @@ Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
   const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
   if (*got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
-    return fail(ErrorCode::io,
-                fmt::format("repeated reads of {} returned different data; check the disk", path_of(directory_, gap_.segment_id)));
+    return fail(ErrorCode::io, fmt::format("repeated reads of {} returned different data; check the disk",
+                                           path_of(directory_, gap_.segment_id)));
   return file.add(kept.header, payload.first(kept.header.payload_bytes));
 }
 
@@ -239,12 +242,9 @@ std::string range_text(const Gap& gap) {
 std::string describe_repair(const Gap& gap) {
   const std::string name = segment_name(gap.segment_id);
   return gap.header == Gap::Header::restored
-             ? fmt::format(
-                   "{}: header restored ({}); the corrupt file is kept with the suffix .bad",
-                   name, gap.cause)
-             : fmt::format(
-                   "{}: rebuilt from its valid blocks ({}); the corrupt file is kept with the suffix .bad",
-                   name, gap.cause);
+             ? fmt::format("{}: header restored ({}); the corrupt file is kept with the suffix .bad", name, gap.cause)
+             : fmt::format("{}: rebuilt from its valid blocks ({}); the corrupt file is kept with the suffix .bad",
+                           name, gap.cause);
 }
 
 /// Returns true if `gap` can be repaired without other data. Rebuilding seals a segment after its last valid block, so
@@ -260,7 +260,8 @@ bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accep
 
 /// Returns the index of the first gap that can be repaired without other data, or gaps.size() if there is none.
 std::size_t find_locally_repairable(std::span<const Gap> gaps, bool accept_tail) {
-  const auto found = std::ranges::find_if(gaps, [&](const Gap& gap) { return is_locally_repairable(gaps, gap, accept_tail); });
+  const auto found =
+      std::ranges::find_if(gaps, [&](const Gap& gap) { return is_locally_repairable(gaps, gap, accept_tail); });
   return static_cast<std::size_t>(found - gaps.begin());
 }
 
@@ -299,7 +300,7 @@ Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateF
   }
   Gap end = gap;
   end.chain.reset();
-  end.header = Gap::Header::intact;
+  end.header = Gap::Header::valid;
   const auto written = fill_gap(disk, directory, end, {});
   return written ? Result<void>{} : std::unexpected(written.error());
 }

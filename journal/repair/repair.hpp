@@ -14,7 +14,7 @@
 
 #include "journal/format/stored_batch.hpp"
 #include "journal/read/gaps.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep {
 

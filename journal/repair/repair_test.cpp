@@ -12,8 +12,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::repair_test {
 
 const std::string directory = "data";
 
@@ -98,8 +97,7 @@ struct JournalFixture {
   std::vector<std::vector<std::byte>> payloads;
 };
 
-TEST_CASE(
-    "a member reports a corrupt batch as a gap and repairs it with a peer's copy") {
+TEST_CASE("a member reports a corrupt batch as a gap and repairs it with a peer's copy") {
   JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
@@ -471,5 +469,4 @@ TEST_CASE("a standalone node with an ambiguous tail starts only after a repair w
   CHECK(recover(journal.disk, {.directory = directory})->position.index == 5);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::repair_test

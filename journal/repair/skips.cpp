@@ -48,33 +48,40 @@ Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, 
 }
 
 Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint64_t seq,
-                         std::optional<std::uint64_t> poison_seq, const SkipContext& found) {
+                             std::optional<std::uint64_t> poison_seq, const SkipContext& found) {
   if (found.batch == 0)
-    return fail(ErrorCode::usage, fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
-                                              directory, seq));
+    return fail(ErrorCode::usage,
+                fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
+                            directory, seq));
   if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is already skipped", directory, seq));
   // Check the snapshot as well as the hash log, because a power cut can lose the hash log's tail.
   if (found.batch <= found.snapshot_index)
-    return fail(ErrorCode::usage, fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}", directory,
-                                              seq, found.snapshot_index));
+    return fail(ErrorCode::usage,
+                fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}",
+                            directory, seq, found.snapshot_index));
   const auto has_roots = LOCKSTEP_TRY(has_hash_log(disk, directory));
   if (!has_roots)
-    return fail(ErrorCode::incomplete, fmt::format("{} has no {}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
-                                                   directory, hash_log_name, seq));
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format(
+            "{} has no {}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
+            directory, hash_log_name, seq));
   const auto roots = LOCKSTEP_TRY(read_hash_log(disk, directory));
   if (roots.torn_bytes != 0)
-    return fail(ErrorCode::incomplete,
-                fmt::format("{}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
-                            describe_torn(roots, directory), seq));
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("{}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
+                    describe_torn(roots, directory), seq));
   if (!roots.entries.empty() && roots.entries.back().last_seq >= seq)
     return fail(ErrorCode::usage,
                 fmt::format("{}: seq {} was executed and cannot be skipped: a state root is recorded at seq {}",
                             directory, seq, roots.entries.back().last_seq));
   if (poison_seq != seq)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: no repeated crash is recorded for seq {}; {}", directory, seq,
-                            poison_seq ? fmt::format("the node crashed twice on seq {}, which can be skipped", *poison_seq)
-                                   : "a message can be skipped only after it has crashed the node twice"));
+    return fail(
+        ErrorCode::usage,
+        fmt::format("{}: no repeated crash is recorded for seq {}; {}", directory, seq,
+                    poison_seq ? fmt::format("the node crashed twice on seq {}, which can be skipped", *poison_seq)
+                               : "a message can be skipped only after it has crashed the node twice"));
   return {};
 }
 
@@ -104,13 +111,14 @@ Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std:
   const auto validate = [&](bool) -> Result<void> {
     const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
     if (state.replica_id != 0)
-      return fail(ErrorCode::usage,
-                  fmt::format("{} belongs to member {} of a cluster; only a standalone node can skip messages; deploy a fixed program to all members",
-                              directory, state.replica_id));
+      return fail(ErrorCode::usage, fmt::format("{} belongs to member {} of a cluster; only a standalone node can skip "
+                                                "messages; deploy a fixed program to all members",
+                                                directory, state.replica_id));
     found = LOCKSTEP_TRY(read_skip_context(disk, directory, seq));
     return check_skippable(disk, directory, seq, poison_seq, found);
   };
-  auto recovered = LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
+  auto recovered =
+      LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
 
   // Store the flag first. A flag without a skip only costs a scan, but a skip without the flag would be missed.
   HardState flagged = recovered.hard_state.value();

@@ -14,7 +14,7 @@
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 #include "journal/write/writer.hpp"
 
 namespace lockstep {

@@ -10,8 +10,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::skips_test {
 
 /// Writes ten batches of two records each (seqs 1 to 20).
 std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
@@ -27,8 +26,6 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   return history;
 }
 
-}  // namespace
-
 TEST_CASE("skip records are appended to the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
@@ -36,8 +33,7 @@ TEST_CASE("skip records are appended to the journal and read back") {
   const auto seq = append_skip(disk, "/j", 17, 17, history.back().last_time_ns + 5, small_journal);
   REQUIRE_MESSAGE(seq, seq.error().message);
   CHECK(*seq == 21);
-  CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() ==
-        22);  // Timestamps must not go backwards.
+  CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() == 22);  // Timestamps must not go backwards.
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{4, 17});
 
   auto reader = JournalReader::open(disk, "/j", 12);
@@ -189,4 +185,4 @@ TEST_CASE("read_skips finds any skip record that survives a power cut during app
   }
 }
 
-}  // namespace lockstep
+}  // namespace lockstep::skips_test

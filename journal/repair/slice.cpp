@@ -55,7 +55,8 @@ class SliceWriter {
 Result<void> SliceWriter::make_directory() {
   LOCKSTEP_TRY(make_data_directory(disk_, request_.to));
   const auto names = LOCKSTEP_TRY(disk_.list(request_.to));
-  if (!names.empty()) return fail(ErrorCode::usage, fmt::format("{} is not empty; specify a new directory", request_.to));
+  if (!names.empty())
+    return fail(ErrorCode::usage, fmt::format("{} is not empty; specify a new directory", request_.to));
   return {};
 }
 
@@ -85,11 +86,13 @@ Result<void> SliceWriter::choose_start() {
   const bool unpruned = reader_->hard_state().oldest_segment_id == 1;
   if (snapshot_ || (unpruned && request_.first_seq <= 1)) return {};
   if (!request_.with_snapshot)
-    return fail(ErrorCode::usage, fmt::format("a slice starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
-                                              request_.first_seq));
+    return fail(ErrorCode::usage,
+                fmt::format("a slice starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
+                            request_.first_seq));
   if (unpruned) return {};
-  return fail(ErrorCode::incomplete, fmt::format("{} has no valid snapshot before seq {}, and the start of the journal was pruned",
-                                                 request_.from, request_.first_seq));
+  return fail(ErrorCode::incomplete,
+              fmt::format("{} has no valid snapshot before seq {}, and the start of the journal was pruned",
+                          request_.from, request_.first_seq));
 }
 
 Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
@@ -168,7 +171,8 @@ Result<void> SliceWriter::copy_roots() {
   const auto recorded =
       LOCKSTEP_TRY(recorded_entries(disk_, request_.from, state.cluster_id, state.replica_id, slice_.last.index));
   if (recorded.empty()) return {};
-  auto log = LOCKSTEP_TRY(HashLog::open(disk_, request_.to, state.cluster_id, standalone_replica_id, slice_.last.index));
+  auto log =
+      LOCKSTEP_TRY(HashLog::open(disk_, request_.to, state.cluster_id, standalone_replica_id, slice_.last.index));
   for (const HashEntry& entry : recorded)
     if (entry.index >= slice_.before.index && entry.index <= slice_.last.index) LOCKSTEP_TRY(log.append(entry));
   return log.sync();

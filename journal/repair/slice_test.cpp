@@ -11,8 +11,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::slice_test {
 
 /// A journal of 40 batches with a state root for every tenth batch.
 struct Source {
@@ -178,5 +177,4 @@ TEST_CASE("a reader can skip corruption and read the later batches") {
   CHECK(reader->position().index == 40);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::slice_test

@@ -29,12 +29,13 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   disk.close(file);
   if (!got) return std::unexpected(got.error());
   if (*got == sizeof page && page.magic == install_magic && page.version > install_version)
-    return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep; use that version", path));
+    return fail(ErrorCode::incompatible,
+                fmt::format("{} was written by a newer version of lockstep; use that version", path));
   if (*got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
       page.checksum != checksum_of(page))
-    return fail(ErrorCode::corrupt,
-                fmt::format("{}: the snapshot install record is corrupt; restore the journal from another member",
-                            path));
+    return fail(
+        ErrorCode::corrupt,
+        fmt::format("{}: the snapshot install record is corrupt; restore the journal from another member", path));
   return page;
 }
 
@@ -154,7 +155,8 @@ Result<bool> apply_pending_install(Disk& disk, const std::string& directory) {
   const auto has = [](const std::vector<std::string>& names, const char* name) {
     return std::ranges::find(names, name) != names.end();
   };
-  if (!has(*listing, install_name) && !has(*listing, install_snapshot_name) && !has(*listing, temporary_name)) return false;
+  if (!has(*listing, install_name) && !has(*listing, install_snapshot_name) && !has(*listing, temporary_name))
+    return false;
   const auto lock = LOCKSTEP_TRY(DirectoryLock::take(disk, directory));
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   const bool committed = has(names, install_name);

@@ -14,8 +14,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::snapshot_install_test {
 
 const std::string directory = "member";
 const JournalPosition far{500, 9000, 1'700'000'000'000'000'000, {17, 4}};
@@ -141,5 +140,4 @@ TEST_CASE("the install record matches its golden file and a corrupt record is re
   CHECK(apply_pending_install(member.disk, directory).error().code == ErrorCode::incompatible);  // Wrong cluster id.
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::snapshot_install_test

@@ -12,7 +12,7 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t piece_bytes = std::size_t{1} << 20;
+constexpr std::size_t read_chunk_bytes = std::size_t{1} << 20;
 
 template <class T>
 bool zeroes(const T& reserved) {
@@ -33,7 +33,7 @@ Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path,
   reader.buffer_ = AlignedBuffer(disk_block_bytes);
   LOCKSTEP_TRY(reader.read_ends());
   LOCKSTEP_TRY(reader.read_table());
-  reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(piece_bytes, reader.header_.image_bytes));
+  reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(read_chunk_bytes, reader.header_.image_bytes));
   return reader;
 }
 
@@ -76,12 +76,12 @@ Result<void> SnapshotReader::read_ends() {
   digest_ = footer_.checksum;
   if (footer_.magic != snapshot_end_magic || footer_.checksum != page_checksum(footer_))
     return corrupt("invalid footer");
-  if (header_.magic != snapshot_magic || header_.checksum != page_checksum(header_))
-    return corrupt("invalid header");
+  if (header_.magic != snapshot_magic || header_.checksum != page_checksum(header_)) return corrupt("invalid header");
   if (is_newer(header_, footer_))
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path_));
   if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("unknown byte order");
-  if (footer_.header_checksum != header_.checksum) return corrupt("the header and footer belong to different snapshots");
+  if (footer_.header_checksum != header_.checksum)
+    return corrupt("the header and footer belong to different snapshots");
   if (header_.total_bytes != bytes || footer_.total_bytes != bytes)
     return corrupt(fmt::format("the file has {} bytes instead of {}", bytes, header_.total_bytes));
   return {};
@@ -121,7 +121,8 @@ Result<void> SnapshotReader::read_table() {
       return corrupt("invalid arena entry in the table");
     images += round_up_to_block(arena.image_bytes);
   }
-  if (arenas != arenas_.size() || images != header_.image_bytes) return corrupt("the table totals do not match the header");
+  if (arenas != arenas_.size() || images != header_.image_bytes)
+    return corrupt("the table totals do not match the header");
   return {};
 }
 
@@ -159,7 +160,7 @@ std::unexpected<Error> SnapshotVerifier::corrupt(const std::string& what) const 
 
 Result<bool> SnapshotVerifier::step() {
   const auto& arenas = reader_.arenas();
-  for (std::uint64_t left = piece_bytes; left > 0;) {
+  for (std::uint64_t left = read_chunk_bytes; left > 0;) {
     if (state_.left_bytes() == 0) {
       if (std::exchange(started_, true)) LOCKSTEP_TRY(end_arena());
       if (arena_ == arenas.size()) {

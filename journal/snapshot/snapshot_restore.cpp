@@ -22,8 +22,7 @@ Result<void> check_empty(Disk& disk, const std::string& directory) {
   return fail(
       ErrorCode::usage,
       fmt::format("{} is not empty ({}, …); specify a new or empty directory{}", directory, names.front(),
-                  interrupted ? "; this one was left by an interrupted restore or cut and can be removed"
-                              : ""));
+                  interrupted ? "; this one was left by an interrupted restore or cut and can be removed" : ""));
 }
 
 HardState state_of(const SnapshotHeader& header, const Digest& digest) {
@@ -54,8 +53,11 @@ Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::s
   auto state = LOCKSTEP_TRY(load_hard_state(disk, from));
   const auto segments = segments_after_snapshot(disk, from, header);
   if (!segments)
-    return fail(segments.error().code, fmt::format("{}; nothing was restored: specify the journal that the snapshot was taken from, or omit the journal",
-                                                   segments.error().message));
+    return fail(
+        segments.error().code,
+        fmt::format(
+            "{}; nothing was restored: specify the journal that the snapshot was taken from, or omit the journal",
+            segments.error().message));
   for (const std::uint64_t id : *segments) {
     const std::string name = segment_name(id);
     LOCKSTEP_TRY(copy_file(disk, fmt::format("{}/{}", from, name), directory, name));

@@ -13,8 +13,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/retention.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::snapshot_restore_test {
 
 const std::string source = "source";
 const std::string target = "target";
@@ -367,5 +366,4 @@ TEST_CASE("retention keeps whole segments according to the size and age limits")
   CHECK(keep({.max_bytes = UINT64_MAX, .max_age_ns = 1}) == least);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::snapshot_restore_test

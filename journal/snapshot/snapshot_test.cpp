@@ -8,8 +8,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::snapshot_test {
 
 const std::string directory = "data";
 const ClusterId cluster{0x1111111111111111, 0x2222222222222222};
@@ -289,5 +288,4 @@ TEST_CASE("T49: a snapshot that is foreign, diverged or ahead of the journal is 
   CHECK(ahead.choose().error().code == ErrorCode::corrupt);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::snapshot_test

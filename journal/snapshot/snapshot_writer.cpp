@@ -7,12 +7,12 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
 
-constexpr std::size_t piece_bytes = std::size_t{1} << 20;
+constexpr std::size_t write_chunk_bytes = std::size_t{1} << 20;
 
 }  // namespace
 
@@ -24,7 +24,7 @@ Result<SnapshotWriter> SnapshotWriter::create(Disk& disk, const std::string& dir
 }
 
 SnapshotWriter::SnapshotWriter(Disk& disk, std::string directory, std::uint64_t index, FileId file)
-    : disk_(&disk), directory_(std::move(directory)), index_(index), file_(file), buffer_(piece_bytes) {}
+    : disk_(&disk), directory_(std::move(directory)), index_(index), file_(file), buffer_(write_chunk_bytes) {}
 
 SnapshotWriter::SnapshotWriter(SnapshotWriter&& other) noexcept
     : disk_(other.disk_),
@@ -59,7 +59,8 @@ void SnapshotWriter::begin_shard(const Digest& effects) {
 
 void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes) {
   end_arena();
-  LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0, "a snapshot arena must belong to a shard and have a non-empty image");
+  LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0,
+                  "a snapshot arena must belong to a shard and have a non-empty image");
   ++shards_.back().arenas;
   arenas_.push_back({actor_type, 0, actor_key, image_bytes, 0, {}});
   state_.begin_arena(image_bytes);
@@ -110,10 +111,10 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   const Digest root =
       state_root(xxh3_128(std::as_bytes(std::span(header.genesis)).first(header.genesis_bytes)), state_.shards());
   if (root != header.root || effects_root(effects) != header.effects)
-    return fail(
-        ErrorCode::diverged,
-        fmt::format("the snapshot of batch {} has root {} effects {}, but its checkpoint has root {} effects {}: actor memory was modified outside a handler",
-                    index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
+    return fail(ErrorCode::diverged,
+                fmt::format("the snapshot of batch {} has root {} effects {}, but its checkpoint has root {} effects "
+                            "{}: actor memory was modified outside a handler",
+                            index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
   header.index = index_;
   header.image_bytes = offset_ - disk_block_bytes;

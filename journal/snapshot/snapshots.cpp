@@ -16,9 +16,9 @@
 namespace lockstep {
 namespace {
 
-constexpr std::string_view prefix = "snap-";
-constexpr std::string_view suffix = ".snp";
-constexpr std::string_view temporary_suffix = ".snp.tmp";
+constexpr std::string_view snapshot_prefix = "snap-";
+constexpr std::string_view snapshot_suffix = ".snp";
+constexpr std::string_view partial_snapshot_suffix = ".snp.tmp";
 constexpr std::size_t index_digits = 16;
 
 /// Returns true if the journal continues from the snapshot, and false if it starts too late. Fails if they conflict.
@@ -26,9 +26,10 @@ Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std
                              const SnapshotHeader& header) {
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.cluster_id != header.cluster_id)
-    return fail(ErrorCode::incompatible,
-                fmt::format("{} belongs to cluster {}, but {} belongs to cluster {}; remove the files of the wrong cluster",
-                            path, header.cluster_id.hex(), directory, state.cluster_id.hex()));
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format("{} belongs to cluster {}, but {} belongs to cluster {}; remove the files of the wrong cluster",
+                    path, header.cluster_id.hex(), directory, state.cluster_id.hex()));
   auto reader = JournalReader::open(disk, directory, header.index + 1);
   if (!reader && reader.error().code == ErrorCode::incomplete) return false;
   if (!reader) return std::unexpected(reader.error());
@@ -36,13 +37,14 @@ Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std
   const JournalPosition& end = reader->position();
   if (!batch && end.index == 0) return true;  // An empty journal is compatible with any snapshot.
   if (!batch && end.index < header.index)
-    return fail(ErrorCode::corrupt,
-                fmt::format("{} holds the state at batch {}, but the journal ends at batch {} and has lost data; restore the directory from a backup or another replica",
-                            path, header.index, end.index));
+    return fail(ErrorCode::corrupt, fmt::format("{} holds the state at batch {}, but the journal ends at batch {} and "
+                                                "has lost data; restore the directory from a backup or another replica",
+                                                path, header.index, end.index));
   const Digest& chain = batch ? batch->header->prev_chain : end.chain;
   if (chain == header.chain) return true;
   return fail(ErrorCode::incompatible,
-              fmt::format("{} comes from a different journal: at batch {} its chain hash is {}, but this journal has {}; remove whichever does not belong in the directory",
+              fmt::format("{} comes from a different journal: at batch {} its chain hash is {}, but this journal has "
+                          "{}; remove whichever does not belong in the directory",
                           path, header.index, header.chain.hex(), chain.hex()));
 }
 
@@ -70,7 +72,7 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
 /// Makes unconfirmed snapshots the last resort on a cluster member. The hard state records a snapshot only after a
 /// quorum has computed the same state. A newer snapshot may hold diverged state, which could spread to peers.
 void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
-                      std::vector<std::uint64_t>& snapshots) {
+                          std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);
   if (!state || state->replica_id == 0) return;
   const auto named =
@@ -82,20 +84,20 @@ void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_fir
 }  // namespace
 
 std::string snapshot_name(std::uint64_t index) {
-  return fmt::format("{}{:016x}{}", prefix, index, suffix);
+  return fmt::format("{}{:016x}{}", snapshot_prefix, index, snapshot_suffix);
 }
 
 std::optional<std::uint64_t> snapshot_index_of(std::string_view name) {
-  if (name.size() != prefix.size() + index_digits + suffix.size()) return std::nullopt;
+  if (name.size() != snapshot_prefix.size() + index_digits + snapshot_suffix.size()) return std::nullopt;
   std::uint64_t index = 0;
-  const std::string_view digits = name.substr(prefix.size(), index_digits);
+  const std::string_view digits = name.substr(snapshot_prefix.size(), index_digits);
   const auto parsed = std::from_chars(digits.data(), digits.data() + digits.size(), index, 16);
   if (parsed.ec != std::errc{} || snapshot_name(index) != name) return std::nullopt;
   return index;
 }
 
 bool is_temporary_snapshot(std::string_view name) {
-  return name.starts_with(prefix) && name.ends_with(temporary_suffix);
+  return name.starts_with(snapshot_prefix) && name.ends_with(partial_snapshot_suffix);
 }
 
 Result<std::vector<std::uint64_t>> list_snapshots(Disk& disk, const std::string& directory) {
@@ -128,7 +130,7 @@ Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, st
 }
 
 Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
-                                                        const SnapshotHeader& snapshot) {
+                                                           const SnapshotHeader& snapshot) {
   const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, snapshot_name(snapshot.index), snapshot));
   auto files = LOCKSTEP_TRY(list_journal(disk, directory));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
@@ -140,8 +142,9 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
     if (!holds_block(segment)) continue;
     const BlockExamination first = segment.examine();
     if (first.verdict != BlockVerdict::valid)
-      return fail(ErrorCode::corrupt, fmt::format("{}: the first block is invalid: {}; run `lockstep journal verify` for details",
-                                                  segment.path(), first.cause));
+      return fail(ErrorCode::corrupt,
+                  fmt::format("{}: the first block is invalid: {}; run `lockstep journal verify` for details",
+                              segment.path(), first.cause));
     needed.insert(needed.begin(), id);
     if (position_before(*first.header).index <= snapshot.index) return needed;
   }
@@ -160,7 +163,8 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
     const std::string path = directory + "/" + snapshot_name(index);
     auto reader = open_verified(disk, path);
     if (reader && reader->header().index != index)
-      reader = fail(ErrorCode::corrupt, fmt::format("{} is misnamed: it holds the state at batch {}", path, reader->header().index));
+      reader = fail(ErrorCode::corrupt,
+                    fmt::format("{} is misnamed: it holds the state at batch {}", path, reader->header().index));
     if (!reader) {
       if (reader.error().code == ErrorCode::incompatible) return std::unexpected(reader.error());
       choice.skip_reasons.push_back(reader.error().message);
@@ -176,7 +180,8 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
   }
   if (whole) return choice;
   return fail(ErrorCode::corrupt,
-              fmt::format("{}: the journal does not begin at batch 1 and has no usable snapshot ({}); copy one of its snapshots (snap-*.snp) from a backup or another replica, or restore the directory",
+              fmt::format("{}: the journal does not begin at batch 1 and has no usable snapshot ({}); copy one of its "
+                          "snapshots (snap-*.snp) from a backup or another replica, or restore the directory",
                           directory, choice.skip_reasons.empty() ? "none found" : choice.skip_reasons.front()));
 }
 

@@ -29,12 +29,12 @@ namespace lockstep {
 
 struct SnapshotChoice {
   std::optional<SnapshotReader> snapshot;  ///< Verified and unread. If unset, replay from batch 1.
-  std::vector<std::string> skip_reasons;    ///< The reason for each skipped snapshot.
+  std::vector<std::string> skip_reasons;   ///< The reason for each skipped snapshot.
 };
 /// Returns the ascending ids of the segments needed to replay from `snapshot`. Fails if the journal starts too late,
 /// ends too early or has a different chain hash.
 [[nodiscard]] Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
-                                                                      const SnapshotHeader& snapshot);
+                                                                         const SnapshotHeader& snapshot);
 
 enum class SnapshotPreference {
   newest,       ///< Replay as little as possible.

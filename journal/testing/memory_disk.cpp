@@ -10,8 +10,8 @@
 #include <utility>
 
 #include "base/aligned_buffer.hpp"
-#include "base/assert.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {

@@ -13,8 +13,7 @@
 
 #include "base/aligned_buffer.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::memory_disk_test {
 
 constexpr std::size_t sector_bytes = disk_block_bytes;
 constexpr std::size_t pieces_per_sector = sector_bytes / device_piece_bytes;
@@ -192,5 +191,4 @@ TEST_CASE("T62: modifying a buffer while its write is in flight aborts") {
   CHECK(WTERMSIG(status) == SIGABRT);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::memory_disk_test

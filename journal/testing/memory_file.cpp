@@ -5,7 +5,7 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -152,7 +152,8 @@ std::size_t MemoryFile::unsynced_pieces(std::size_t piece_bytes) const {
   return count;
 }
 
-SharedBytes MemoryFile::content_after_power_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const {
+SharedBytes MemoryFile::content_after_power_cut(const Survival& survives, std::size_t first,
+                                                std::size_t piece_bytes) const {
   SharedBytes content = durable_;
   for (const Change& change : changes_) first = apply_survivors(content.change(), change, survives, first, piece_bytes);
   return content;

@@ -72,7 +72,8 @@ class MemoryFile {
   /// Returns the number of unsynced pieces, with writes split into `piece_bytes`.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes) const;
   /// Returns the content after a power cut. Piece n is kept if `survives(first + n)` is true.
-  [[nodiscard]] SharedBytes content_after_power_cut(const Survival& survives, std::size_t first, std::size_t piece_bytes) const;
+  [[nodiscard]] SharedBytes content_after_power_cut(const Survival& survives, std::size_t first,
+                                                    std::size_t piece_bytes) const;
 
   /// Overwrites both the visible and the durable content. Unsynced changes stay pending.
   void corrupt(std::uint64_t offset, std::span<const std::byte> bytes);

@@ -7,7 +7,7 @@
 #include <filesystem>
 #include <string>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 

@@ -6,8 +6,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/writer.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::allocation_test {
 
 /// Completes submitted writes and syncs without doing them, so that only the writer allocates. Forwards blocking calls
 /// to a MemoryDisk.
@@ -83,5 +82,4 @@ TEST_CASE("appending and polling allocate nothing within a segment") {
   CHECK((*writer)->counters().segments == 1);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::allocation_test

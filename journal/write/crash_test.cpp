@@ -4,8 +4,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::crash_test {
 
 const std::string directory = "data";
 
@@ -126,5 +125,4 @@ TEST_CASE("T34, T40: a failed write, short write or failed sync stops acknowledg
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::crash_test

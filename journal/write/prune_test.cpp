@@ -10,8 +10,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::prune_test {
 
 const std::string directory = "data";
 
@@ -248,5 +247,4 @@ TEST_CASE("recovery fails if batches after the newest snapshot were pruned") {
   CHECK(rejected.error().message.find("the newest snapshot is at batch 5") != std::string::npos);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::prune_test

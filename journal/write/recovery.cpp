@@ -67,7 +67,7 @@ class Recovery {
   SegmentScan last_;  ///< Scan result of the last used segment.
   std::vector<Finding> findings_;
   std::vector<PreallocationDefect> defects_;  ///< Defects in preallocated segments.
-  bool corrupt_ = false;                    ///< Acknowledged data is corrupt.
+  bool corrupt_ = false;                      ///< Acknowledged data is corrupt.
   bool has_skips_ = false;
   std::vector<Gap> gaps_;
 };
@@ -145,7 +145,8 @@ Result<void> Recovery::check_headers() {
     if (auto error = segment_incompatibility(segment_, state)) return std::unexpected(std::move(*error));
     std::string evidence;
     if (defect) evidence = defect->cause;
-    if (!defect && header.segment_id != id) evidence = fmt::format("header has the wrong segment id {}", header.segment_id);
+    if (!defect && header.segment_id != id)
+      evidence = fmt::format("header has the wrong segment id {}", header.segment_id);
     if (!defect && previous && previous->segment_id + 1 == id && header.prev_nonce != previous->nonce)
       evidence = "header does not match the previous segment's nonce";
     previous = segment_.header_known() ? std::optional(header) : std::nullopt;
@@ -209,7 +210,9 @@ void Recovery::check_anchors() {
 std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
-      "; {}/{} records batch {} as durable, but the journal does not contain it; if no other copy exists and you accept losing batch {} and all later batches, move that file away and run 'lockstep journal repair {} --accept-tail' (this fails if other files also record them as durable)",
+      "; {}/{} records batch {} as durable, but the journal does not contain it; if no other copy exists and you "
+      "accept losing batch {} and all later batches, move that file away and run 'lockstep journal repair {} "
+      "--accept-tail' (this fails if other files also record them as durable)",
       options_.directory, hash_log_name, known_.anchors.back().index, corrupt.index, options_.directory);
 }
 
@@ -221,11 +224,10 @@ Result<void> Recovery::evaluate_findings() {
   corrupt_ = corrupt != findings_.end();
   if (corrupt_ && !options_.cluster) {
     // accept_tail comes from `journal repair`, so do not suggest that command again.
-    const std::string repair = options_.accept_tail
-                                   ? std::string()
-                                   : fmt::format(
-                                         "run 'lockstep journal repair {}'; if it reports missing batches, ",
-                                         options_.directory);
+    const std::string repair =
+        options_.accept_tail
+            ? std::string()
+            : fmt::format("run 'lockstep journal repair {}'; if it reports missing batches, ", options_.directory);
     return fail(ErrorCode::corrupt,
                 fmt::format("{}; nothing was changed; {}restore this directory from a backup or from another replica{}",
                             describe(*corrupt), repair, hash_log_advice(*corrupt)));
@@ -233,7 +235,8 @@ Result<void> Recovery::evaluate_findings() {
   const auto found = is(TailClass::ambiguous);
   if (found == findings_.end() || options_.accept_tail || options_.cluster) return {};
   return fail(ErrorCode::ambiguous,
-              fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; restore this directory, or run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
+              fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; restore this "
+                          "directory, or run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
                           describe(*found), found->index, options_.directory));
 }
 

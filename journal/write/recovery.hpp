@@ -20,7 +20,7 @@
 #include "journal/disk/disk.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/gaps.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 #include "journal/write/maintenance.hpp"
 
 namespace lockstep {
@@ -31,7 +31,7 @@ struct RecoveryOptions {
   std::optional<ClusterId> cluster_id = std::nullopt;
   std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected id. A new journal defaults to 0.
   bool create = true;                                      ///< Create a missing journal instead of failing.
-  bool accept_tail = false;  ///< Truncate an ambiguous tail, keeping a *.bad copy.
+  bool accept_tail = false;                                ///< Truncate an ambiguous tail, keeping a *.bad copy.
   /// Tolerate corruption, because peers hold copies. An ambiguous tail is truncated (a copy is kept), and the member is
   /// recovering until JournalWriter::end_recovering(). Corrupt acknowledged data is left in place and reported in
   /// Recovered::gaps. The member is then repairing until a later recovery finds the gaps filled.
@@ -52,8 +52,8 @@ struct Recovered {
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
   std::vector<SegmentStart> segments;  ///< Used segments only.
-  std::vector<Gap> gaps;   ///< If not empty, call fill_gap() and recover again before opening a writer.
-  std::uint64_t seed = 0;  ///< Seed for the writer's segment nonces.
+  std::vector<Gap> gaps;               ///< If not empty, call fill_gap() and recover again before opening a writer.
+  std::uint64_t seed = 0;              ///< Seed for the writer's segment nonces.
 };
 
 /// Recovers the directory. `findings`, if given, receives every defect found, even if recovery fails.

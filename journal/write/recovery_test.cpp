@@ -18,8 +18,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::recovery_test {
 
 const std::string directory = "data";
 
@@ -130,8 +129,7 @@ TEST_CASE("a killed process's journal recovers automatically and repeatedly") {
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 40);
 }
 
-TEST_CASE(
-    "T11, T18, T19: a bit flip in acknowledged data fails recovery, identifies the file and changes nothing") {
+TEST_CASE("T11, T18, T19: a bit flip in acknowledged data fails recovery, identifies the file and changes nothing") {
   std::mt19937_64 random(5);
   for (int sample = 0; sample < 600; ++sample) {
     Journal journal(12);
@@ -386,8 +384,7 @@ TEST_CASE("T63: a locked directory cannot be recovered again, by the same proces
   CHECK(WEXITSTATUS(status) == 0);
 }
 
-TEST_CASE(
-    "a journal that ends cleanly before a durable state root is corrupt") {
+TEST_CASE("a journal that ends cleanly before a durable state root is corrupt") {
   Journal journal(6);
   journal.record_root(2, hash_entry_durable);
   journal.record_root(6, hash_entry_durable);
@@ -425,8 +422,7 @@ TEST_CASE("a sealed journal that ends before a durable state root recovers only 
   const auto rejected = journal.start();
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the hash log's last durable entry is at batch 6") !=
-        std::string::npos);
+  CHECK(rejected.error().message.find("the hash log's last durable entry is at batch 6") != std::string::npos);
   REQUIRE(journal.disk.rename(directory + "/" + hash_log_name, directory + "/hashlog.bad"));
   CHECK(journal.start());
 }
@@ -478,5 +474,4 @@ TEST_CASE("inspection reports a torn or corrupt hash log") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::recovery_test

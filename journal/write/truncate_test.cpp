@@ -13,8 +13,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::truncate_test {
 
 const std::string directory = "data";
 
@@ -455,7 +454,7 @@ TEST_CASE("fill_gap rejects a batch with a higher term than the batch after the 
   member.writer.reset();
   const auto payloads = payloads_of(member.disk);
   corrupt_block(member.disk,
-             [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
+                [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
   const auto gaps = find_gaps(member.disk, directory);
   REQUIRE(gaps);
   REQUIRE(gaps->size() == 1);
@@ -476,7 +475,7 @@ TEST_CASE("a repaired batch is marked committed only if the source peer reports 
     member.writer.reset();
     const auto payloads = payloads_of(member.disk);
     corrupt_block(member.disk,
-               [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
+                  [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
     const auto gaps = find_gaps(member.disk, directory);
     REQUIRE(gaps);
     REQUIRE(gaps->size() == 1);
@@ -533,5 +532,4 @@ TEST_CASE("the latest vote is durable once hard_state() shows it") {
   CHECK(member.writer->hard_state().voted_for == 3);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::truncate_test

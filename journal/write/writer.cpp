@@ -9,8 +9,8 @@
 #include <thread>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "journal/format/directory.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -86,8 +86,9 @@ Result<void> JournalWriter::check_options() const {
     return fail(ErrorCode::usage,
                 fmt::format("max_inflight = {} is not within [1, {}]", o.max_inflight, max_inflight_limit));
   if (o.max_batch_bytes > batch_bytes_limit || o.preallocated_segments == 0)
-    return fail(ErrorCode::usage, fmt::format("max_batch_bytes = {} exceeds {}, or the number of preallocated segments is 0",
-                                              o.max_batch_bytes, batch_bytes_limit));
+    return fail(ErrorCode::usage,
+                fmt::format("max_batch_bytes = {} exceeds {}, or the number of preallocated segments is 0",
+                            o.max_batch_bytes, batch_bytes_limit));
   if (schema_bytes_ > o.max_batch_bytes)
     return fail(ErrorCode::usage,
                 fmt::format("the schema's {} bytes exceed max_batch_bytes = {}", schema_bytes_, o.max_batch_bytes));
@@ -95,8 +96,8 @@ Result<void> JournalWriter::check_options() const {
       sizeof(SegmentHeader) + schema_block_bytes() + block_total_bytes(o.max_batch_bytes) + seal_block_bytes;
   if (o.segment_bytes < min_bytes)
     return fail(ErrorCode::usage,
-                fmt::format("segment_bytes = {} cannot hold a batch of max_batch_bytes = {}; use at least {}", o.segment_bytes,
-                            o.max_batch_bytes, min_bytes));
+                fmt::format("segment_bytes = {} cannot hold a batch of max_batch_bytes = {}; use at least {}",
+                            o.segment_bytes, o.max_batch_bytes, min_bytes));
   return {};
 }
 
@@ -187,12 +188,15 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
   BlockHeader header = batch_block(logical);
   header.term = term;
   if (const auto defect = continuity_defect(position_, header)) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} does not follow batch {}: {}; it changed in memory after sealing and was not written",
-                                                     logical.index, position_.index, *defect)};
+    failure_ = Error{
+        ErrorCode::corrupt,
+        fmt::format("batch {} does not follow batch {}: {}; it changed in memory after sealing and was not written",
+                    logical.index, position_.index, *defect)};
     return;
   }
   if (logical.payload_bytes != batch.payload.size() || xxh3_128(batch.payload) != logical.payload_digest) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after sealing (payload digest mismatch) and was not written; check this host's memory",
+    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after sealing (payload digest "
+                                                     "mismatch) and was not written; check this host's memory",
                                                      logical.index)};
     return;
   }
@@ -343,7 +347,8 @@ int JournalWriter::preallocate_segment(std::int64_t now_ns) {
   disk_->submit_background(
       [this](Disk& disk) -> Result<void> {
         // Remove any file left by a failed attempt or a crash.
-        static_cast<void>(disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
+        static_cast<void>(
+            disk.remove(directory_ + "/" + segment_name(preallocation_result_.header.segment_id) + ".tmp"));
         auto file = make_segment(disk, directory_, preallocation_result_.header);
         if (!file) {
           preallocation_error_ = file.error();
@@ -377,7 +382,8 @@ void JournalWriter::finish_preallocation(std::int64_t now_ns) {
 
 Result<void> JournalWriter::truncate_to(const JournalPosition& target) {
   if (target.index < commit_index_ || target.index > appended_index() || truncate_target_)
-    return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: out of range or another truncation is pending (commit index {}, last index {})",
+    return fail(ErrorCode::usage, fmt::format("cannot truncate the journal to batch {}: out of range or another "
+                                              "truncation is pending (commit index {}, last index {})",
                                               target.index, commit_index_, appended_index()));
   truncate_target_ = target;
   return {};
@@ -452,7 +458,8 @@ Result<void> JournalWriter::close(const std::function<void()>& poll_disk) {
 }
 
 void JournalWriter::fail_with(const std::string& what) {
-  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after {} are not durable and will not be acknowledged; the node is stopping; check the disk before restarting",
+  failure_ = Error{ErrorCode::io, fmt::format("cannot {}; batches after {} are not durable and will not be "
+                                              "acknowledged; the node is stopping; check the disk before restarting",
                                               what, durable_index_)};
 }
 

@@ -127,9 +127,9 @@ class JournalWriter {
     SegmentHeader header;
   };
   enum class Stage {
-    open,         ///< segment_ accepts blocks.
+    open,          ///< segment_ accepts blocks.
     seal_pending,  ///< Waiting for a free slot to write the SEAL.
-    between,      ///< No open segment. The next one opens once all blocks are durable.
+    between,       ///< No open segment. The next one opens once all blocks are durable.
   };
 
   JournalWriter(Disk& disk, Recovered&& recovered, const JournalOptions& options, std::span<const std::byte> schema);
@@ -208,9 +208,9 @@ class JournalWriter {
   bool closing_ = false;
 
   std::vector<Segment> preallocated_;
-  SegmentHeader newest_header_;                   ///< Header of the newest segment.
+  SegmentHeader newest_header_;               ///< Header of the newest segment.
   bool background_running_ = false;           ///< Tasks run one at a time, since each stores the hard state.
-  Segment preallocation_result_;                ///< Set by the background task. Read after it completes.
+  Segment preallocation_result_;              ///< Set by the background task. Read after it completes.
   HardState preallocation_state_;             ///< Stored by the background task.
   std::optional<Error> preallocation_error_;  ///< Set by the background task.
   std::int64_t preallocate_after_ns_ = INT64_MIN;

@@ -11,8 +11,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::writer_test {
 
 const std::string directory = "data";
 
@@ -219,5 +218,4 @@ TEST_CASE("open rejects invalid options") {
   CHECK(rejects({.max_batch_bytes = 9 << 20}));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::writer_test

@@ -6,11 +6,10 @@
 #include <algorithm>
 #include <string>
 
-using namespace lockstep;
+namespace lockstep::member_metrics_test {
+
 using namespace lockstep::cluster;
 using consensus::MemberRole;
-
-namespace {
 
 MemberFacts leader_of_three() {
   MemberFacts facts{.self = 1, .status = {}, .stamps = true, .members = {}, .leaders_total = 2};
@@ -43,8 +42,6 @@ double value_of(const MemberFacts& facts, const std::string& name, const std::st
   }
   return value;
 }
-
-}  // namespace
 
 TEST_CASE("a leader reports log indexes, peer lag and connectivity") {
   const MemberFacts facts = leader_of_three();
@@ -86,3 +83,5 @@ TEST_CASE("samples with the same name are adjacent, as Prometheus requires") {
   std::ranges::sort(names);
   CHECK(std::ranges::adjacent_find(names) == names.end());
 }
+
+}  // namespace lockstep::member_metrics_test

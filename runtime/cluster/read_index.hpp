@@ -55,9 +55,9 @@ class ReadIndex {
   ReadRounds& rounds_;
   bool is_open_ = false;  ///< Round rounds_.begun is in progress.
   consensus::Term term_ = 0;
-  consensus::Index index_ = 0;               ///< Commit index at the start of the round.
+  consensus::Index index_ = 0;                   ///< Commit index at the start of the round.
   std::vector<consensus::NodeId> confirmed_by_;  ///< Voters that confirmed this round.
-  std::int64_t retry_at_ns_ = INT64_MAX;       ///< Next retry for unconfirmed voters.
+  std::int64_t retry_at_ns_ = INT64_MAX;         ///< Next retry for unconfirmed voters.
 };
 
 }  // namespace lockstep::cluster

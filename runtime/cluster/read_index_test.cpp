@@ -3,11 +3,10 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
+namespace lockstep::read_index_test {
+
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
-
-namespace {
 
 /// Node 1 is the leader in term 3. The test supplies the voters' replies.
 struct Fixture {
@@ -38,8 +37,6 @@ struct Fixture {
   std::vector<NodeId> asked;
   TermBody last;
 };
-
-}  // namespace
 
 TEST_CASE("a query starts a round and is released when a quorum confirms the term") {
   Fixture fixture(5);
@@ -157,3 +154,5 @@ TEST_CASE("the quorum is computed from the current voters") {
   fixture.poll_once();
   CHECK(fixture.passes(query));
 }
+
+}  // namespace lockstep::read_index_test

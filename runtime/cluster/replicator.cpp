@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/log.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
 namespace lockstep::cluster {
@@ -35,11 +35,13 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       committed_before_(committed.index),
       submitted_(parts_.sequencer.end().index),
       repair_source_(parts_.disk, parts_.directory, parts_.peers.max_body()) {
-  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index, "pool commit index must match the committed position");
+  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
+                  "pool commit index must match the committed position");
   uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
     uncommitted_.push_back(position_after(parts_.pool.header(index)));
-  parts_.peers.set_local_state({.is_empty = submitted_ == 0, .is_log_only = parts_.is_log_only});  // For the first hello.
+  parts_.peers.set_local_state(
+      {.is_empty = submitted_ == 0, .is_log_only = parts_.is_log_only});  // For the first hello.
 }
 
 consensus::Status Replicator::status() const {
@@ -136,7 +138,8 @@ void Replicator::watch_clock(const Now& now) {
     parts_.engine.may_lead(!is_clock_off_ && !fenced_ && !parts_.is_log_only);
     if (is_clock_off_)
       log(LogLevel::error, "cluster",
-          "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected, check its time service",
+          "this node's clock is {} s {} the majority; it cannot lead until the clock is corrected, check its time "
+          "service",
           std::abs(ahead_ns) / 1'000'000'000, ahead_ns > 0 ? "ahead of" : "behind");
     else
       log(LogLevel::info, "cluster", "this node's clock agrees with the majority again");
@@ -147,7 +150,9 @@ void Replicator::watch_clock(const Now& now) {
 
 void Replicator::step_down() {
   const consensus::Status& status = parts_.engine.status();
-  if (!transfer_requested_.load(std::memory_order_relaxed) || status.role != Role::leader || status.transferring_to != 0) return;
+  if (!transfer_requested_.load(std::memory_order_relaxed) || status.role != Role::leader ||
+      status.transferring_to != 0)
+    return;
   if (const auto asked = parts_.engine.transfer(now_ms_, next_transfer_target(), update_); !asked)
     log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", asked.error().message);
   accept({});

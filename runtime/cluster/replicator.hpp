@@ -113,7 +113,7 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   struct AppendAction {
     consensus::Append append;
     std::size_t placed = 0;               ///< Entries submitted to the journal.
-    bool conflicts_truncated = false;                 ///< Any required truncation has been requested.
+    bool conflicts_truncated = false;     ///< Any required truncation has been requested.
     std::vector<BatchView> batches = {};  ///< One per entry; empty if sealed locally.
     std::vector<std::byte> kept = {};     ///< Backs `batches` after the message is released.
   };
@@ -208,9 +208,9 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   Parts parts_;
   consensus::StoredState stored_;
   MembershipHistory membership_;
-  std::uint64_t last_append_ms_ = 0;  ///< Time of the last append request from a leader, or 0.
-  std::uint64_t next_leader_query_ms_ = 0;   ///< While recovering: next query for the leader's last index.
-  bool membership_changed_ = true;   ///< The peer and voter sets need updating.
+  std::uint64_t last_append_ms_ = 0;        ///< Time of the last append request from a leader, or 0.
+  std::uint64_t next_leader_query_ms_ = 0;  ///< While recovering: next query for the leader's last index.
+  bool membership_changed_ = true;          ///< The peer and voter sets need updating.
   SnapshotRetention retention_;
   std::uint64_t hold_snapshots_until_ms_ = 0;  ///< Defers pruning while a peer downloads a snapshot.
   /// The highest (snapshot index, offset) requested by each peer.
@@ -229,8 +229,8 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   std::deque<Action> actions_;
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
-  bool fenced_ = false;             ///< The state diverged; execution has stopped.
-  consensus::Index compacted_index_ = 0;  ///< Log-only member: index of the last in-memory log compaction.
+  bool fenced_ = false;                      ///< The state diverged; execution has stopped.
+  consensus::Index compacted_index_ = 0;     ///< Log-only member: index of the last in-memory log compaction.
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
   consensus::Index submitted_ = 0;           ///< Last sealed batch known to the engine.
   /// The journal position after each batch, starting at the last committed one.
@@ -238,15 +238,15 @@ class Replicator final : public Agent, private PeerHandler, private BatchSource,
   std::map<consensus::NodeId, JournalReader> readers_;  ///< For peers whose next batch has left the pool.
   std::set<consensus::NodeId> seeking_;                 ///< Peers whose reader is still seeking.
   RepairSource repair_source_;
-  bool is_corrupt_ = false;                             ///< A read for a peer found local corruption.
+  bool is_corrupt_ = false;                     ///< A read for a peer found local corruption.
   std::uint64_t next_corruption_check_ms_ = 0;  ///< Earliest time to handle corruption again.
-  consensus::NodeId serving_ = 0;            ///< Recipient of the message being encoded.
-  std::int64_t commit_seen_ns_ = 0;          ///< Time of the last commit not yet sent to peers, or 0.
+  consensus::NodeId serving_ = 0;               ///< Recipient of the message being encoded.
+  std::int64_t commit_seen_ns_ = 0;             ///< Time of the last commit not yet sent to peers, or 0.
   std::int64_t deadline_ns_ = 0;
-  std::atomic<bool> transfer_requested_{false};        // Release in step_down(), acquire in is_transferring_leadership().
-  std::atomic<bool> lacks_space_{false};      // Relaxed: used only for status output.
-  std::atomic<bool> wants_reopening_{false};  // Release stores pair with the acquire in wants_reopening().
-  std::atomic<bool> failed_{false};           // Publishes failure_: release in fail_with(), acquire in failed().
+  std::atomic<bool> transfer_requested_{false};  // Release in step_down(), acquire in is_transferring_leadership().
+  std::atomic<bool> lacks_space_{false};         // Relaxed: used only for status output.
+  std::atomic<bool> wants_reopening_{false};     // Release stores pair with the acquire in wants_reopening().
+  std::atomic<bool> failed_{false};              // Publishes failure_: release in fail_with(), acquire in failed().
   Error failure_;
   mutable std::mutex status_mutex_;  // Guards status_, members_ and fetching_.
   consensus::Status status_;

@@ -8,9 +8,9 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/log.hpp"
 #include "journal/format/block.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/stored_log.hpp"
 
@@ -163,7 +163,8 @@ bool Replicator::place_entry(const AppendAction& action, std::size_t entry) {
   if (!action.batches.empty()) {
     if (!place_peer_batch(action.batches[entry])) return false;
   } else {
-    LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier, "an entry without a batch must be a barrier");
+    LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier,
+                    "an entry without a batch must be a barrier");
     // Include the term, so that different leaders' barriers at the same index have different chain hashes.
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
@@ -180,7 +181,8 @@ bool Replicator::place_peer_batch(const BatchView& batch) {
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
       header.schema_id != parts_.writer.schema_id() || batch.payload.size() > pool.max_batch_bytes()) {
     fail_with({ErrorCode::diverged,
-               fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or exceeds [batches] max_bytes; compare the two journals",
+               fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or "
+                           "exceeds [batches] max_bytes; compare the two journals",
                            parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }

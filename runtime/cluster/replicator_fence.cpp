@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/log.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {
@@ -18,8 +18,8 @@ void Replicator::handle_verdict(const AgreementVerdict& verdict) {
       return;
     case Agreement::other_differs:
       log(LogLevel::error, "cluster",
-          "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}",
-          verdict.node, verdict.batch, parts_.agreement.describe(verdict.batch));
+          "node {} diverged from the majority at batch {}; see its log for recovery steps:\n{}", verdict.node,
+          verdict.batch, parts_.agreement.describe(verdict.batch));
       return;
     case Agreement::self_differs:
       return fence(verdict);
@@ -30,9 +30,10 @@ void Replicator::handle_verdict(const AgreementVerdict& verdict) {
   if (auto left = write_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known); !left)
     log(LogLevel::error, "cluster", "{}", left.error().message);
   fail_with(
-      {ErrorCode::diverged,
-       fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); compare their directories with 'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
-                   verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
+      {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
+                                        "compare their directories with 'lockstep hash compare', fix the cause, then "
+                                        "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
+                                        verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
 /// Fences this member. Persists the marker file first, so that the fence survives a crash.
@@ -40,10 +41,14 @@ void Replicator::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
   if (auto left = write_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
       !left)
-    return fail_with({left.error().code, fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
-                                                     verdict.batch, left.error().message)});
+    return fail_with(
+        {left.error().code,
+         fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
+                     verdict.batch, left.error().message)});
   log(LogLevel::error, "cluster",
-      "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but does not execute (hashes in {}/{}); fix the cause, stop this member, run 'lockstep cluster unfence --data {}' and restart it:\n{}",
+      "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but "
+      "does not execute (hashes in {}/{}); fix the cause, stop this member, run 'lockstep cluster unfence --data {}' "
+      "and restart it:\n{}",
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
   fenced_ = true;
   parts_.engine.may_lead(false);

@@ -4,8 +4,8 @@
 
 #include <algorithm>
 
-#include "base/assert.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/replicator.hpp"
 #include "runtime/cluster/transport/peer_addresses.hpp"
@@ -25,7 +25,8 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
   const std::vector<std::byte> payload = encode(members);
   Sequencer& sequencer = parts_.sequencer;
   if (payload.size() > sequencer.max_payload_bytes())
-    return fail(ErrorCode::usage, "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
+    return fail(ErrorCode::usage,
+                "cannot change the membership: the member list does not fit in a batch; raise [batches] max_bytes");
   sequencer.seal_open();
   submit_sealed();
   const consensus::Index index = sequencer.end().index + 1;
@@ -100,9 +101,9 @@ void Replicator::follow_membership() {
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
-                          .hears_leader = status.leader != 0 && status.leader != self,
-                          .leads = status.role == consensus::Role::leader,
-                          .is_log_only = parts_.is_log_only});
+                                .hears_leader = status.leader != 0 && status.leader != self,
+                                .leads = status.role == consensus::Role::leader,
+                                .is_log_only = parts_.is_log_only});
   if (!membership_changed_) return;
   membership_changed_ = false;
   if (membership_.newest() == nullptr) return;  // Keep the configured peers.

@@ -25,7 +25,8 @@ void Replicator::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted
   const consensus::Index end = parts_.writer.truncating() ? 0 : parts_.writer.durable_index();
   const consensus::Index committed = std::min(parts_.pool.committed().read(), end);
   BatchPiece local_status{.committed = committed, .flags = batch_piece_intact};
-  if (status.role == consensus::Role::leader) local_status.term = status.term, local_status.last_index = status.last_index;
+  if (status.role == consensus::Role::leader)
+    local_status.term = status.term, local_status.last_index = status.last_index;
   std::string body;
   const auto taken = repair_source_.take(peer, wanted, local_status, end, body);
   if (!taken) note_corruption(taken.error());
@@ -47,8 +48,7 @@ bool Replicator::has_agreed_snapshot() const {
 /// Records corruption found while reading the journal for a peer.
 void Replicator::note_corruption(const Error& error) {
   if (error.code != ErrorCode::corrupt || is_corrupt_ || now_ms_ < next_corruption_check_ms_) return;
-  log(LogLevel::error, "journal", "{}; reopening this node to repair its journal from peers",
-      error.message);
+  log(LogLevel::error, "journal", "{}; reopening this node to repair its journal from peers", error.message);
   is_corrupt_ = true;
 }
 

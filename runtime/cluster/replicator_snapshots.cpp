@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Replicator: snapshot retention and transfer.
-#include "base/assert.hpp"
 #include "base/log.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {

@@ -14,11 +14,10 @@
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 
-using namespace lockstep;
+namespace lockstep::replicator_test {
+
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
-
-namespace {
 
 /// A fake engine that accepts every append and emits the actions that the test puts in `next`.
 class ScriptedEngine final : public Engine {
@@ -211,8 +210,6 @@ struct Fixture {
   Leader leader;
   std::unique_ptr<Replicator> replicator;
 };
-
-}  // namespace
 
 TEST_CASE("a message is not sent until the preceding vote is durable") {
   Fixture fixture;
@@ -424,8 +421,7 @@ TEST_CASE("a voter with an empty log is rejected in its first handshake") {
   CHECK_FALSE(fixture.leader_mesh->is_connected(1));
 }
 
-TEST_CASE(
-    "only an agreed snapshot is offered for repair, and never by a log-only member") {
+TEST_CASE("only an agreed snapshot is offered for repair, and never by a log-only member") {
   for (const bool is_log_only : {false, true}) {
     CAPTURE(is_log_only);
     Fixture fixture;
@@ -477,3 +473,5 @@ TEST_CASE("a new snapshot is deferred only while a peer's download makes progres
   for (int i = 0; i < 20 && !is_stored(); ++i) ask(0);
   CHECK(is_stored());
 }
+
+}  // namespace lockstep::replicator_test

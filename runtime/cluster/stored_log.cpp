@@ -26,7 +26,8 @@ Result<SnapshotMark> find_base(const std::string& directory, const HardState& ha
   if (!*base) return SnapshotMark{};
   if ((*base)->index > snapshot->header().index)
     return fail(ErrorCode::corrupt,
-                fmt::format("{}: the log starts after batch {}, but the newest valid snapshot is of batch {}; copy a newer snap-*.snp from another member into this directory",
+                fmt::format("{}: the log starts after batch {}, but the newest valid snapshot is of batch {}; copy a "
+                            "newer snap-*.snp from another member into this directory",
                             directory, (*base)->index, snapshot->header().index));
   auto mark = mark_of(**base);
   if (!mark) return fail(mark.error().code, fmt::format("{}: {}", directory, mark.error().message));

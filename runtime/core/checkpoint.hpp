@@ -15,8 +15,8 @@
 #include <span>
 #include <vector>
 
-#include "base/digest.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "runtime/core/cursor.hpp"
 
 namespace lockstep {

@@ -9,8 +9,8 @@
 #include <span>
 #include <vector>
 
-#include "base/digest.hpp"
 #include "base/error.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

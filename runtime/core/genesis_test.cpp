@@ -3,8 +3,7 @@
 
 #include <doctest/doctest.h>
 
-namespace lockstep {
-namespace {
+namespace lockstep::genesis_test {
 
 TEST_CASE("genesis encoding round-trips and is deterministic") {
   Genesis genesis;
@@ -47,5 +46,4 @@ TEST_CASE("decoding rejects a truncated or empty genesis") {
   CHECK_FALSE(decode_genesis({}));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::genesis_test

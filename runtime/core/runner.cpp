@@ -6,10 +6,10 @@
 
 #include <algorithm>
 
-#include "base/assert.hpp"
 #include "base/cpu_relax.hpp"
 #include "base/futex.hpp"
 #include "base/log.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {

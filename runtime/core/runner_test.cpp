@@ -6,9 +6,7 @@
 #include <algorithm>
 #include <memory>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::runner_test {
 
 /// Passes a counter back and forth, so that both runners repeatedly sleep and wake.
 class Paddle final : public Agent {
@@ -47,8 +45,6 @@ class Alarm final : public Agent {
   std::int64_t due_ns_;
 };
 
-}  // namespace
-
 TEST_CASE("no wakeup is lost between two runners") {
   constexpr std::uint64_t passes = 20'000;
   SystemClock clock;
@@ -84,3 +80,5 @@ TEST_CASE("an idle runner sleeps until an agent's deadline") {
   CHECK(runner.sleeps() >= 1);
   CHECK(runner.sleeps() < 10);
 }
+
+}  // namespace lockstep::runner_test

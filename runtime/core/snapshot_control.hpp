@@ -34,7 +34,7 @@ struct SnapshotControl {
   Cursor published;
   Cursor stored;
   SnapshotMark mark;
-  Digest root;                   ///< State root of the snapshot.
+  Digest root;  ///< State root of the snapshot.
   std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;
 };

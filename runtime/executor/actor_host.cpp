@@ -6,8 +6,8 @@
 #include <new>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "lockstep/context.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/query.hpp"
 

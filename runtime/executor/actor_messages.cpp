@@ -5,8 +5,8 @@
 #include <cstring>
 #include <tuple>
 
-#include "base/assert.hpp"
-#include "runtime/executor/host.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/executor/or_abort.hpp"
 
 namespace lockstep {
 namespace {

@@ -42,7 +42,7 @@ static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHe
 }
 /// Location of an actor. Computed once per message because it costs a hash and a division.
 struct Home {
-  std::uint64_t hash = 0;   ///< address_hash(); the key in the shard's actor directory.
+  std::uint64_t hash = 0;  ///< address_hash(); the key in the shard's actor directory.
   std::uint32_t shard = 0;
 };
 [[nodiscard]] inline Home home_of(const Address& address, std::uint32_t shards) {
@@ -78,7 +78,8 @@ class Mailbox {
     std::uint64_t cause_seq = 0;
     Address sender;
     std::uint64_t counter = 0;
-    std::size_t arrival_index = 0;  ///< Insertion order. Breaks ties between effects with equal counters, such as traps.
+    std::size_t arrival_index =
+        0;  ///< Insertion order. Breaks ties between effects with equal counters, such as traps.
     const EffectHeader* effect = nullptr;  ///< Followed by the 16-byte aligned payload.
   };
 

@@ -11,8 +11,7 @@
 #include "runtime/core/frames.hpp"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::bank_test {
 
 using namespace testing;
 using namespace std::chrono_literals;
@@ -163,5 +162,4 @@ TEST_CASE("replay produces the same checkpoints with any number of executors") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::bank_test

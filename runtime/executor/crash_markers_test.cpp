@@ -6,8 +6,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::crash_markers_test {
 
 /// Simulates a crash while `executor` runs `seq` by leaving its marker set.
 void crash_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t seq) {
@@ -23,8 +22,6 @@ std::optional<CrashMarkers::Crashes> poison_after(const ScratchDirectory& scratc
   REQUIRE(crash_markers);
   return crash_markers->poison();
 }
-
-}  // namespace
 
 TEST_CASE("two crashes at one sequence number mark it as poison, even on different executors") {
   const ScratchDirectory scratch;
@@ -128,4 +125,4 @@ TEST_CASE("a corrupt crash marker file is reset") {
   CHECK_FALSE(poison_after(scratch));
 }
 
-}  // namespace lockstep
+}  // namespace lockstep::crash_markers_test

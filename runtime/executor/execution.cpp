@@ -43,10 +43,12 @@ Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) 
     if (!region)
       return fail(
           ErrorCode::full,
-          fmt::format("{} shards ([genesis]) on {} executors ([threads]) need {} of address space (not physical memory), but only {} is available; use fewer shards, raise `ulimit -v`, or set vm.overcommit_memory to 0 or 1",
-                      genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
-                      gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
-                          (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
+          fmt::format(
+              "{} shards ([genesis]) on {} executors ([threads]) need {} of address space (not physical memory), but "
+              "only {} is available; use fewer shards, raise `ulimit -v`, or set vm.overcommit_memory to 0 or 1",
+              genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
+              gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
+                  (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
     held.push_back(std::move(*region));
   }
   return {};
@@ -68,9 +70,11 @@ Result<void> Execution::require_capacity(const Application& application, const G
   if (bytes > physical_memory_bytes() / memory_share)
     return fail(
         ErrorCode::usage,
-        fmt::format("{} executors and {} perimeters ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
-                    options.executors, options.perimeters, options.slabs, options.max_batch_bytes, gib(bytes),
-                    gib(physical_memory_bytes())));
+        fmt::format(
+            "{} executors and {} perimeters ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for "
+            "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
+            options.executors, options.perimeters, options.slabs, options.max_batch_bytes, gib(bytes),
+            gib(physical_memory_bytes())));
   return try_address_space(genesis, options.executors);
 }
 
@@ -84,7 +88,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
              .last_index = options.last_index}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
-  if (options.executors > 1 && application.has_sends()) message_rings_.emplace(options.executors, message_ring_bytes(genesis));
+  if (options.executors > 1 && application.has_sends())
+    message_rings_.emplace(options.executors, message_ring_bytes(genesis));
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
     replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes));
     queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes));
@@ -123,9 +128,10 @@ void Execution::discard_replies(std::uint32_t perimeter) {
 
 Result<void> Execution::restore(SnapshotReader& snapshot) {
   if (snapshot.header().shard_count != genesis_.shards || snapshot.header().index != options_.last_index)
-    return fail(ErrorCode::incompatible, fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
-                                                     snapshot.path(), snapshot.header().shard_count,
-                                                     snapshot.header().index, genesis_.shards, options_.last_index));
+    return fail(ErrorCode::incompatible,
+                fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
+                            snapshot.path(), snapshot.header().shard_count, snapshot.header().index, genesis_.shards,
+                            options_.last_index));
   std::size_t next = 0;
   for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
     Executor& executor = *executors_[executor_of(number, options_.executors)];

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
@@ -34,8 +34,7 @@ Executor::Executor(const Options& options)
     peers_.push_back({.index = index,
                       .inbound = &options_.message_rings->ring(index, options_.index),
                       .outbound = &options_.message_rings->ring(options_.index, index)});
-    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest,
-                    "message ring must fit the largest message");
+    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest, "message ring must fit the largest message");
   }
 }
 
@@ -140,7 +139,8 @@ bool Executor::run_records() {
         outbox_ = session_manager_.apply_record(*record);
         break;
       case RecordKind::skip:
-        LOCKSTEP_ASSERT(is_skipped(record->header->key), "a skip record must be registered before execution reaches it");
+        LOCKSTEP_ASSERT(is_skipped(record->header->key),
+                        "a skip record must be registered before execution reaches it");
         break;
       case RecordKind::genesis:
       case RecordKind::barrier:

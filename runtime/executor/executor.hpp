@@ -46,9 +46,9 @@ class Executor {
     Genesis genesis = {};
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
-    MessageRings* message_rings = nullptr;         ///< Required if multiple executors exchange messages.
-    std::vector<ByteRing*> replies = {};  ///< ReplyFrames; one ring per perimeter.
-    std::vector<ByteRing*> queries = {};  ///< QueryFrames; one ring per perimeter.
+    MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
+    std::vector<ByteRing*> replies = {};    ///< ReplyFrames; one ring per perimeter.
+    std::vector<ByteRing*> queries = {};    ///< QueryFrames; one ring per perimeter.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
@@ -159,7 +159,7 @@ class Executor {
   RecordCursor records_{{}};
   std::uint32_t batch_round_ = 0;
   std::vector<std::uint32_t> pending_shards_;  // Shards with deferred messages to deliver, in reverse order.
-  std::span<const std::byte> frames_;    // Remaining deferred messages of the current shard.
+  std::span<const std::byte> frames_;          // Remaining deferred messages of the current shard.
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
 

@@ -9,8 +9,7 @@
 #include "runtime/executor/executor.hpp"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::executor_allocation_test {
 
 using namespace testing;
 
@@ -133,5 +132,4 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
   CHECK(responses >= batches * per_batch);
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::executor_allocation_test

@@ -13,7 +13,7 @@ namespace {
 constexpr std::uint32_t publish_interval = 32;
 
 template <class Frame>
-const Frame& frame_at(std::span<const std::byte> bytes) {
+const Frame& effect_frame_at(std::span<const std::byte> bytes) {
   return *reinterpret_cast<const Frame*>(bytes.data());
 }
 
@@ -44,7 +44,7 @@ bool replies_to_frame(SessionEvent event) {
 /// Delivers the last handler's effects. Returns false if a ring is full; the caller must retry.
 bool Executor::flush() {
   while (!outbox_.empty()) {
-    const auto& effect = frame_at<EffectHeader>(outbox_);
+    const auto& effect = effect_frame_at<EffectHeader>(outbox_);
     if (!put(effect)) return false;
     ++progress_;
     outbox_ = outbox_.subspan(effect_bytes(effect.length));
@@ -125,10 +125,10 @@ void Executor::take_inbound() {
   for (Peer& peer : peers_) {
     for (auto frame = peer.inbound->peek(); !frame.empty(); frame = peer.inbound->peek()) {
       if (frame.size() == sizeof(RoundMarker)) {
-        peer.sent[peer.rounds_closed % 2] = frame_at<RoundMarker>(frame).sent != 0;
+        peer.sent[peer.rounds_closed % 2] = effect_frame_at<RoundMarker>(frame).sent != 0;
         ++peer.rounds_closed;
       } else {
-        const std::uint32_t shard = receiving_shard(frame_at<EffectHeader>(frame), options_.genesis.shards);
+        const std::uint32_t shard = receiving_shard(effect_frame_at<EffectHeader>(frame), options_.genesis.shards);
         mailboxes_[peer.rounds_closed % 2].add(shard, frame);
       }
       peer.inbound->release();

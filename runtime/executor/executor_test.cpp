@@ -12,8 +12,7 @@
 #include "runtime/core/frames.hpp"
 #include "runtime/testing/workload.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::executor_test {
 
 using namespace testing;
 
@@ -437,5 +436,4 @@ TEST_CASE("a full checkpoint collector blocks executors without losing checkpoin
   CHECK(collector.open(0));
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::executor_test

@@ -13,8 +13,7 @@
 #include "runtime/executor/executor.hpp"
 #include "runtime/testing/session_workload.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::executor_threads_test {
 
 using namespace testing;
 
@@ -114,5 +113,4 @@ TEST_CASE("multi-threaded execution matches single-threaded execution with durab
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::executor_threads_test

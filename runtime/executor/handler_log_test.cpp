@@ -13,8 +13,7 @@
 #include "runtime/core/frames.hpp"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::handler_log_test {
 
 using namespace testing;
 
@@ -82,8 +81,6 @@ class History {
   bool sealed_ = false;
 };
 
-}  // namespace
-
 TEST_CASE("log lines start with the causing sequence number and the actor in every round") {
   History history(application<Talker>());
   history.add<Deposit>(ref<Talker>(3), 3U, 5);
@@ -132,4 +129,4 @@ TEST_CASE("long log lines are truncated and control characters are replaced") {
   CHECK(lines.all[2].ends_with("yyyyyy\n"));
 }
 
-}  // namespace lockstep
+}  // namespace lockstep::handler_log_test

@@ -5,9 +5,9 @@
 #include <bit>
 #include <cstring>
 
-#include "base/assert.hpp"
 #include "lockstep/detail/arena.hpp"
-#include "runtime/executor/host.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/executor/or_abort.hpp"
 
 namespace lockstep {
 

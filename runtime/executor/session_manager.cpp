@@ -3,8 +3,8 @@
 
 #include <algorithm>
 
-#include "base/assert.hpp"
 #include "control_generated.h"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/wire.hpp"
 #include "runtime/executor/actor_messages.hpp"

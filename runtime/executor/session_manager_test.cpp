@@ -11,8 +11,7 @@
 #include "replay/inline_replayer.hpp"
 #include "runtime/testing/session_workload.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::session_manager_test {
 
 using namespace testing;
 using wire::WireError;
@@ -56,7 +55,7 @@ struct Run {
     for (auto bytes = ring.peek(); !bytes.empty(); bytes = ring.peek()) {
       const auto& frame = *reinterpret_cast<const ReplyFrame*>(bytes.data());
       received.push_back({frame.route, frame.request, frame.outcome, frame.detail, frame.replies, frame.message_type,
-                      std::string(reinterpret_cast<const char*>(&frame + 1), frame.length)});
+                          std::string(reinterpret_cast<const char*>(&frame + 1), frame.length)});
       ring.release();
     }
   }
@@ -83,7 +82,7 @@ struct Fixture {
   }
   /// Runs the request in its own batch and returns the single response.
   Response submit(std::uint64_t request, Op op, std::uint64_t worker = 1, std::uint64_t a = 0, std::uint64_t b = 0,
-           std::uint32_t ack_distance = 0) {
+                  std::uint32_t ack_distance = 0) {
     add(request, op, worker, a, b, ack_distance);
     seal();
     REQUIRE(run.received.size() == 1);
@@ -120,7 +119,7 @@ TEST_CASE("a retry gets the cached reply without running the handler") {
   CHECK(first.route == route_a);
   CHECK(one.submit(1, Op::reply) == first);
   CHECK(one.submit(1, Op::fail) == first);  // The retry's payload is ignored.
-  CHECK(one.handled(1) == 3);            // start(), the request and this call.
+  CHECK(one.handled(1) == 3);               // start(), the request and this call.
 }
 
 TEST_CASE("a trap is cached like a reply") {
@@ -274,7 +273,8 @@ TEST_CASE("shard_session_bytes limits the number of sessions") {
   Fixture one(genesis);
   for (int i = 1; i < 64; ++i) one.load.open_session(secret, route_a);
   one.seal();
-  CHECK(std::ranges::all_of(one.run.received, [](const Response& received) { return received.is(SessionEvent::opened); }));
+  CHECK(std::ranges::all_of(one.run.received,
+                            [](const Response& received) { return received.is(SessionEvent::opened); }));
   one.load.open_session(secret, route_a);
   one.seal();
   CHECK(one.run.received.at(0).is(SessionEvent::rejected));
@@ -328,7 +328,8 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
     while (run.replica.next_due_ns() == NextDue::messages_deferred) run.run(load.tick());
     std::map<std::uint64_t, std::uint64_t> session_of;  // Keyed by route.
     for (const Response& received : run.received) {
-      if (received.is(SessionEvent::opened) || received.is(SessionEvent::resumed)) session_of[received.route] = received.request;
+      if (received.is(SessionEvent::opened) || received.is(SessionEvent::resumed))
+        session_of[received.route] = received.request;
     }
     std::map<std::pair<std::uint64_t, std::uint64_t>, Response> responses;
     for (Response received : run.received) {
@@ -350,5 +351,4 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::session_manager_test

@@ -165,7 +165,7 @@ class SessionTable {
 
   Arena& arena_;
   std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
-  Slot last_;                 // Caches the last lookup, because reply() usually follows admit().
+  Slot last_;                // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;
   bool sorted_ = false;
 };

@@ -13,8 +13,7 @@
 
 #include "lockstep/detail/standalone_arena.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::session_table_test {
 
 constexpr std::uint64_t route_a = 0xA;
 constexpr std::uint64_t route_b = 0xB;
@@ -268,5 +267,4 @@ TEST_CASE("the table matches the model under random operations and restores") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::session_table_test

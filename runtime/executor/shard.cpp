@@ -5,7 +5,7 @@
 #include <bit>
 #include <cstring>
 
-#include "runtime/executor/host.hpp"
+#include "runtime/executor/or_abort.hpp"
 
 namespace lockstep {
 namespace {

@@ -15,10 +15,10 @@
 #include <span>
 #include <vector>
 
-#include "base/digest.hpp"
 #include "lockstep/detail/actor_header.hpp"
 #include "lockstep/detail/actor_type.hpp"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"

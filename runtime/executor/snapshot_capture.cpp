@@ -4,8 +4,8 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/assert.hpp"
 #include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/executor/actor_host.hpp"
 
 namespace lockstep {

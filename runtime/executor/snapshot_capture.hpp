@@ -17,9 +17,9 @@
 #include <span>
 #include <vector>
 
-#include "base/digest.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "runtime/core/snapshot_control.hpp"
 #include "runtime/executor/page_quota.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -72,8 +72,8 @@ class SnapshotCapture final : public PageObserver {
     Shard* shard = nullptr;
     std::uint32_t arenas = 0;  ///< Arena count at the checkpoint.
     Digest effects;
-    const std::byte* begin = nullptr;  ///< Start of the shard's arenas.
-    const std::byte* end = nullptr;    ///< End of the shard's arenas at the checkpoint.
+    const std::byte* begin = nullptr;         ///< Start of the shard's arenas.
+    const std::byte* end = nullptr;           ///< End of the shard's arenas at the checkpoint.
     const std::byte* captured_end = nullptr;  ///< Pages below this address have been sent.
   };
 

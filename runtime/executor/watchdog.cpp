@@ -50,7 +50,8 @@ void Watchdog::watch() {
       seen[i].stalled_checks = stalled_checks;
       if (stalled_checks < checks_per_timeout) continue;
       log(LogLevel::error, "watchdog",
-          "executor {} has been in one handler for {} ms at seq {}; aborting; raise handler_timeout_ms in [threads] if the handler needs more time",
+          "executor {} has been in one handler for {} ms at seq {}; aborting; raise handler_timeout_ms in [threads] if "
+          "the handler needs more time",
           i, timeout_ms_, now.seq);
       std::abort();
     }

@@ -11,7 +11,8 @@
 #include "base/clock.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::connection_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
 
@@ -230,3 +231,5 @@ TEST_CASE("a listen error names the address and the cause") {
   CHECK(rejected.error().code == ErrorCode::busy);
   CHECK(rejected.error().message.find(first->text() + ": EADDRINUSE") != std::string::npos);
 }
+
+}  // namespace lockstep::connection_test

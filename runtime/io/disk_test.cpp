@@ -10,11 +10,10 @@
 
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::disk_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
-
-namespace {
 
 /// Temporary directory in the build tree, which is on a real file system.
 struct Directory {
@@ -60,8 +59,6 @@ std::vector<std::byte> content_of(Disk& disk, const std::string& path) {
   disk.close(*file);
   return bytes;
 }
-
-}  // namespace
 
 TEST_CASE("a synced direct vectored write can be read back") {
   on_each_backend([](Backend backend) {
@@ -298,3 +295,5 @@ TEST_CASE("locking a locked directory fails with ErrorCode::busy") {
     disk.close(*second);
   });
 }
+
+}  // namespace lockstep::disk_test

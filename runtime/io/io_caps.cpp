@@ -103,8 +103,8 @@ void add_setup(std::vector<Capability>& rows, const IoUring& ring) {
   rows.push_back(present("deferred completions (DEFER_TASKRUN)", (flags & IORING_SETUP_DEFER_TASKRUN) != 0,
                          (flags & IORING_SETUP_COOP_TASKRUN) != 0 ? "COOP_TASKRUN" : "interrupt-driven completions",
                          newer_kernel));
-  rows.push_back(present("ring setup on another thread (R_DISABLED)",
-                         (flags & IORING_SETUP_R_DISABLED) != 0, "shared ring checks", newer_kernel));
+  rows.push_back(present("ring setup on another thread (R_DISABLED)", (flags & IORING_SETUP_R_DISABLED) != 0,
+                         "shared ring checks", newer_kernel));
   rows.push_back(present("completions kept when the queue is full (NODROP)",
                          (ring.features() & IORING_FEAT_NODROP) != 0, "a larger queue", newer_kernel));
 }
@@ -144,7 +144,8 @@ Error ring_unavailable(int error, const RingEnvironment& environment) {
   const bool forbidden = error == EPERM || error == ENOSYS || error == EINVAL;
   if (!forbidden) return system_error("io_uring_setup", "for a reactor", error);
   const Cause cause = cause_of(error, environment);
-  const std::string sysctl = environment.io_uring_disabled < 0 ? "absent" : std::to_string(environment.io_uring_disabled);
+  const std::string sysctl =
+      environment.io_uring_disabled < 0 ? "absent" : std::to_string(environment.io_uring_disabled);
   return {ErrorCode::unsupported,
           fmt::format("io_uring unavailable: io_uring_setup: {} [kernel {}, kernel.io_uring_disabled={}, Seccomp: {}] "
                       "-> {}. Fix: {}, or run with --io=epoll.",

@@ -17,11 +17,10 @@
 #include "base/log.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::io_caps_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
-
-namespace {
 
 /// Runs `body` in a child process to isolate seccomp and capability changes. Returns its exit code, or 128 + signal.
 int in_child(const std::function<int()>& body) {
@@ -78,8 +77,6 @@ bool drop_lock_capability() {
   data[CAP_IPC_LOCK / 32].permitted &= ~(1u << (CAP_IPC_LOCK % 32));
   return ::syscall(SYS_capset, &header, data) == 0;
 }
-
-}  // namespace
 
 TEST_CASE("an io_uring setup error names the cause and the fix") {
   const Error seccomp = ring_unavailable(EPERM, {"6.18.44", 0, 2});
@@ -145,3 +142,5 @@ TEST_CASE("every missing capability lists a fallback or a fix") {
     CHECK((row.good || !row.instead.empty() || !row.remedy.empty()));
   }
 }
+
+}  // namespace lockstep::io_caps_test

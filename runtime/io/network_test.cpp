@@ -11,11 +11,10 @@
 
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::network_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
-
-namespace {
 
 /// Echo server with one send in flight per connection.
 struct Echo {
@@ -69,8 +68,6 @@ int echo_clients(Server& server, int clients, std::size_t bytes, std::size_t lar
   for (std::thread& thread : threads) thread.join();
   return right;
 }
-
-}  // namespace
 
 TEST_CASE("random chunks on several connections are echoed intact and in order") {
   on_each_backend([](Backend backend) {
@@ -265,3 +262,5 @@ TEST_CASE("a failed connect reports its error") {
     CHECK(network.connect({.host = "a name", .port = 1}).error().message.find("numeric") != std::string::npos);
   });
 }
+
+}  // namespace lockstep::network_test

@@ -7,8 +7,8 @@
 
 #include <fmt/format.h>
 
-#include "base/assert.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 namespace {

@@ -6,7 +6,8 @@
 
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::restart_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
 
@@ -54,3 +55,5 @@ TEST_CASE("a killed server can restart on the same port") {
     }
   });
 }
+
+}  // namespace lockstep::restart_test

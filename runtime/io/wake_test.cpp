@@ -9,11 +9,10 @@
 #include "runtime/io/testing/test_support.hpp"
 #include "runtime/io/waker.hpp"
 
-using namespace lockstep;
+namespace lockstep::wake_test {
+
 using namespace lockstep::io;
 using namespace lockstep::io::test;
-
-namespace {
 
 /// Passes `rounds` values from a waking thread to a sleeping thread. The payload is non-atomic so that TSan checks the
 /// ordering. Returns false if a sleep hits its 10 s timeout, which indicates a lost wakeup.
@@ -48,8 +47,6 @@ bool ping_pong(int rounds, Wake wake, Sleep sleep) {
   producer.join();
   return !lost;
 }
-
-}  // namespace
 
 TEST_CASE("wake() makes a system call only if the owner is asleep") {
   Waker waker;
@@ -122,3 +119,5 @@ TEST_CASE("a reactor can be set up on one thread and run on another") {
     reactor.reset();  // Safe because the owning thread has exited.
   });
 }
+
+}  // namespace lockstep::wake_test

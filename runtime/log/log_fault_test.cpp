@@ -11,10 +11,9 @@
 #include "runtime/log/blocking_log_writer.hpp"
 #include "runtime/log/testing/log_test_support.hpp"
 
-using namespace lockstep;
-using namespace lockstep::log_test;
+namespace lockstep::log_fault_test {
 
-namespace {
+using namespace lockstep::log_test;
 
 using Append = RecordLog::Append;
 
@@ -76,8 +75,6 @@ class FileSizeLimit {
   rlimit before_{};
   void (*handler_)(int);
 };
-
-}  // namespace
 
 TEST_CASE("WhenFull::drop drops whole records and counts them") {
   const ScratchDirectory directory;
@@ -233,3 +230,5 @@ TEST_CASE("flush reports a failed sync") {
   REQUIRE(!flushed);
   CHECK(flushed.error().message.find("sync a pipe: EINVAL") != std::string::npos);
 }
+
+}  // namespace lockstep::log_fault_test

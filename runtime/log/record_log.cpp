@@ -240,9 +240,7 @@ void RecordLog::fail_with(const char* operation, int error) {
   // Later writes may have succeeded, so truncate at the first gap. Ignore failure: devices cannot be truncated.
   (void)::ftruncate(file_.get(), static_cast<off_t>(end));
   Error failure = system_error(operation, options_.path, error);
-  failure.message += fmt::format(
-      " (logging has stopped; only the first {} appended bytes were written)",
-      end - start_);
+  failure.message += fmt::format(" (logging has stopped; only the first {} appended bytes were written)", end - start_);
   log(LogLevel::error, "log", "{}", failure.message);
   const std::lock_guard lock(mutex_);
   error_ = std::move(failure);

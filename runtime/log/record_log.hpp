@@ -60,8 +60,8 @@ struct RecordLogOptions {
 struct RecordLogCounters {
   std::uint64_t appended_records = 0;
   std::uint64_t appended_bytes = 0;
-  std::uint64_t dropped_records = 0;   ///< The ring was full or the record was too long.
-  std::uint64_t stalls = 0;            ///< Appends that blocked on a full ring.
+  std::uint64_t dropped_records = 0;  ///< The ring was full or the record was too long.
+  std::uint64_t stalls = 0;           ///< Appends that blocked on a full ring.
   std::uint64_t longest_stall_ns = 0;
   std::uint64_t written_bytes = 0;
   std::uint64_t writes = 0;

@@ -7,10 +7,9 @@
 #include "runtime/log/testing/log_test_support.hpp"
 #include "runtime/log/uring_log_writer.hpp"
 
-using namespace lockstep;
-using namespace lockstep::log_test;
+namespace lockstep::record_log_test {
 
-namespace {
+using namespace lockstep::log_test;
 
 /// Checks that each producer's records are intact and in order. Returns the count per producer.
 std::vector<std::uint64_t> records_by_producer(const Bytes& bytes, std::uint32_t producers) {
@@ -29,8 +28,6 @@ std::vector<std::uint64_t> records_by_producer(const Bytes& bytes, std::uint32_t
   CHECK(at == bytes.size());
   return next;
 }
-
-}  // namespace
 
 TEST_CASE("flush writes all appended records") {
   with_each_writer([](const RecordLogOptions& options) {
@@ -225,3 +222,5 @@ TEST_CASE("forced SQPOLL on a shared CPU loses no records") {
   REQUIRE((*log)->close());
   CHECK(content(options.path) == records(0, 0, 2000));
 }
+
+}  // namespace lockstep::record_log_test

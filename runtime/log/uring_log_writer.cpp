@@ -19,8 +19,10 @@ Result<std::unique_ptr<UringLogWriter>> UringLogWriter::open(int fd, std::uint64
                                                      options.poller->idle_ms)
                          : writer->ring_.open(entries, 2 * entries);
   if (result == -EINVAL && options.poller)
-    return fail(ErrorCode::usage, fmt::format("sqpoll_cpu {}: rejected by the kernel; choose an online CPU in this process's affinity mask",
-                                              options.poller->cpu));
+    return fail(
+        ErrorCode::usage,
+        fmt::format("sqpoll_cpu {}: rejected by the kernel; choose an online CPU in this process's affinity mask",
+                    options.poller->cpu));
   if (result != 0) return std::unexpected(io::ring_unavailable(-result));
   return writer;
 }
@@ -100,10 +102,11 @@ Result<void> check_polling_cpu(int cpu, std::span<const int> allowed, std::size_
     return fail(ErrorCode::usage,
                 fmt::format("sqpoll_cpu {}: this process may not use that CPU; choose one in its affinity mask", cpu));
   if (allowed.size() > busy_threads) return {};
-  return fail(
-      ErrorCode::usage,
-      fmt::format("sqpoll_cpu {}: the polling thread needs a dedicated CPU, but the log has {} other threads and only {} CPUs are available; unset sqpoll_cpu, or set sqpoll_forced to accept millisecond stalls (docs/guides/troubleshooting.md)",
-                  cpu, busy_threads, allowed.size()));
+  return fail(ErrorCode::usage,
+              fmt::format("sqpoll_cpu {}: the polling thread needs a dedicated CPU, but the log has {} other threads "
+                          "and only {} CPUs are available; unset sqpoll_cpu, or set sqpoll_forced to accept "
+                          "millisecond stalls (docs/guides/troubleshooting.md)",
+                          cpu, busy_threads, allowed.size()));
 }
 
 }  // namespace lockstep

@@ -4,7 +4,7 @@
 #include <algorithm>
 #include <array>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {

@@ -17,8 +17,8 @@
 #include <optional>
 #include <span>
 
-#include "base/digest.hpp"
 #include "base/state_digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep {
 

@@ -9,11 +9,11 @@
 #include <span>
 #include <vector>
 
+namespace lockstep::hash_tree_test {
+
 using lockstep::Digest;
 using lockstep::HashTree;
 using lockstep::xxh3_128;
-
-namespace {
 
 /// Reference implementation that recomputes every level.
 Digest root_from_scratch(std::vector<Digest> digests) {
@@ -47,8 +47,6 @@ struct OwnedTree {
   HashTree tree;
   std::vector<std::uint64_t> changed;
 };
-
-}  // namespace
 
 TEST_CASE("storage_digests counts leaves and inner nodes") {
   CHECK(HashTree::storage_digests(0) == 0);
@@ -112,3 +110,5 @@ TEST_CASE("the streaming TreeDigest computes the same root") {
     CHECK_MESSAGE(digest.finish() == root_from_scratch(leaves), count, " leaves");
   }
 }
+
+}  // namespace lockstep::hash_tree_test

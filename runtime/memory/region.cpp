@@ -59,8 +59,8 @@ Result<Region> Region::allocate(std::size_t bytes, std::string_view purpose) {
                               purpose, strerrordesc_np(errno)));
     }
     const bool huge = transparent_huge_pages_enabled() && ::madvise(memory, whole, MADV_HUGEPAGE) == 0;
-    log(LogLevel::info, "memory", "{}: {} MiB on {} pages (not enough free pages in vm.nr_hugepages)", purpose, whole >> 20,
-        huge ? "transparent huge" : "plain");
+    log(LogLevel::info, "memory", "{}: {} MiB on {} pages (not enough free pages in vm.nr_hugepages)", purpose,
+        whole >> 20, huge ? "transparent huge" : "plain");
     return Region(memory, whole, huge ? PageKind::transparent : PageKind::plain);
   }
   const std::size_t whole = round_up(bytes, static_cast<std::size_t>(::sysconf(_SC_PAGESIZE)));

@@ -6,6 +6,8 @@
 #include <cstdint>
 #include <utility>
 
+namespace lockstep::region_test {
+
 using lockstep::PageKind;
 using lockstep::Region;
 
@@ -44,3 +46,5 @@ TEST_CASE("a moved region is unmapped once") {
   third.data()[0] = std::byte{1};
   CHECK(third.bytes().size() >= 4096);
 }
+
+}  // namespace lockstep::region_test

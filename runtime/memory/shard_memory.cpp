@@ -9,7 +9,7 @@
 #include <cstring>
 #include <new>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -28,7 +28,7 @@ std::uint64_t page_table_bytes(std::uint64_t pages) {
 }
 
 constexpr std::size_t prefetched_bytes = 1024;
-constexpr std::size_t cache_line_bytes = 64;
+constexpr std::size_t prefetch_line_bytes = 64;
 
 /// Returns the digest of a zero-filled page, used for pages that were never written.
 Digest zero_page_digest() {
@@ -53,7 +53,7 @@ struct ShardMemory::Layout {
   std::uint64_t end;
 
   Layout(std::uint64_t image_bytes, std::uint32_t colour)
-      : images(std::uint64_t{colour} * cache_line_bytes % page_bytes),
+      : images(std::uint64_t{colour} * prefetch_line_bytes % page_bytes),
         image_end(images + image_bytes),
         max_arenas(std::min(image_bytes / page_bytes, std::uint64_t{1} << 32)),
         slots(images) {
@@ -74,7 +74,7 @@ Result<std::unique_ptr<ShardMemory>> ShardMemory::make(std::uint64_t image_bytes
 }
 
 std::uint64_t ShardMemory::reserved_bytes(std::uint64_t image_bytes) {
-  const Layout layout(image_bytes, page_bytes / cache_line_bytes - 1);  // Largest possible offset.
+  const Layout layout(image_bytes, page_bytes / prefetch_line_bytes - 1);  // Largest possible offset.
   return layout.image_end + layout.end;
 }
 
@@ -93,7 +93,8 @@ ShardMemory::ShardMemory(Region images, Region tables, const Layout& layout, Wri
 Result<void> ShardMemory::check_capacity(std::uint64_t capacity_bytes) const {
   if (capacity_bytes <= images_.size() - image_bytes_used_) return {};
   return fail(ErrorCode::full,
-              fmt::format("cannot allocate an arena of {} bytes: the shard's {} arenas already reserve {} of {} bytes; increase shard memory in genesis or reduce the actor type's arena size",
+              fmt::format("cannot allocate an arena of {} bytes: the shard's {} arenas already reserve {} of {} bytes; "
+                          "increase shard memory in genesis or reduce the actor type's arena size",
                           capacity_bytes, arena_count_, image_bytes_used_, images_.size()));
 }
 

@@ -21,9 +21,9 @@
 #include <memory>
 #include <span>
 
-#include "base/digest.hpp"
 #include "base/error.hpp"
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "runtime/memory/hash_tree.hpp"
 #include "runtime/memory/region.hpp"
 

@@ -8,6 +8,8 @@
 #include <random>
 #include <vector>
 
+namespace lockstep::shard_memory_test {
+
 using lockstep::Arena;
 using lockstep::Digest;
 using lockstep::HashTree;
@@ -17,8 +19,6 @@ using lockstep::ShardMemory;
 using lockstep::TrapError;
 using lockstep::WriteBarrier;
 using lockstep::xxh3_128;
-
-namespace {
 
 constexpr std::uint64_t small_shard_bytes = std::uint64_t{64} << 20;
 constexpr std::uint64_t arena_bytes = 600 * page_bytes;
@@ -103,8 +103,6 @@ void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& 
   if (creates) memory.undo_create();
   blocks = before;
 }
-
-}  // namespace
 
 TEST_CASE("cache colouring does not affect the digest") {
   std::vector<Digest> digests;
@@ -300,3 +298,5 @@ TEST_CASE("the tables fit a shard full of single-page arenas") {
   }
   CHECK(fixture.memory->digest() == digest_from_scratch(*fixture.memory));
 }
+
+}  // namespace lockstep::shard_memory_test

@@ -6,6 +6,8 @@
 #include <cstring>
 #include <span>
 
+namespace lockstep::tick_arena_test {
+
 using lockstep::TickArena;
 
 TEST_CASE("a tick arena allocates consecutive aligned blocks until it is full") {
@@ -51,3 +53,5 @@ TEST_CASE("resetting a tick arena frees memory and keeps the high-water mark") {
   CHECK(arena.high_water_bytes() == 144);
   CHECK(arena.allocate_bytes(1) == memory);
 }
+
+}  // namespace lockstep::tick_arena_test

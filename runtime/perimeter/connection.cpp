@@ -3,7 +3,7 @@
 
 #include <bit>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/perimeter/resp_session.hpp"
 

@@ -27,9 +27,9 @@ enum class CodecKind : std::uint8_t { native, resp };
 /// Why a connection's input is not being read.
 enum class Hold : std::uint8_t {
   none,
-  capacity,     ///< The sequencer or a query ring is full.
-  replies,  ///< max_in_flight requests are outstanding.
-  ended,    ///< The connection is closing; input is ignored.
+  capacity,  ///< The sequencer or a query ring is full.
+  replies,   ///< max_in_flight requests are outstanding.
+  ended,     ///< The connection is closing; input is ignored.
 };
 
 struct Connection {
@@ -47,7 +47,7 @@ struct Connection {
   bool dirty = false;            ///< Queued for the next Outbox::flush().
   bool close_when_idle = false;  ///< Close once no requests are in flight.
   bool close_when_flushed = false;
-  bool closing = false;          ///< close() was called.
+  bool closing = false;                ///< close() was called.
   std::int64_t close_deadline_ns = 0;  ///< Steady-time deadline for close_when_flushed.
   std::int64_t frame_deadline_ns = 0;  ///< Steady-time deadline in FrameDeadlines, or 0 if not listed.
   Connection* deadline_prev = nullptr;

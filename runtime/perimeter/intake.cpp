@@ -4,7 +4,7 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
@@ -29,7 +29,8 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
     LOCKSTEP_ASSERT(sizeof(RecordHeader) + max_payload_bytes <= routes_.records->max_frame_bytes(),
                     "max_payload_bytes must fit the sequencer ring");
   for (const ByteRing* ring : routes_.queries)
-    LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(), "max_payload_bytes must fit a query ring");
+    LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
+                    "max_payload_bytes must fit a query ring");
   if (routes_.leadership != nullptr && takes_queries())
     waiting_ = std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes());
 }

@@ -6,9 +6,7 @@
 #include <cstring>
 #include <string>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::native_codec_test {
 
 template <class T>
 std::string hex_of(const T& object) {
@@ -20,8 +18,6 @@ std::string hex_of(const T& object) {
   }
   return hex;
 }
-
-}  // namespace
 
 TEST_CASE("the frame header wire format is stable") {
   wire::FrameHeader header;
@@ -75,3 +71,5 @@ TEST_CASE("the hello, hello_ok and error wire formats are stable") {
         "60ea0000");
   CHECK(hex_of(wire::ErrorBody{wire::WireError::trapped, 7}) == "0800000007000000");
 }
+
+}  // namespace lockstep::native_codec_test

@@ -7,7 +7,7 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -287,7 +287,8 @@ void Perimeter::close_ended() {
   std::erase_if(ended_, [](const Connection* connection) { return connection->closing; });
   deadline_ns_ = stop_ == Stop::draining ? stop_by_ns_.load(std::memory_order_relaxed) : INT64_MAX;
   deadline_ns_ = std::min(deadline_ns_, frames_.next_ns());
-  for (const Connection* const connection : ended_) deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
+  for (const Connection* const connection : ended_)
+    deadline_ns_ = std::min(deadline_ns_, connection->close_deadline_ns);
 }
 
 /// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader

@@ -107,9 +107,9 @@ class Perimeter final : public Agent {
   std::vector<CodecKind> listeners_;
   std::vector<ByteRing*> replies_;
 
-  Now now_;                           ///< Time of the current poll iteration.
-  std::vector<Connection*> held_;     ///< FIFO of connections waiting for capacity; some may be closing.
-  std::vector<Connection*> ended_;    ///< Connections with close_when_flushed set.
+  Now now_;                         ///< Time of the current poll iteration.
+  std::vector<Connection*> held_;   ///< FIFO of connections waiting for capacity; some may be closing.
+  std::vector<Connection*> ended_;  ///< Connections with close_when_flushed set.
   FrameDeadlines frames_;
   std::vector<Connection*> cut_off_;  ///< Connections over the output limit in this iteration.
   std::uint64_t in_flight_ = 0;       ///< Total across all connections.

@@ -7,7 +7,8 @@
 
 #include "runtime/testing/perimeter_fixture.hpp"
 
-using namespace lockstep;
+namespace lockstep::perimeter_session_test {
+
 using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
@@ -252,3 +253,5 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   leadership.stamping = true;
   CHECK(fixture.network.is_open(reader));
 }
+
+}  // namespace lockstep::perimeter_session_test

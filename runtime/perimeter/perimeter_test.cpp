@@ -7,7 +7,8 @@
 
 #include "runtime/testing/perimeter_fixture.hpp"
 
-using namespace lockstep;
+namespace lockstep::perimeter_test {
+
 using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
@@ -476,8 +477,7 @@ TEST_CASE("shutdown completes in-flight requests, ignores new ones, sends goodby
   CHECK(fixture.network.open_count() == 0);
 }
 
-TEST_CASE(
-    "an incomplete handshake or frame times out, but an idle connection does not") {
+TEST_CASE("an incomplete handshake or frame times out, but an idle connection does not") {
   PerimeterFixture::Options options;
   options.perimeter.frame_timeout_ns = 1000;
   PerimeterFixture fixture(options);
@@ -559,3 +559,5 @@ TEST_CASE("shutdown meets its deadline despite outstanding requests and blocked 
   fixture.poll_times(5);
   CHECK(fixture.perimeter.stopped());
 }
+
+}  // namespace lockstep::perimeter_test

@@ -8,12 +8,11 @@
 
 #include "runtime/testing/perimeter_fixture.hpp"
 
-using namespace lockstep;
+namespace lockstep::query_rounds_test {
+
 using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
-
-namespace {
 
 std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
   return message_frame<GetBalance>(FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
@@ -44,8 +43,6 @@ struct MemberFixture {
   PerimeterFixture fixture{{.leadership = &leadership}};
   io::ConnectionId reader{};
 };
-
-}  // namespace
 
 TEST_CASE("a query waits for a ReadIndex round that started after its arrival") {
   MemberFixture member(true);
@@ -126,3 +123,5 @@ TEST_CASE("a full query queue pauses clients until a ReadIndex round completes")
   }
   CHECK(replied == each * readers.size());
 }
+
+}  // namespace lockstep::query_rounds_test

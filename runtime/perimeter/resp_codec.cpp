@@ -6,7 +6,7 @@
 #include <algorithm>
 #include <memory>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/trap.hpp"
 #include "runtime/perimeter/resp_commands.hpp"
 
@@ -82,8 +82,8 @@ Consumed::Then RespCodec::run_translated(Connection& connection, resp::Command& 
   bool ends = false;
   if (!command.has_reply()) {
     const RespServerInfo info{metrics_.connections.value(), metrics_.requests_total.value(),
-                                static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
-                                application_.databases, connection.session};
+                              static_cast<std::uint64_t>(now.steady_ns - started_ns_) / 1'000'000'000,
+                              application_.databases, connection.session};
     ends = reply_to_server_command(command, *connection.resp, info);
   }
   if (!command.has_reply()) {

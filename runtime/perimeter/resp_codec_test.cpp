@@ -9,10 +9,9 @@
 #include "runtime/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::resp_codec_test {
 
-namespace {
+using namespace lockstep::testing;
 
 struct RespFixture : PerimeterFixture {
   explicit RespFixture(Options options = {}) : PerimeterFixture(with_resp(options)) {
@@ -50,8 +49,6 @@ struct RespFixture : PerimeterFixture {
     send_reply(record, std::as_bytes(std::span(payload)));
   }
 };
-
-}  // namespace
 
 TEST_CASE("a command becomes one actor message and returns the actor's reply") {
   RespFixture fixture;
@@ -272,3 +269,5 @@ TEST_CASE("listening for RESP fails without a command mapping") {
   REQUIRE_FALSE(rejected.has_value());
   CHECK(rejected.error().code == ErrorCode::usage);
 }
+
+}  // namespace lockstep::resp_codec_test

@@ -21,14 +21,14 @@ struct RespLimits {
 
 /// Progress within a partial command. Zero at the start of a command.
 struct RespScan {
-  std::size_t at = 0;              ///< Offset from the start of the command.
+  std::size_t at = 0;  ///< Offset from the start of the command.
   std::size_t arguments_left = 0;
 };
 
 struct RespParsed {
   enum class Status : std::uint8_t { complete, incomplete, broken };
   Status status = Status::incomplete;
-  std::size_t bytes = 0;         ///< Command size, if complete.
+  std::size_t bytes = 0;          ///< Command size, if complete.
   std::string_view error_text{};  ///< Error text, if parsing failed.
 };
 

@@ -7,11 +7,10 @@
 #include <string>
 #include <vector>
 
-using namespace lockstep;
+namespace lockstep::resp_parser_test {
+
 using Status = RespParsed::Status;
 using Words = std::vector<std::string>;
-
-namespace {
 
 Words words_of(const RespParser& parser) {
   return {parser.arguments().begin(), parser.arguments().end()};
@@ -22,8 +21,6 @@ std::string array_of(const Words& words) {
   for (const std::string& word : words) bytes += "$" + std::to_string(word.size()) + "\r\n" + word + "\r\n";
   return bytes;
 }
-
-}  // namespace
 
 TEST_CASE("bulk string arguments are binary-safe") {
   RespParser parser({});
@@ -140,3 +137,5 @@ TEST_CASE("a randomly split stream parses to the same commands") {
     CHECK(held.empty());
   }
 }
+
+}  // namespace lockstep::resp_parser_test

@@ -24,8 +24,8 @@
 #include <new>
 #include <span>
 
-#include "base/assert.hpp"
 #include "base/prefetch.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/ring/ring_sides.hpp"
 
 namespace lockstep {

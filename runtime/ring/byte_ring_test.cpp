@@ -12,9 +12,9 @@
 #include <thread>
 #include <vector>
 
-using lockstep::ByteRing;
+namespace lockstep::byte_ring_test {
 
-namespace {
+using lockstep::ByteRing;
 
 std::byte content(std::uint64_t number, std::size_t offset) {
   return static_cast<std::byte>((number * 0x9e3779b97f4a7c15U >> 56) + offset);
@@ -68,8 +68,6 @@ bool consume_some(ByteRing& ring, std::uint64_t& expected) {
   ring.flush();
   return right;
 }
-
-}  // namespace
 
 TEST_CASE("small byte rings match a deque under random operations") {
   for (std::size_t capacity = 32; capacity <= 1024; capacity *= 2) {
@@ -233,3 +231,5 @@ TEST_CASE("one consumer reads eight byte rings in per-producer order") {
   for (auto& producer : producers) producer.join();
   CHECK(right);
 }
+
+}  // namespace lockstep::byte_ring_test

@@ -22,7 +22,7 @@
 #include <span>
 #include <type_traits>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/ring/ring_sides.hpp"
 
 namespace lockstep {

@@ -11,9 +11,9 @@
 #include <thread>
 #include <vector>
 
-using lockstep::SpscRing;
+namespace lockstep::spsc_ring_test {
 
-namespace {
+using lockstep::SpscRing;
 
 using Ring = SpscRing<std::uint64_t>;
 
@@ -112,8 +112,6 @@ bool consume_some(Ring& ring, std::uint64_t& expected) {
   ring.flush();
   return right;
 }
-
-}  // namespace
 
 TEST_CASE("small rings match a deque under random operations") {
   for (std::size_t capacity = 1; capacity <= 8; ++capacity) {
@@ -233,3 +231,5 @@ TEST_CASE("one consumer reads eight rings in per-producer order") {
   CHECK(right);
   for (std::size_t i = 0; i < rings.size(); ++i) CHECK(rings[i]->is_empty());
 }
+
+}  // namespace lockstep::spsc_ring_test

@@ -5,10 +5,10 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/prefetch.hpp"
 #include "control_generated.h"
 #include "journal/format/format.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/frames.hpp"
 

@@ -41,9 +41,9 @@ inline constexpr RecordKind void_record{0};
 class Sequencer final : public Agent {
  public:
   struct Options {
-    std::uint32_t seal_depth = 2;   ///< With this many uncommitted batches, only full batches are sealed.
-    std::uint32_t spare_slabs = 0;  ///< Slabs reserved for cluster control batches.
-    std::uint64_t schema_id = 0;    ///< Application schema id, written to every batch.
+    std::uint32_t seal_depth = 2;              ///< With this many uncommitted batches, only full batches are sealed.
+    std::uint32_t spare_slabs = 0;             ///< Slabs reserved for cluster control batches.
+    std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
     std::int64_t session_expiry_ns = 0;        ///< From genesis; 0 disables expiry.
     SnapshotControl* snapshots = nullptr;      ///< Null disables snapshots.
     std::uint64_t checkpoint_interval = 1024;  ///< From genesis.

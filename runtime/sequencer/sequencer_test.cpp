@@ -8,9 +8,7 @@
 #include <string>
 #include <string_view>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::sequencer_test {
 
 constexpr std::uint32_t small_batch_bytes = 4096;
 
@@ -54,8 +52,6 @@ struct Fixture {
   Sequencer sequencer;
   std::uint64_t requests = 0;
 };
-
-}  // namespace
 
 TEST_CASE("an idle sequencer immediately seals one record into a valid batch") {
   Fixture fixture;
@@ -371,3 +367,5 @@ TEST_CASE("a snapshot request pads an idle journal to a checkpoint after one sec
     CHECK(work(20 * second_ns) == 0);
   }
 }
+
+}  // namespace lockstep::sequencer_test

@@ -8,12 +8,12 @@
 namespace lockstep {
 namespace {
 
-constexpr std::size_t initial_slots = 64;
+constexpr std::size_t initial_directory_slots = 64;
 constexpr std::uint64_t no_session = UINT64_MAX;
 
 }  // namespace
 
-SessionDirectory::SessionDirectory(std::int64_t expiry_ns) : expiry_ns_(expiry_ns), slots_(initial_slots) {}
+SessionDirectory::SessionDirectory(std::int64_t expiry_ns) : expiry_ns_(expiry_ns), slots_(initial_directory_slots) {}
 
 std::size_t SessionDirectory::home_of(std::uint64_t session) const {
   return (session * 0x9E3779B97F4A7C15ULL >> 32U) & (slots_.size() - 1);

@@ -65,7 +65,7 @@ class SessionDirectory {
   std::int64_t expiry_ns_;
   std::int64_t start_ns_ = INT64_MIN;
   std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
-  std::vector<Due> queue_;     // Min-heap by deadline.
+  std::vector<Due> queue_;   // Min-heap by deadline.
   std::size_t size_ = 0;
   std::uint64_t last_session_ = UINT64_MAX;  // Caches the last lookup.
   std::size_t last_slot_ = 0;

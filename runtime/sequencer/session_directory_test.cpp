@@ -7,6 +7,8 @@
 #include <map>
 #include <random>
 
+namespace lockstep::session_directory_test {
+
 using lockstep::SessionDirectory;
 
 TEST_CASE("only idle sessions expire") {
@@ -69,3 +71,5 @@ TEST_CASE("session expiry matches a model under random operations") {
     }
   }
 }
+
+}  // namespace lockstep::session_directory_test

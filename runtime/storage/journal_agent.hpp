@@ -49,7 +49,7 @@ class JournalAgent final : public Agent {
   std::uint64_t stored_ = 0;  // Index of the last snapshot passed to the writer.
   std::uint64_t appended_;
   std::atomic<bool> lacks_space_{false};  // Relaxed: used only for status reporting.
-  std::atomic<bool> failed_{false};  // Release in do_work(), acquire in failed(); publishes the writer's error.
+  std::atomic<bool> failed_{false};       // Release in do_work(), acquire in failed(); publishes the writer's error.
 };
 
 }  // namespace lockstep

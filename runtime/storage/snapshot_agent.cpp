@@ -7,9 +7,9 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/log.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -50,7 +50,8 @@ int SnapshotAgent::do_work(const Now& now) {
 
 Result<int> SnapshotAgent::work(const Now& now) {
   if (stage_ != Stage::idle && stage_ != Stage::draining && control_.abandoned.load(std::memory_order_relaxed))
-    return fail(ErrorCode::full, "pages modified during the snapshot exceeded [snapshots] quota_bytes; raise the quota");
+    return fail(ErrorCode::full,
+                "pages modified during the snapshot exceeded [snapshots] quota_bytes; raise the quota");
   switch (stage_) {
     case Stage::idle:
       return is_due(now.steady_ns) ? begin(now.steady_ns) : 0;
@@ -209,8 +210,8 @@ int SnapshotAgent::store(std::int64_t now_ns) {
   metrics_.taken_total.add();
   metrics_.last_index.set(index_);
   metrics_.last_duration_ns.set(static_cast<std::uint64_t>(now_ns - requested_at_ns_));
-  log(LogLevel::info, "snapshot", "saved snapshot of batch {}, root {}, in {} ms", index_, checkpoint_->root.short_hex(),
-      (now_ns - requested_at_ns_) / 1'000'000);
+  log(LogLevel::info, "snapshot", "saved snapshot of batch {}, root {}, in {} ms", index_,
+      checkpoint_->root.short_hex(), (now_ns - requested_at_ns_) / 1'000'000);
   finish({});
   return 1;
 }

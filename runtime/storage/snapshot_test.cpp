@@ -11,8 +11,7 @@
 #include "runtime/storage/snapshot_agent.hpp"
 #include "runtime/testing/workload.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::snapshot_test {
 
 using namespace testing;
 
@@ -36,8 +35,8 @@ class Fixture {
                     .slabs = 8,
                     .max_batch_bytes = 64U << 10U,
                     .capture = {.quota_bytes = layout.quota_bytes,
-                              .ring_bytes = 512U << 10U,
-                              .pages_per_poll = layout.pages_per_poll},
+                                .ring_bytes = 512U << 10U,
+                                .pages_per_poll = layout.pages_per_poll},
                     .last_index = layout.from}),
         log_(std::move(*HashLog::open(disk, directory, {}, 0, UINT64_MAX))),
         checkpoints_(execution_.collector(), log_, &execution_.pool().written()),
@@ -258,5 +257,4 @@ TEST_CASE("a disk error abandons the snapshot without affecting execution") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::snapshot_test

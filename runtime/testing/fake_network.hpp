@@ -14,7 +14,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep::testing {
@@ -53,7 +53,8 @@ class FakeNetwork final : public io::Network {
 
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) override { return at; }
   [[nodiscard]] Result<io::ConnectionId> connect(const io::Endpoint& to) override {
-    return fail(ErrorCode::unsupported, "cannot connect to " + to.text() + ": FakeNetwork does not support outbound connections");
+    return fail(ErrorCode::unsupported,
+                "cannot connect to " + to.text() + ": FakeNetwork does not support outbound connections");
   }
   void stop_listening() override { listening_ = false; }
   [[nodiscard]] std::span<const io::NetworkEvent> poll() override {

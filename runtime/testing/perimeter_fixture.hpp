@@ -152,7 +152,7 @@ struct NodeFixture {
     return count;
   }
   void send_reply(const RecordHeader& record, std::span<const std::byte> payload, Outcome outcome = Outcome::reply,
-                std::uint32_t detail = 0) {
+                  std::uint32_t detail = 0) {
     push_reply({.route = is_durable(record.session) ? routes.at(record.session) : record.session,
                 .request = record.request,
                 .message_type = record.message_type,

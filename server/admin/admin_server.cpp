@@ -84,8 +84,11 @@ Result<std::unique_ptr<AdminServer>> AdminServer::start(const io::Endpoint& at, 
     port = -1;
   }
   if (port < 0)
-    return fail(ErrorCode::busy, fmt::format("admin: cannot listen on {}: the address is in use or not local; choose another with --admin HOST:PORT",
-                                             at.text()));
+    return fail(
+        ErrorCode::busy,
+        fmt::format(
+            "admin: cannot listen on {}: the address is in use or not local; choose another with --admin HOST:PORT",
+            at.text()));
   admin->endpoint_ = {at.host, static_cast<std::uint16_t>(port)};
   admin->server_->thread = std::thread([&http] { http.listen_after_bind(); });
   while (!http.is_running()) std::this_thread::yield();  // stop() has no effect until the server runs.

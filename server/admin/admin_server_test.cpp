@@ -14,13 +14,14 @@
 #include "base/metrics.hpp"
 #include "server/admin/prometheus_text.hpp"
 
-using namespace lockstep;
+namespace lockstep::admin_server_test {
 
 TEST_CASE("the admin server rejects unknown paths and parameters") {
-  auto server = AdminServer::start({}, {.metrics = [] { return std::string("m"); },
-                                        .status = [] { return std::string("{}"); },
-                                        .hash = [] { return std::string("[]"); },
-                                        .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
+  auto server =
+      AdminServer::start({}, {.metrics = [] { return std::string("m"); },
+                              .status = [] { return std::string("{}"); },
+                              .hash = [] { return std::string("[]"); },
+                              .snapshot = [](bool ask) { return std::string(ask ? "requested" : "looked"); }});
   REQUIRE(server.has_value());
   CHECK(admin_get((*server)->endpoint(), "/metrics", 2000).value() == "m");
   CHECK(admin_get((*server)->endpoint(), "/status", 2000).value() == "{}");
@@ -36,8 +37,6 @@ TEST_CASE("the admin server rejects unknown paths and parameters") {
   CHECK(parameter.error().message.find("400") != std::string::npos);
 }
 
-namespace {
-
 /// Opens a connection, sends `sent` and leaves the connection idle.
 int idle_client(const io::Endpoint& to, const std::string& sent) {
   const int client = ::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -49,8 +48,6 @@ int idle_client(const io::Endpoint& to, const std::string& sent) {
   REQUIRE(::send(client, sent.data(), sent.size(), 0) == static_cast<ssize_t>(sent.size()));
   return client;
 }
-
-}  // namespace
 
 TEST_CASE("idle connections do not delay other requests") {
   const auto page = [] { return std::string("x"); };
@@ -143,3 +140,5 @@ TEST_CASE("samples are formatted as Prometheus text") {
   CHECK(text.find("# TYPE lockstep_records_total counter\nlockstep_records_total 3") != std::string::npos);
   CHECK(text.find("lockstep_agent_busy{agent=\"b\"} 2") != std::string::npos);
 }
+
+}  // namespace lockstep::admin_server_test

@@ -3,7 +3,7 @@
 # A case is: file name, regex for the expected error, extra compiler arguments.
 expect_error = find_program('expect_error.sh')
 compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
-  '-I' + meson.project_source_root(), '-I' + meson.project_source_root() / 'actors']
+  '-I' + meson.project_source_root() / 'base/include', '-I' + meson.project_source_root() / 'actors']
 
 with_messages = ['-I' + meson.project_build_root() / 'actors']
 

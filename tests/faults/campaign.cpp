@@ -23,7 +23,10 @@ std::int64_t steady_ns() {
 
 [[noreturn]] void exit_with_usage(const std::string& name, const char* description, int code) {
   fmt::print(code == 0 ? stdout : stderr,
-             "usage: {} [--short | --long] [--seed N] [--case N | --part I/N]\n\n{}\n\n  --short     Run a sample of the cases (default).\n  --long      Run all cases.\n  --seed N    Set the random seed (default 1).\n  --case N    Run only case N.\n  --part I/N  Run every Nth case, starting with the Ith, to split the work across N processes.\n",
+             "usage: {} [--short | --long] [--seed N] [--case N | --part I/N]\n\n{}\n\n  --short     Run a sample of "
+             "the cases (default).\n  --long      Run all cases.\n  --seed N    Set the random seed (default 1).\n  "
+             "--case N    Run only case N.\n  --part I/N  Run every Nth case, starting with the Ith, to split the work "
+             "across N processes.\n",
              name, description);
   std::exit(code);  // NOLINT(concurrency-mt-unsafe): one thread
 }

@@ -47,7 +47,8 @@ Result<std::unique_ptr<Image>> make_image(StopState stop_state) {
   MemoryDisk disk(3);
   const std::vector<std::byte> schema(600, std::byte{9});
   for (std::uint64_t run_number = 1; run_number <= 2; ++run_number) {
-    auto run = LOCKSTEP_TRY(JournalRun::start(disk, data_directory, image->expected.history, run_number, small_journal, schema));
+    auto run = LOCKSTEP_TRY(
+        JournalRun::start(disk, data_directory, image->expected.history, run_number, small_journal, schema));
     for (int i = 0; i < 22; ++i)
       if (!run->append_random() || !run->settle()) return fail(ErrorCode::io, "test setup failed");
     if (marked) run->advance(10'000'000);
@@ -78,7 +79,8 @@ Result<void> check_reader(MemoryDisk& disk, const Expectations& expected) {
     if (!*batch && (last >= expected.acknowledged || reported)) return {};
     if (!*batch) return fail(ErrorCode::diverged, fmt::format("reader stopped after batch {} without an error", last));
     ++last;
-    if (last > expected.history.size() || std::memcmp((*batch)->header, &expected.history[last - 1], sizeof(BatchHeader)) != 0)
+    if (last > expected.history.size() ||
+        std::memcmp((*batch)->header, &expected.history[last - 1], sizeof(BatchHeader)) != 0)
       return fail(ErrorCode::diverged, fmt::format("reader returned a wrong batch after batch {}", last - 1));
   }
 }
@@ -88,7 +90,7 @@ struct Injection {
   const char* what;
   const std::string& file;
   std::uint64_t at;
-  bool thorough;              ///< Also run the slower checks.
+  bool thorough;                           ///< Also run the slower checks.
   std::string_view expected_verdict = {};  ///< Required outcome. Empty accepts any.
 };
 
@@ -147,9 +149,10 @@ void flip_headers(Campaign& campaign, const Image& image) {
     if (!file.ends_with(".jnl")) continue;
     const bool preallocated = all_zero(image.disk.bytes(file).subspan(sector_bytes));
     for (std::uint64_t bit = campaign.seed() % stride; bit < sector_bytes * 8; bit += stride)
-      run_case(campaign, image,
-               {"with a bit of its header flipped", file, bit, true, preallocated ? "torn" : "rejected: corrupt, repaired"},
-               [&](MemoryDisk& disk) { disk.flip_bit(file, bit); });
+      run_case(
+          campaign, image,
+          {"with a bit of its header flipped", file, bit, true, preallocated ? "torn" : "rejected: corrupt, repaired"},
+          [&](MemoryDisk& disk) { disk.flip_bit(file, bit); });
   }
 }
 
@@ -259,7 +262,8 @@ void corrupt_everything(Campaign& campaign, const Image& image, StopState stop_s
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Injects one fault into an acknowledged journal: truncation, a bit flip, a zeroed, random or misplaced sector,\nor a missing or renamed file. Recovery must return every batch or fail.",
+      "Injects one fault into an acknowledged journal: truncation, a bit flip, a zeroed, random or misplaced "
+      "sector,\nor a missing or renamed file. Recovery must return every batch or fail.",
       argc, argv);
   for (const StopState stop_state : {StopState::restarted, StopState::marked, StopState::unmarked}) {
     const auto image = make_image(stop_state);

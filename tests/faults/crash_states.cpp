@@ -121,7 +121,8 @@ void run_states(Campaign& campaign, const State& state, const Granularity& piece
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Simulates a power cut with up to four journal writes in flight, keeping subsets of their sectors and 512-byte\npieces. Recovery must succeed, keep all acknowledged batches and accept no invalid batch.",
+      "Simulates a power cut with up to four journal writes in flight, keeping subsets of their sectors and "
+      "512-byte\npieces. Recovery must succeed, keep all acknowledged batches and accept no invalid batch.",
       argc, argv);
   std::vector<std::unique_ptr<State>> states;
   std::uint64_t cases = 0;

@@ -41,7 +41,8 @@ std::unique_ptr<ScenarioState> run_until(const Scenario& scenario, const Interru
   if (!scenario.prepare(*context)) return nullptr;
   if (nth != 0) context->disk.fail_at(nth, end.fault, end.error);
   scenario.act(*context);
-  if (context->run) context->expected.acknowledged = std::max(context->expected.acknowledged, context->run->writer().durable_index());
+  if (context->run)
+    context->expected.acknowledged = std::max(context->expected.acknowledged, context->run->writer().durable_index());
   return context;
 }
 
@@ -52,7 +53,8 @@ MemoryDisk disk_after(ScenarioState& context, const Interruption& end, std::uint
   return left;
 }
 
-std::unexpected<Error> with_context(const Scenario& scenario, const Interruption& end, std::uint64_t nth, const Error& error) {
+std::unexpected<Error> with_context(const Scenario& scenario, const Interruption& end, std::uint64_t nth,
+                                    const Error& error) {
   return fail(error.code,
               fmt::format("{}, interrupted by {} at operation {}: {}", scenario.name, end.name, nth, error.message));
 }
@@ -66,7 +68,8 @@ std::uint64_t operations_of(const Scenario& scenario) {
   return context.disk.operations() - before;
 }
 
-void interrupt_each_operation(Campaign& campaign, const Scenario& scenario, const Interruption& end, std::uint64_t operations) {
+void interrupt_each_operation(Campaign& campaign, const Scenario& scenario, const Interruption& end,
+                              std::uint64_t operations) {
   const std::uint64_t outcomes = !end.loses_power ? 1 : campaign.is_long() ? 64 : 4;
   for (std::uint64_t nth = 1; nth <= operations; ++nth)
     for (std::uint64_t outcome = 0; outcome < outcomes; ++outcome)
@@ -106,7 +109,8 @@ void interrupt_recoveries(Campaign& campaign, const Scenario& scenario, std::uin
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Interrupts each journal procedure at every disk operation with a power cut, I/O error, short write or full disk,\nand also interrupts recovery. All acknowledged batches must be recovered automatically.",
+      "Interrupts each journal procedure at every disk operation with a power cut, I/O error, short write or full "
+      "disk,\nand also interrupts recovery. All acknowledged batches must be recovered automatically.",
       argc, argv);
   for (const auto scenarios : {journal_scenarios(), snapshot_scenarios()})
     for (const Scenario& scenario : scenarios) {

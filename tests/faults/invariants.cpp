@@ -52,7 +52,8 @@ Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected)
     const auto started = recover(disk, {.directory = data_directory, .seed = 93});
     if (!started) return violation("recovery failed after repair: " + started.error().message);
     if (started->position.index < expected.acknowledged)
-      return violation(fmt::format("repair silently lost acknowledged batches after batch {}", started->position.index));
+      return violation(
+          fmt::format("repair silently lost acknowledged batches after batch {}", started->position.index));
     LOCKSTEP_TRY(read_all(disk, expected));
     return std::string(", repaired");
   }
@@ -61,8 +62,8 @@ Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected)
   if (!report->left.empty()) return std::string();
   const auto accepted = repair_journal(disk, data_directory, true);
   const bool is_content_defect = info && std::ranges::all_of(info->findings, [](const Finding& finding) {
-                            return finding.tail == TailClass::torn || finding.tail == TailClass::ambiguous;
-                          });
+                                   return finding.tail == TailClass::torn || finding.tail == TailClass::ambiguous;
+                                 });
   if (!is_content_defect) return std::string();
   if (!accepted) return violation("repair cannot truncate an ambiguous tail: " + accepted.error().message);
   if (const auto started = recover(disk, {.directory = data_directory, .seed = 92}); !started)
@@ -100,11 +101,13 @@ Result<void> check_further_appends(MemoryDisk& disk, Expectations expected, std:
     if (expected.history.size() != recovered) return violation("third recovery ended at a different index");
     for (int i = 0; i < appended_afterwards; ++i)
       if (!(*run)->append_random()) return violation("cannot append to the recovered journal");
-    if (!(*run)->settle()) return violation("write to the recovered journal failed: " + (*run)->writer().failure()->message);
+    if (!(*run)->settle())
+      return violation("write to the recovered journal failed: " + (*run)->writer().failure()->message);
   }
   const auto again = recover(disk, {.directory = data_directory, .seed = 94});
   if (!again) return violation("recovery failed after further appends: " + again.error().message);
-  if (again->position.index != recovered + appended_afterwards) return violation("batches appended after recovery were lost");
+  if (again->position.index != recovered + appended_afterwards)
+    return violation("batches appended after recovery were lost");
   const auto read = LOCKSTEP_TRY(read_all(disk, expected));
   if (read != recovered + appended_afterwards) return violation("reader and recovery disagree on the last index");
   return {};
@@ -121,7 +124,8 @@ Result<std::uint64_t> read_all(MemoryDisk& disk, const Expectations& expected) {
   if (!reader) return violation("cannot open the recovered journal: " + reader.error().message);
   std::uint64_t last = reader->position().index;
   if (last + 1 > expected.first_index)
-    return violation(fmt::format("journal starts at batch {}, but batch {} must be retained", last + 1, expected.first_index));
+    return violation(
+        fmt::format("journal starts at batch {}, but batch {} must be retained", last + 1, expected.first_index));
   for (;;) {
     const auto batch = reader->next();
     if (!batch) return violation("cannot read the recovered journal: " + batch.error().message);
@@ -132,7 +136,8 @@ Result<std::uint64_t> read_all(MemoryDisk& disk, const Expectations& expected) {
     const bool known = last <= appended
                            ? std::memcmp((*batch)->header, &expected.history[last - 1], sizeof(BatchHeader)) == 0
                            : last <= appended + expected.unknown_batches;
-    if (!known || batch_defect(**batch)) return violation(fmt::format("batch {} differs from the appended batch", last));
+    if (!known || batch_defect(**batch))
+      return violation(fmt::format("batch {} differs from the appended batch", last));
   }
 }
 

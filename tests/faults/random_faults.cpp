@@ -43,7 +43,7 @@ class RandomCase {
   bool reports_all_faults_;  ///< No silent faults are injected.
   Expectations expected_;
   std::uint64_t provably_durable_ = 0;  ///< Silent faults up to this index must be detected.
-  bool silent_fault_ = false;          ///< A silent fault was injected during or after this run.
+  bool silent_fault_ = false;           ///< A silent fault was injected during or after this run.
 };
 
 void RandomCase::plan_faults() {
@@ -125,12 +125,13 @@ Result<std::string> RandomCase::restart_unreadable() {
   }
   const auto recovered = recover(faulty, {.directory = data_directory, .seed = 1 + random_() % 1000});
   if (!recovered) {
-    if (!faulty.has_files_of(disk_)) return fail(ErrorCode::diverged, "recovery modified files before failing on a read error");
+    if (!faulty.has_files_of(disk_))
+      return fail(ErrorCode::diverged, "recovery modified files before failing on a read error");
     return "rejected";
   }
   if (recovered->position.index < provably_durable_)
-    return fail(ErrorCode::diverged,
-                fmt::format("a read error hid batches: {} of {} recovered", recovered->position.index, provably_durable_));
+    return fail(ErrorCode::diverged, fmt::format("a read error hid batches: {} of {} recovered",
+                                                 recovered->position.index, provably_durable_));
   return "read";
 }
 
@@ -150,7 +151,8 @@ Result<std::string> RandomCase::run() {
     if (!reports_all_faults_ && chance(5)) flip_random_bit();
     if (!silent_fault_) LOCKSTEP_TRY(restart_unreadable());
     Expectations expected = expected_;
-    expected.acknowledged = silent_fault_ ? std::min(provably_durable_, expected_.acknowledged) : expected_.acknowledged;
+    expected.acknowledged =
+        silent_fault_ ? std::min(provably_durable_, expected_.acknowledged) : expected_.acknowledged;
     expected.may_reject = silent_fault_;
     // Check a copy, so that the next process sees the unrecovered disk.
     MemoryDisk scratch = disk_.copy();
@@ -171,10 +173,12 @@ Result<std::string> RandomCase::run() {
 
 int main(int argc, char** argv) {
   Campaign campaign(
-      "Restarts a journal repeatedly on a disk with random reported and silent faults. Acknowledged batches must not\nbe lost silently, and recovery must succeed after crashes and reported errors.",
+      "Restarts a journal repeatedly on a disk with random reported and silent faults. Acknowledged batches must "
+      "not\nbe lost silently, and recovery must succeed after crashes and reported errors.",
       argc, argv);
   const std::uint64_t cases = campaign.is_long() ? 60'000 : 1'500;
   campaign.expect(cases);
-  for (std::uint64_t i = 0; i < cases; ++i) campaign.run([&] { return RandomCase(campaign.seed() * 1'000'003 + i).run(); });
+  for (std::uint64_t i = 0; i < cases; ++i)
+    campaign.run([&] { return RandomCase(campaign.seed() * 1'000'003 + i).run(); });
   return campaign.finish();
 }

@@ -87,12 +87,13 @@ bool prepare_ambiguous(ScenarioState& context) {
   if (!prepare_killed(context)) return false;
   const auto info = inspect_journal(context.disk, data_directory, InspectDepth::blocks);
   if (!info) return false;
-  const auto used = std::ranges::find_if(info->segments, [](const SegmentInfo& s) { return !s.sealed && !s.preallocated; });
+  const auto used =
+      std::ranges::find_if(info->segments, [](const SegmentInfo& s) { return !s.sealed && !s.preallocated; });
   if (used == info->segments.end()) return false;
   const std::string path = data_directory + "/" + used->file;
   for (int sector = 0; sector < 2; ++sector)
     context.disk.overwrite(path, used->used_bytes + static_cast<std::uint64_t>(sector) * disk_block_bytes,
-                      std::vector<std::byte>(disk_block_bytes, static_cast<std::byte>(0x70 + sector)));
+                           std::vector<std::byte>(disk_block_bytes, static_cast<std::byte>(0x70 + sector)));
   context.corrupt = bytes_of(context.disk, path);
   context.expected.accept_tail = true;
   return true;
@@ -299,7 +300,8 @@ Result<std::string> check_hash_log(const ScenarioState& context, MemoryDisk& lef
     if (auto appended = log->append(entry_of(i, false)); !appended)
       return violation(fmt::format("entry {}: {}", i, appended.error().message));
   const auto content = read_hash_log(left, data_directory);
-  if (!content || content->entries.size() != context.entries) return violation("hash log is unreadable or has the wrong number of entries");
+  if (!content || content->entries.size() != context.entries)
+    return violation("hash log is unreadable or has the wrong number of entries");
   return "consistent";
 }
 

@@ -72,7 +72,8 @@ Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& le
   if (!verdict) return verdict;
   const auto first = LOCKSTEP_TRY(snapshot_to_start_from(left));
   if (first != snapshot_batches[1] && first != snapshot_batches[2])
-    return violation(fmt::format("startup chose the snapshot at batch {}, but the last stored one is at batch {}", first, context.snapshot));
+    return violation(fmt::format("startup chose the snapshot at batch {}, but the last stored one is at batch {}",
+                                 first, context.snapshot));
   if (first < context.snapshot) return violation(fmt::format("the snapshot at batch {} was lost", context.snapshot));
   const auto second = snapshot_to_start_from(left);
   if (!second || *second != first) return violation("second startup chose a different snapshot");
@@ -97,7 +98,8 @@ bool prepare_source(ScenarioState& context) {
   for (int i = 0; i < 40; ++i)
     if (!(*run)->append_random() || !(*run)->settle()) return false;
   const ClusterId cluster = (*run)->writer().hard_state().cluster_id;
-  return (*run)->writer().close() && snapshot_of(context, restored_batch, cluster).write(context.disk, source_directory);
+  return (*run)->writer().close() &&
+         snapshot_of(context, restored_batch, cluster).write(context.disk, source_directory);
 }
 
 bool prepare_snapshot_source(ScenarioState& context) {
@@ -145,7 +147,8 @@ Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk
     Expectations expected = context.expected;
     expected.may_reject = true;
     auto verdict = check_restart(left, expected);
-    if (verdict && !verdict->starts_with("rejected")) return violation("recovery accepted a partially created directory");
+    if (verdict && !verdict->starts_with("rejected"))
+      return violation("recovery accepted a partially created directory");
     return verdict;
   }
   Expectations expected = context.expected;
@@ -167,17 +170,18 @@ Result<std::string> check_cut(const ScenarioState& context, MemoryDisk& left) {
   return check_new_directory(context, left, 0);
 }
 
-constexpr Scenario table[] = {
+constexpr Scenario snapshot_scenario_table[] = {
     {"taking a snapshot", prepare_snapshots, take_third_snapshot, check_snapshots},
     {"restoring a snapshot", prepare_snapshot_source, restore_snapshot, check_restored},
-    {"restoring a snapshot and a journal", prepare_snapshot_and_journal_source, restore_snapshot_and_journal, check_restored},
+    {"restoring a snapshot and a journal", prepare_snapshot_and_journal_source, restore_snapshot_and_journal,
+     check_restored},
     {"creating a slice", prepare_source, cut, check_cut},
 };
 
 }  // namespace
 
 std::span<const Scenario> snapshot_scenarios() {
-  return table;
+  return snapshot_scenario_table;
 }
 
 }  // namespace lockstep::faults

@@ -6,7 +6,7 @@
 #include <string>
 #include <string_view>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
@@ -18,7 +18,8 @@ namespace {
 class Victim {
  public:
   Victim() : fixture_(options()) {
-    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(), "listen() must succeed on a fake network");
+    LOCKSTEP_ASSERT(fixture_.perimeter.listen({}, CodecKind::resp).has_value(),
+                    "listen() must succeed on a fake network");
     native_ = fixture_.connect_client();
     resp_ = fixture_.network.connect(1);
   }

@@ -8,8 +8,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/assert.hpp"
 #include "journal/format/batch.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"

@@ -6,6 +6,8 @@
 #include <random>
 #include <vector>
 
+namespace lockstep::hostile_peer_test {
+
 using lockstep::testing::drive_peer;
 
 TEST_CASE("random input on the peer port does not affect other peers") {
@@ -19,3 +21,5 @@ TEST_CASE("random input on the peer port does not affect other peers") {
     drive_peer(input);
   }
 }
+
+}  // namespace lockstep::hostile_peer_test

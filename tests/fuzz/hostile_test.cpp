@@ -11,10 +11,9 @@
 
 #include "runtime/testing/perimeter_fixture.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::hostile_test {
 
-namespace {
+using namespace lockstep::testing;
 
 using Drive = void (*)(std::span<const std::uint8_t>);
 using Random = std::mt19937_64;
@@ -96,8 +95,6 @@ std::string some_resp(Random& random) {
   return bytes;
 }
 
-}  // namespace
-
 TEST_CASE("random bytes do not affect other clients") {
   Random random(1);
   for (int i = 0; i != 300; ++i) {
@@ -146,3 +143,5 @@ TEST_CASE("a deeply pipelined client does not affect other clients") {
   drive(drive_native, native);
   drive(drive_resp, resp);
 }
+
+}  // namespace lockstep::hostile_test

@@ -21,7 +21,7 @@ struct CampaignStats {
   std::uint64_t crashes = 0;
   std::uint64_t failures = 0;  ///< Disk errors that stopped a member.
   std::uint64_t corrupt = 0;   ///< Starts from a corrupt disk.
-  std::uint64_t repaired = 0;    ///< Journals repaired from peers.
+  std::uint64_t repaired = 0;  ///< Journals repaired from peers.
 
   void add(const CampaignStats& other) {
     replied += other.replied, queries += other.queries, terms += other.terms, roots += other.roots;
@@ -29,7 +29,8 @@ struct CampaignStats {
   }
   [[nodiscard]] std::string text() const {
     return fmt::format(
-        "{} replies, {} queries, {} terms, {} state hashes compared, {} crashes, {} disk failures, {} corrupt disks, {} journal repairs",
+        "{} replies, {} queries, {} terms, {} state hashes compared, {} crashes, {} disk failures, {} corrupt disks, "
+        "{} journal repairs",
         replied, queries, terms, roots, crashes, failures, corrupt, repaired);
   }
 };

@@ -28,17 +28,21 @@ inline void check_convergence(SimulatedMembers& members, TestClients& test_clien
     return oracle.report_violation(invariant::convergence, "some requests never received a reply");
   if (!members.wait([&] { return reopen_pending(members, test_clients), members.all_caught_up(); }))
     return oracle.report_violation(invariant::convergence, "some members did not apply the whole log");
-  if (const std::string client_violation = test_clients.violation(); !client_violation.empty()) oracle.report_violation(invariant::exactly_once, client_violation);
+  if (const std::string client_violation = test_clients.violation(); !client_violation.empty())
+    oracle.report_violation(invariant::exactly_once, client_violation);
   for (const SimulatedClient* client : test_clients.depositors()) {
     for (std::uint32_t member = 0; member < members.size(); ++member) {
       if (members.is_retired(member)) continue;
       const auto balance = balance_at(members, member, client->account());
-      if (!balance) return oracle.report_violation(invariant::convergence, fmt::format("node {} did not reply to a query", member + 1));
+      if (!balance)
+        return oracle.report_violation(invariant::convergence,
+                                       fmt::format("node {} did not reply to a query", member + 1));
       // Each deposit adds 1. Acknowledged deposits execute exactly once, others at most once.
       const auto deposits = static_cast<std::uint64_t>(*balance);
       if (deposits < client->replied() || deposits > client->sent())
-        oracle.report_violation(invariant::exactly_once, fmt::format("node {}: {} deposits sent, {} acknowledged, but {} executed",
-                                                           member + 1, client->sent(), client->replied(), deposits));
+        oracle.report_violation(invariant::exactly_once,
+                                fmt::format("node {}: {} deposits sent, {} acknowledged, but {} executed", member + 1,
+                                            client->sent(), client->replied(), deposits));
     }
   }
   if (const std::string fault = test_clients.register_fault(); !fault.empty())

@@ -8,15 +8,14 @@
 #include <string>
 #include <vector>
 
-#include "tests/simulation/apart.hpp"
+#include "tests/simulation/child_process.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 #include "tests/simulation/cluster_scenarios.hpp"
 
-using namespace lockstep;
+namespace lockstep::cluster_mutants_test {
+
 using namespace lockstep::testing;
 using consensus::testing::engine_mutant;
-
-namespace {
 
 using Invariants = std::vector<std::string_view>;
 
@@ -83,12 +82,13 @@ std::vector<Mutant> mutants() {
       of_engine("stores no vote", two_journals),
       of_engine("counts rejections as votes", two_journals),
       of_engine("votes for an outdated log", two_journals),
-      of_engine("acknowledges entries before they are durable", two_journals, directed<followers_lose_what_they_were_sent>),
+      of_engine("acknowledges entries before they are durable", two_journals,
+                directed<followers_lose_what_they_were_sent>),
       of_engine("acknowledges unmatched entries",
                 {invariant::convergence, invariant::same_journal, invariant::members_live}),
       // This bug either stalls replication or conflicts with the next leader's log.
-      of_engine("commits without a quorum",
-                {invariant::same_journal, invariant::convergence, invariant::members_live, invariant::commit_monotonic}),
+      of_engine("commits without a quorum", {invariant::same_journal, invariant::convergence, invariant::members_live,
+                                             invariant::commit_monotonic}),
       of_engine("commits entries before they are durable", two_journals),
       of_engine("commits on receipt as a follower", two_journals),
       of_engine("commits unmatched entries", two_journals),
@@ -99,14 +99,12 @@ std::vector<Mutant> mutants() {
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
       of_node("treats the whole journal as committed on restart", &ProductSeams::restart_commits_all, two_journals),
       of_node("does not rewind the sequencer after truncation", &ProductSeams::skip_rewind, two_journals),
-      of_node("forgets the previous batch's timestamp", &ProductSeams::drop_timestamps,
-              {invariant::time_monotonic}),
+      of_node("forgets the previous batch's timestamp", &ProductSeams::drop_timestamps, {invariant::time_monotonic}),
       of_node("does not deduplicate requests", &ProductSeams::skip_deduplication,
               {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
       of_node("serves queries without confirming leadership", &ProductSeams::skip_leadership_check,
               {invariant::linearizable}, directed<leaders_are_cut_off>),
-      of_node("ignores checkpoint mismatches", &ProductSeams::ignore_checkpoints, {invariant::equal_states},
-              bias),
+      of_node("ignores checkpoint mismatches", &ProductSeams::ignore_checkpoints, {invariant::equal_states}, bias),
   };
 }
 
@@ -126,8 +124,6 @@ Found run(std::uint64_t seed, const Mutant& mutant) {
   return {child.output.substr(0, end), child.output.substr(end + 1)};
 }
 
-}  // namespace
-
 TEST_CASE("each mutant violates its expected invariant and a correct node violates none") {
   for (const Mutant& mutant : mutants()) {
     CAPTURE(mutant.name);
@@ -140,3 +136,5 @@ TEST_CASE("each mutant violates its expected invariant and a correct node violat
     CHECK_MESSAGE(valid.violated.empty(), valid.violated, ": ", valid.text);
   }
 }
+
+}  // namespace lockstep::cluster_mutants_test

@@ -51,26 +51,29 @@ class ClusterOracle {
   void leads(consensus::NodeId node, consensus::Term term) {
     const auto [known, first] = leader_of_.emplace(term, node);
     if (known->second != node)
-      report_violation(invariant::one_leader, fmt::format("nodes {} and {} are both leaders in term {}", known->second, node, term));
+      report_violation(invariant::one_leader,
+                       fmt::format("nodes {} and {} are both leaders in term {}", known->second, node, term));
   }
   /// Records a vote when the candidate receives it. Undelivered votes do not count.
   void voted(consensus::NodeId voter, consensus::Term term, consensus::NodeId candidate) {
     const auto [known, first] = vote_of_.emplace(std::pair(voter, term), candidate);
     if (known->second != candidate)
-      report_violation(invariant::one_vote,
-               fmt::format("node {} votes for nodes {} and {} in term {}", voter, known->second, candidate, term));
+      report_violation(invariant::one_vote, fmt::format("node {} votes for nodes {} and {} in term {}", voter,
+                                                        known->second, candidate, term));
   }
   /// Records that `node` committed `entry`. Each node reports its entries in order.
   void committed(consensus::NodeId node, consensus::Index index, const Entry& entry) {
     const auto [known, first] = history_.emplace(index, entry);
     if (known->second != entry)
-      return report_violation(invariant::same_journal, fmt::format("node {} committed a conflicting entry at index {}: term {}, expected {}",
-                                                         node, index, entry.term, known->second.term));
+      return report_violation(invariant::same_journal,
+                              fmt::format("node {} committed a conflicting entry at index {}: term {}, expected {}",
+                                          node, index, entry.term, known->second.term));
     if (!first || entry.kind != consensus::EntryKind::batch) return;
     const consensus::Descriptor& batch = entry.descriptor;
     if (batch.first_stamp_ns < last_stamp_ns_ || batch.last_stamp_ns < batch.first_stamp_ns)
-      report_violation(invariant::time_monotonic, fmt::format("batch {} has timestamps {} to {}, but the previous batch ended at {}", index,
-                                                  batch.first_stamp_ns, batch.last_stamp_ns, last_stamp_ns_));
+      report_violation(invariant::time_monotonic,
+                       fmt::format("batch {} has timestamps {} to {}, but the previous batch ended at {}", index,
+                                   batch.first_stamp_ns, batch.last_stamp_ns, last_stamp_ns_));
     last_stamp_ns_ = batch.last_stamp_ns;
   }
   /// Disables state hash comparison, for tests of the cluster's own divergence detection.
@@ -84,8 +87,7 @@ class ClusterOracle {
     const HashEntry& known = first->second;
     roots_compared_ += is_new ? 0 : 1;
     if (known.chain != entry.chain || known.state_root != entry.state_root || known.effects != entry.effects)
-      report_violation(invariant::equal_states,
-               fmt::format("node {} diverged at batch {}", node, entry.index));
+      report_violation(invariant::equal_states, fmt::format("node {} diverged at batch {}", node, entry.index));
   }
   /// Returns the number of state hashes compared with an earlier hash for the same batch.
   [[nodiscard]] std::uint64_t roots_compared() const { return roots_compared_; }
@@ -137,8 +139,8 @@ class WatchedEngine final : public consensus::testing::ForwardingEngine {
   void adjust(consensus::Status& status) override {
     if (status.role == consensus::Role::leader) oracle_.leads(node_, status.term);
     if (status.commit_index < seen_commit_)
-      oracle_.report_violation(invariant::commit_monotonic, fmt::format("node {}: commit index decreased from {} to {}", node_,
-                                                          seen_commit_, status.commit_index));
+      oracle_.report_violation(invariant::commit_monotonic, fmt::format("node {}: commit index decreased from {} to {}",
+                                                                        node_, seen_commit_, status.commit_index));
     for (consensus::Index index = std::max(seen_commit_ + 1, first_);
          index <= status.commit_index && index - first_ < log_.size(); ++index)
       oracle_.committed(node_, index, log_[index - first_]);

@@ -13,10 +13,9 @@
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/disk_corruption.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::cluster_repair_test {
 
-namespace {
+using namespace lockstep::testing;
 
 /// A three-member cluster under load. Each restart seals a segment, so every member has several.
 struct RepairFixture {
@@ -98,8 +97,6 @@ struct RepairFixture {
   TestClients test_clients;
   std::uint64_t reopened = 0;
 };
-
-}  // namespace
 
 TEST_CASE("overwritten sectors in a sealed segment are repaired from peers") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
@@ -285,7 +282,8 @@ TEST_CASE("repair handles corruption in a truncated batch or its TRUNCATE block"
     const std::string path = used_segments(fixture.members.at(first).disk()).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(fixture.members.at(first).disk().bytes(path)));
     fixture.cut_off(first);
-    REQUIRE(fixture.wait([&] { return fixture.test_clients.act(), fixture.members.leader().value_or(first) != first; }));
+    REQUIRE(
+        fixture.wait([&] { return fixture.test_clients.act(), fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
     fixture.work(300);
     fixture.kill(first);
@@ -328,7 +326,9 @@ TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is 
     const std::uint64_t lost = status().last_index;
     REQUIRE(fixture.wait([&] { return fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
-    const auto last_root = [&] { return read_hash_log(fixture.members.at(first).disk(), "/node")->entries.back().index; };
+    const auto last_root = [&] {
+      return read_hash_log(fixture.members.at(first).disk(), "/node")->entries.back().index;
+    };
     REQUIRE(fixture.wait([&] { return fixture.test_clients.act(), last_root() > kept; }));
     // There is no TRUNCATE block if the discarded batches never reached the disk.
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
@@ -429,3 +429,5 @@ TEST_CASE("repair can install a snapshot that the member already has") {
   check_convergence(members, test_clients);
   REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }
+
+}  // namespace lockstep::cluster_repair_test

@@ -4,8 +4,8 @@
 /// Scripted fault sequences that random simulation rarely produces. A correct cluster passes them with any seed.
 /// Violations go to the oracle.
 
-#include "tests/simulation/biased_branch.hpp"
 #include "tests/simulation/cluster_checks.hpp"
+#include "tests/simulation/nondeterministic_branch.hpp"
 
 namespace lockstep::testing {
 

@@ -10,10 +10,9 @@
 
 #include "tests/simulation/cluster_campaign.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::cluster_simulation_test {
 
-namespace {
+using namespace lockstep::testing;
 
 constexpr std::uint64_t snapshots_often = 100'000;  ///< Journal bytes between snapshots.
 
@@ -49,8 +48,6 @@ std::uint64_t from_environment(const char* name, std::uint64_t otherwise) {
   const char* const text = std::getenv(name);  // NOLINT(concurrency-mt-unsafe): one thread
   return text == nullptr ? otherwise : std::strtoull(text, nullptr, 10);
 }
-
-}  // namespace
 
 TEST_CASE("three nodes elect a leader and reach identical states") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
@@ -230,8 +227,8 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
     ClusterCampaign campaign(campaign_application(), first + run, {}, (first + run) % 2 == 0 ? 0 : snapshots_often);
     campaign.run();
     CHECK_MESSAGE(campaign.members().violation().empty(),
-                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='random faults*'", campaign.members().describe(),
-                              first + run, program_invocation_name));
+                  fmt::format("{}reproduce with: LOCKSTEP_SEED={} {} -tc='random faults*'",
+                              campaign.members().describe(), first + run, program_invocation_name));
     sum.add(campaign.stats());
     progress.report(run + 1);
   }
@@ -240,3 +237,5 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
   CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > 50 * run);
 }
+
+}  // namespace lockstep::cluster_simulation_test

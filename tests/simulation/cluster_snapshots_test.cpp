@@ -10,10 +10,9 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::cluster_snapshots_test {
 
-namespace {
+using namespace lockstep::testing;
 
 void check_all(SimulatedMembers& members, TestClients& test_clients) {
   check_convergence(members, test_clients);
@@ -51,8 +50,6 @@ std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_c
       100'000'000'000);
   return held ? std::optional(reopened) : std::nullopt;
 }
-
-}  // namespace
 
 TEST_CASE("snapshots of the same batch are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
@@ -122,3 +119,5 @@ TEST_CASE("a member catches up by snapshot after its peers prune their journals"
     check_all(members, test_clients);
   }
 }
+
+}  // namespace lockstep::cluster_snapshots_test

@@ -6,16 +6,15 @@
 
 #include "bank.hpp"
 #include "journal/format/hard_state.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "server/unfence.hpp"
-#include "tests/simulation/biased_branch.hpp"
 #include "tests/simulation/cluster_checks.hpp"
+#include "tests/simulation/nondeterministic_branch.hpp"
 
-using namespace lockstep;
+namespace lockstep::fenced_members_test {
+
 using namespace lockstep::testing;
-
-namespace {
 
 /// Restarts a member with enough crash markers on one message to make it halt before that message.
 void halt(SimulatedMembers& members, std::uint32_t member) {
@@ -54,7 +53,7 @@ struct BiasedCluster {
     members.kill(member, how);
   }
   /// Stops, unfences and restarts a member.
-  cluster::Unfenced mend(std::uint32_t member) {
+  cluster::Unfenced unfence_member(std::uint32_t member) {
     crash_member(member, SimulatedMembers::Crash::process_dies);
     MemoryDisk disk = members.disk_of(member).copy();
     const auto unfenced = cluster::unfence(disk, "/node");
@@ -105,8 +104,6 @@ struct Roles {
   std::uint32_t follower = 0;
 };
 
-}  // namespace
-
 TEST_CASE("a fenced member counts toward the quorum and converges after unfencing") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
@@ -131,7 +128,7 @@ TEST_CASE("a fenced member counts toward the quorum and converges after unfencin
 
     members.start(dead);
     cluster.bias[wrong] = 0;
-    const cluster::Unfenced unfenced = cluster.mend(wrong);
+    const cluster::Unfenced unfenced = cluster.unfence_member(wrong);
     CHECK(unfenced.is_compared);
     CHECK_FALSE(cluster.is_fenced(wrong));
     cluster.check_convergence_and_hashes();
@@ -145,14 +142,14 @@ TEST_CASE("an unfenced member that still diverges is fenced again at startup") {
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
   REQUIRE(cluster.serves(100));
-  cluster.mend(wrong);
+  cluster.unfence_member(wrong);
   REQUIRE(cluster.is_fenced(wrong));
   const std::uint32_t dead = Roles(cluster).leader;
   cluster.crash_member(dead);
   REQUIRE_MESSAGE(cluster.serves(100), cluster.members.describe());
   cluster.members.start(dead);
   cluster.bias[wrong] = 0;
-  CHECK(cluster.mend(wrong).evidence.ends_with(".2"));
+  CHECK(cluster.unfence_member(wrong).evidence.ends_with(".2"));
   CHECK_FALSE(cluster.is_fenced(wrong));
   cluster.check_convergence_and_hashes();
 }
@@ -168,7 +165,7 @@ TEST_CASE("if all members diverge they stop and must be unfenced to restart") {
     cluster.crash_member(i);
     CHECK_FALSE(cluster.members.start(i));
     CHECK(cluster.members.at(i).rejection().find("lockstep cluster unfence --data /node") != std::string::npos);
-    CHECK(cluster.mend(i).diverged_at != 0);
+    CHECK(cluster.unfence_member(i).diverged_at != 0);
     CHECK(cluster.members.is_up(i));
   }
 }
@@ -248,3 +245,5 @@ TEST_CASE("a halted member keeps voting and serves stale queries") {
   check_convergence(members, test_clients);
   REQUIRE_MESSAGE(members.violation().empty(), members.describe());
 }
+
+}  // namespace lockstep::fenced_members_test

@@ -14,10 +14,9 @@
 #include "kv_resp.hpp"
 #include "tests/simulation/simulated_node.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::kv_simulation_test {
 
-namespace {
+using namespace lockstep::testing;
 
 std::string set_command(int number) {
   const std::string key = fmt::format("k{}", number);
@@ -61,7 +60,7 @@ Outcome write_until_power_cut(std::uint64_t seed, MemoryDisk disk, ManualClock& 
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener), already_sent, already_sent};
   while (!simulated.node().failed()) {
     writer.send(simulated.network(), 1 + static_cast<int>(random() % 20));
-    for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.node().turn();
+    for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.node().poll_once();
     clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
     writer.read(simulated.network());
   }
@@ -97,8 +96,6 @@ void run_seed(std::uint64_t seed) {
   REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
   check_invariants(restarted, clock, outcome.acknowledged);
 }
-
-}  // namespace
 
 TEST_CASE("after a power cut the node has every acknowledged write") {
   // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
@@ -150,3 +147,5 @@ TEST_CASE("a node reports a disk error and stops acknowledging writes") {
   CHECK(simulated.node().failed());
   CHECK(simulated.node().failure().message.find("Input/output error") != std::string::npos);
 }
+
+}  // namespace lockstep::kv_simulation_test

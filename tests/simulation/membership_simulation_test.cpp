@@ -8,14 +8,13 @@
 #include "runtime/cluster/membership/membership_changer.hpp"
 #include "tests/simulation/cluster_checks.hpp"
 
-using namespace lockstep;
+namespace lockstep::membership_simulation_test {
+
 using namespace lockstep::testing;
 using cluster::MembershipReply;
 using cluster::MembershipRequest;
 using Kind = MembershipRequest::Kind;
 using Outcome = MembershipReply::Outcome;
-
-namespace {
 
 /// Performs membership changes while running clients and optionally crashing leaders.
 class Operator {
@@ -117,8 +116,6 @@ class Operator {
   std::optional<std::uint32_t> down_;
 };
 
-}  // namespace
-
 TEST_CASE("a member is replaced by an empty one under load") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
@@ -162,3 +159,5 @@ TEST_CASE("a cluster grows to five members and shrinks to three during leader cr
     cluster.check_all();
   }
 }
+
+}  // namespace lockstep::membership_simulation_test

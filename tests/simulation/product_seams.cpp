@@ -88,8 +88,7 @@ SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session,
 SessionTable::Admission wrapped_admit(SessionTable* self, std::uint64_t session, std::uint64_t request,
                                       std::uint32_t ack_distance, std::int64_t stamp_ns) {
   SessionTable::Admission admission = real_admit(self, session, request, ack_distance, stamp_ns);
-  if (product_seams().skip_deduplication && admission.verdict == Verdict::replied)
-    admission.verdict = Verdict::fresh;
+  if (product_seams().skip_deduplication && admission.verdict == Verdict::replied) admission.verdict = Verdict::fresh;
   return admission;
 }
 

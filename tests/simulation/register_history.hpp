@@ -78,7 +78,8 @@ class RegisterHistory {
     std::ranges::sort(forward, {}, &Zone::from_ns);
     for (std::size_t i = 1; i < forward.size(); ++i)
       if (forward[i].from_ns() < forward[i - 1].until_ns())
-        return fmt::format("values {} and {} must both have been current at the same time", forward[i - 1].value, forward[i].value);
+        return fmt::format("values {} and {} must both have been current at the same time", forward[i - 1].value,
+                           forward[i].value);
     for (const Zone& inner : backward) {
       const auto next = std::ranges::upper_bound(forward, inner.from_ns(), {}, &Zone::from_ns);
       if (next == forward.begin()) continue;

@@ -8,10 +8,9 @@
 #include "tests/simulation/member_clock.hpp"
 #include "tests/simulation/register_history.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::register_history_test {
 
-namespace {
+using namespace lockstep::testing;
 
 using Operation = RegisterHistory::Operation;
 constexpr std::int64_t never = RegisterHistory::never;
@@ -42,8 +41,6 @@ bool has_order(std::vector<Operation> rest, std::int64_t holds = 0) {
   }
   return false;
 }
-
-}  // namespace
 
 TEST_CASE("the linearizability checker rejects impossible reads") {
   CHECK(is_linearizable({wrote(1, 0, 10), saw(1, 20, 30)}));
@@ -95,3 +92,5 @@ TEST_CASE("MemberClock keeps steady time monotonic under drift and wall clock ju
   }
   CHECK(clock.real_ns() == true_time.real_ns() + 10 * (100'000 - 500'000 + 1000) - 6'000'000'000 + 14);
 }
+
+}  // namespace lockstep::register_history_test

@@ -15,10 +15,9 @@
 #include "tests/simulation/simulated_client.hpp"
 #include "tests/simulation/simulated_node.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::session_simulation_test {
 
-namespace {
+using namespace lockstep::testing;
 
 constexpr std::int64_t expiry_ns = 60'000'000'000;
 
@@ -96,7 +95,7 @@ class Campaign {
     if (!last) simulated.disk().fail_at(20 + random_() % 100, MemoryDisk::Fault::power_cut, 5);
     for (int step = 0; step < 400 && !simulated.node().failed(); ++step) {
       for (SimulatedClient& client : clients_) client.act(simulated.network());
-      turn(simulated);
+      poll_once(simulated);
       if (random_() % 300 == 0) clock_.advance(expiry_ns);
     }
     if (last) {
@@ -106,12 +105,12 @@ class Campaign {
       return;
     }
     // Deliver replies that were sent before the power cut.
-    for (int i = 0; i < 4; ++i) simulated.node().turn();
+    for (int i = 0; i < 4; ++i) simulated.node().poll_once();
     for (SimulatedClient& client : clients_) client.read(simulated.network());
     disk_ = simulated.disk().after_power_cut(random_());
   }
-  void turn(SimulatedNode& simulated) {
-    for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.node().turn();
+  void poll_once(SimulatedNode& simulated) {
+    for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.node().poll_once();
     clock_.advance(static_cast<std::int64_t>(random_() % 3'000'000));
   }
   void finish(SimulatedNode& simulated) {
@@ -120,7 +119,7 @@ class Campaign {
     };
     for (int step = 0; step < 2000 && !done(); ++step) {
       for (SimulatedClient& client : clients_) client.finish(simulated.network());
-      for (int i = 0; i < 3; ++i) simulated.node().turn();
+      for (int i = 0; i < 3; ++i) simulated.node().poll_once();
       clock_.advance(100'000);
     }
     REQUIRE(done());
@@ -144,8 +143,6 @@ class Campaign {
   std::deque<SimulatedClient> clients_;
   std::map<std::uint64_t, std::int64_t> balances_;
 };
-
-}  // namespace
 
 TEST_CASE("every request runs once despite retries and power cuts") {
   // LOCKSTEP_SEED=N runs only seed N. LOCKSTEP_SEEDS=N runs the first N seeds.
@@ -200,7 +197,7 @@ TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
         // Stall the disk so that the last writes exist only in memory.
         if (step == 200 && durability != Durability::fsync) simulated.disk().complete_only(0);
         client.act(simulated.network());
-        for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().turn();
+        for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().poll_once();
         clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
       }
       REQUIRE_FALSE(simulated.node().failed());
@@ -218,3 +215,5 @@ TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
     CHECK(replied[1] > 0);
   }
 }
+
+}  // namespace lockstep::session_simulation_test

@@ -19,11 +19,11 @@
 #include <string_view>
 #include <vector>
 
-#include "base/assert.hpp"
 #include "consensus/testing/engine_mutants.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/testing/peer_fabric.hpp"
 #include "tests/simulation/cluster_oracle.hpp"
 #include "tests/simulation/member_clock.hpp"
@@ -194,7 +194,7 @@ class SimulatedMembers {
       for (std::uint64_t iterations = random_() % 3;
            iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns();
            --iterations)
-        turn(i);
+        poll_once(i);
     clock_.advance(static_cast<std::int64_t>(20'000 + random_() % 200'000));
   }
   /// Steps until `holds` is true. Returns false on timeout or invariant violation.
@@ -279,7 +279,7 @@ class SimulatedMembers {
       const auto info = inspect_journal(at(i).disk(), "/node", InspectDepth::blocks);
       if (!info || !info->valid())
         report_violation(fmt::format("node {}: {}", i + 1,
-                             info ? lockstep::describe(info->findings.front()) : info.error().message));
+                                     info ? lockstep::describe(info->findings.front()) : info.error().message));
     }
   }
   void report_violation(std::string text) { oracle_.report_violation(invariant::same_journal, std::move(text)); }
@@ -318,10 +318,10 @@ class SimulatedMembers {
     return path;
   }
 
-  void turn(std::uint32_t member) {
+  void poll_once(std::uint32_t member) {
     Node& node = at(member).node();
     if (before_poll_) before_poll_(member);
-    node.turn();
+    node.poll_once();
     read_roots(member);
     if (!node.failed()) return;
     members_[member].failed = true;

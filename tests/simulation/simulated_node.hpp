@@ -68,7 +68,7 @@ class SimulatedNode {
   /// Polls until the node is idle or has failed.
   void settle(ManualClock& clock) {
     for (int idle = 0; idle < 20 && !node_->failed();) {
-      idle = node_->turn() > 0 ? 0 : idle + 1;
+      idle = node_->poll_once() > 0 ? 0 : idle + 1;
       clock.advance(20'000);
     }
   }

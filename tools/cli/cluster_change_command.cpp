@@ -12,13 +12,13 @@
 namespace lockstep {
 namespace {
 
-using Clock = std::chrono::steady_clock;
+using SteadyClock = std::chrono::steady_clock;
 using nlohmann::json;
 
 constexpr auto retry_interval = std::chrono::milliseconds(100);
 constexpr int reply_timeout_ms = 2'000;
 
-struct Reply {
+struct ChangeReply {
   std::string admin;
   json page;
 
@@ -26,21 +26,21 @@ struct Reply {
   [[nodiscard]] std::string message() const { return page.value("message", std::string()); }
 };
 
-Result<Reply> read_reply(const std::string& admin, const Result<std::string>& body) {
+Result<ChangeReply> read_reply(const std::string& admin, const Result<std::string>& body) {
   if (!body) return std::unexpected(body.error());
   json page = json::parse(*body, nullptr, false);
   const auto is_text = [&](const char* key) { return page.contains(key) && page[key].is_string(); };
   if (!page.is_object() || !is_text("schema") || page["schema"] != "lockstep.cluster.change/1" || !is_text("outcome") ||
       !is_text("message") || !page.contains("change"))
     return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.change/1 JSON", admin));
-  return Reply{admin, std::move(page)};
+  return ChangeReply{admin, std::move(page)};
 }
 
 /// Sends the request to one member and polls until it completes or the deadline passes.
-Result<Reply> send_change(const std::string& admin, const std::string& path, Clock::time_point until) {
+Result<ChangeReply> send_change(const std::string& admin, const std::string& path, SteadyClock::time_point until) {
   const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
   auto reply = read_reply(admin, admin_post(at, path, reply_timeout_ms));
-  while (reply && reply->outcome() == "waiting" && Clock::now() < until) {
+  while (reply && reply->outcome() == "waiting" && SteadyClock::now() < until) {
     const json change = reply->page["change"];
     std::this_thread::sleep_for(retry_interval);
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
@@ -52,9 +52,9 @@ Result<Reply> send_change(const std::string& admin, const std::string& path, Clo
 }
 
 /// Tries each address until the leader replies or the timeout expires.
-Result<Reply> send_to_leader(const ClusterChangeOptions& options) {
-  const auto until = Clock::now() + std::chrono::milliseconds(options.timeout_ms);
-  Result<Reply> last = fail(ErrorCode::incomplete, "no admin address was given");
+Result<ChangeReply> send_to_leader(const ClusterChangeOptions& options) {
+  const auto until = SteadyClock::now() + std::chrono::milliseconds(options.timeout_ms);
+  Result<ChangeReply> last = fail(ErrorCode::incomplete, "no admin address was given");
   do {
     for (const std::string& admin : options.admins) {
       auto reply = send_change(admin, options.path, until);
@@ -63,7 +63,7 @@ Result<Reply> send_to_leader(const ClusterChangeOptions& options) {
       if (reply || !has_leader_hint) last = std::move(reply);  // Prefer a leader hint to a connection error.
     }
     std::this_thread::sleep_for(retry_interval);
-  } while (Clock::now() < until);
+  } while (SteadyClock::now() < until);
   return last;
 }
 
@@ -81,8 +81,9 @@ ExitCode cluster_change_command(const ClusterChangeOptions& options) {
     fmt::print("done: {}\n", reply->message());
   }
   if (is_done) return ExitCode::equal;
-  const std::string what =
-      reply->outcome() == "waiting" ? "the change is still in progress; run `lockstep cluster status`" : reply->message();
+  const std::string what = reply->outcome() == "waiting"
+                               ? "the change is still in progress; run `lockstep cluster status`"
+                               : reply->message();
   return report({ErrorCode::incomplete, fmt::format("{}: {}: {}", reply->admin, reply->outcome(), what)});
 }
 

@@ -52,10 +52,10 @@ void read_members(const json& cluster, ClusterRow& row) {
 
 std::string repair_note(const json& repairing) {
   if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "activity");
-  return fmt::format(
-      "repairing its journal: batches {} to {} missing, {} fetched, {} gaps left; {}",
-      number_in(repairing, "first_batch"), number_in(repairing, "last_batch"), number_in(repairing, "fetched_batches"),
-      number_in(repairing, "gaps"), text_in(repairing, "activity"));
+  return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} gaps left; {}",
+                     number_in(repairing, "first_batch"), number_in(repairing, "last_batch"),
+                     number_in(repairing, "fetched_batches"), number_in(repairing, "gaps"),
+                     text_in(repairing, "activity"));
 }
 
 void read_notes(const json& page, const json& cluster, ClusterRow& row) {
@@ -65,12 +65,14 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
   if (const auto fenced = page.find("fenced"); fenced != page.end() && fenced->is_object()) {
     row.fenced_at = number_in(*fenced, "at_batch");
     row.notes.push_back(
-        fmt::format("FENCED: state diverged from the majority at batch {}; the member stores the log and votes but does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
+        fmt::format("FENCED: state diverged from the majority at batch {}; the member stores the log and votes but "
+                    "does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
                     *row.fenced_at, text_in(page, "data")));
   }
   if (page.contains("halted"))
     row.notes.push_back(
-        fmt::format("HALTED before a message that crashes the program; the member stores the log and votes. Fix the program, stop the member and run: lockstep cluster unfence --data {}",
+        fmt::format("HALTED before a message that crashes the program; the member stores the log and votes. Fix the "
+                    "program, stop the member and run: lockstep cluster unfence --data {}",
                     text_in(page, "data")));
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
@@ -102,8 +104,8 @@ void note_divergence(ClusterReport& summary) {
     for (const ClusterRow& other : summary.rows) {
       const KnownMember* const known = other.node == row.node ? nullptr : find_known(other.members, row.node);
       if (known == nullptr || known->diverged_at == 0) continue;
-      row.notes.push_back(fmt::format("node {} reports that this member diverged from the majority at batch {}", other.node,
-                                      known->diverged_at));
+      row.notes.push_back(fmt::format("node {} reports that this member diverged from the majority at batch {}",
+                                      other.node, known->diverged_at));
       break;
     }
   }
@@ -150,14 +152,16 @@ void assess_health(ClusterReport& summary) {
   };
   if (summary.roots.kind == HashVerdict::Kind::diverged)
     return set_verdict(ExitCode::different,
-              fmt::format("member states diverged: equal up to batch {}, different at {}",
-                          summary.roots.last_equal_batch, summary.roots.first_different_batch));
-  if (summary.roots.kind == HashVerdict::Kind::incompatible) return set_verdict(ExitCode::incompatible, summary.roots.reason);
+                       fmt::format("member states diverged: equal up to batch {}, different at {}",
+                                   summary.roots.last_equal_batch, summary.roots.first_different_batch));
+  if (summary.roots.kind == HashVerdict::Kind::incompatible)
+    return set_verdict(ExitCode::incompatible, summary.roots.reason);
   // Check fenced members separately, because their checkpoints soon become too old to compare.
   for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
-      return set_verdict(ExitCode::different, fmt::format("node {} diverged from the majority at batch {} and is fenced",
-                                                 row.node, *row.fenced_at));
+      return set_verdict(
+          ExitCode::different,
+          fmt::format("node {} diverged from the majority at batch {} and is fenced", row.node, *row.fenced_at));
   for (const ClusterRow& row : summary.rows)
     if (row.has_lost_data)
       return set_verdict(
@@ -167,7 +171,7 @@ void assess_health(ClusterReport& summary) {
   if (summary.voters == 0) return set_verdict(ExitCode::incomplete, "no reachable node knows the membership");
   if (2 * summary.reachable <= summary.voters)
     return set_verdict(ExitCode::incomplete,
-              fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
+                       fmt::format("{} of {} voters reachable: no quorum", summary.reachable, summary.voters));
   if (summary.leader == 0) return set_verdict(ExitCode::incomplete, "no reachable leader");
   set_verdict(ExitCode::equal, {});
 }
@@ -188,7 +192,7 @@ void detect_data_loss(std::vector<ClusterRow>& rows, int timeout_ms) {
     if (known == nullptr || !known->durable_batch || row.durable_batch >= *known->durable_batch) continue;
     const auto again = query_member(row.admin, timeout_ms);
     row.has_lost_data = !row.is_recovering && again && !again->is_recovering && again->node == row.node &&
-                   again->term == leader.term && again->durable_batch < *known->durable_batch;
+                        again->term == leader.term && again->durable_batch < *known->durable_batch;
   }
 }
 

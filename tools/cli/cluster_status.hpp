@@ -21,7 +21,7 @@ struct KnownMember {
   std::string role;                            ///< "voter", "learner" or "spare".
   std::optional<std::uint64_t> durable_batch;  ///< Reported by the leader only.
   std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
-  std::uint64_t diverged_at = 0;                ///< Batch at which it diverged, or 0.
+  std::uint64_t diverged_at = 0;               ///< Batch at which it diverged, or 0.
 };
 
 /// The status of one member.
@@ -38,8 +38,8 @@ struct ClusterRow {
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  bool is_recovering = false;  ///< Recovering, or repairing its journal.
-  bool has_lost_data = false;   ///< Acknowledged batches are missing from its disk.
+  bool is_recovering = false;              ///< Recovering, or repairing its journal.
+  bool has_lost_data = false;              ///< Acknowledged batches are missing from its disk.
   std::optional<std::uint64_t> fenced_at;  ///< Batch at which it diverged.
   std::optional<std::uint64_t> lag;        ///< Leader's batches not yet durable on this member.
   std::optional<Checkpoint> checkpoint;    ///< The latest checkpoint.
@@ -52,7 +52,7 @@ struct ClusterReport {
   std::uint64_t leader = 0;      ///< 0 if no leader is reachable.
   std::size_t voters = 0;
   std::size_t reachable = 0;  ///< Reachable voters.
-  HashVerdict roots;         ///< Hash comparison of the reachable members.
+  HashVerdict roots;          ///< Hash comparison of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
   std::string reason;  ///< Empty if healthy.
 };

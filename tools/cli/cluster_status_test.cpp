@@ -7,10 +7,9 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
-using namespace lockstep;
-using nlohmann::json;
+namespace lockstep::cluster_status_test {
 
-namespace {
+using nlohmann::json;
 
 struct MemberState {
   std::uint64_t node = 1;
@@ -73,12 +72,10 @@ const ClusterRow& node_in(const ClusterReport& summary, std::uint64_t node) {
   return *std::ranges::find(summary.rows, node, &ClusterRow::node);
 }
 
-}  // namespace
-
 TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
-  const auto summary =
-      make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2, .last = 80}), unreachable_row("127.0.0.1:9003")},
-                   {source("a", 7), source("b", 7)});
+  const auto summary = make_cluster_report(
+      {row_of({.node = 1, .role = "leader"}), row_of({.node = 2, .last = 80}), unreachable_row("127.0.0.1:9003")},
+      {source("a", 7), source("b", 7)});
   CHECK(summary.verdict == ExitCode::equal);
   CHECK(summary.leader == 1);
   CHECK(summary.voters == 3);
@@ -114,12 +111,13 @@ TEST_CASE("a learner does not count toward the quorum") {
 }
 
 TEST_CASE("a voter queried twice counts once") {
-  CHECK(make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {}).reachable == 1);
+  CHECK(make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 1, .role = "leader"})}, {})
+            .reachable == 1);
 }
 
 TEST_CASE("a cluster without a leader is unhealthy") {
-  const auto summary =
-      make_cluster_report({row_of({.node = 1, .role = "candidate", .leader = 0}), row_of({.node = 2, .leader = 0})}, {});
+  const auto summary = make_cluster_report(
+      {row_of({.node = 1, .role = "candidate", .leader = 0}), row_of({.node = 2, .leader = 0})}, {});
   CHECK(summary.verdict == ExitCode::incomplete);
   CHECK(summary.reason == "no reachable leader");
 }
@@ -132,15 +130,17 @@ TEST_CASE("the leader with the highest term is reported") {
 }
 
 TEST_CASE("different state roots at one batch are reported as a divergence") {
-  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2}), row_of({.node = 3})},
-                                    {source("a", 7), source("b", 7), source("c", 8)});
+  const auto summary =
+      make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2}), row_of({.node = 3})},
+                          {source("a", 7), source("b", 7), source("c", 8)});
   CHECK(summary.verdict == ExitCode::different);
   CHECK(summary.reason.find("different at 64") != std::string::npos);
 }
 
 TEST_CASE("a single unreachable address is matched to the single missing member") {
   const auto leader = row_of({.node = 1, .role = "leader"});
-  const auto summary = make_cluster_report({leader, row_of({.node = 2}), row_of({.node = 4}), unreachable_row("c:1")}, {});
+  const auto summary =
+      make_cluster_report({leader, row_of({.node = 2}), row_of({.node = 4}), unreachable_row("c:1")}, {});
   REQUIRE(summary.rows.size() == 4);
   CHECK(node_in(summary, 3).admin == "c:1");
   CHECK(node_in(summary, 3).address == "10.0.0.3:7100");
@@ -182,8 +182,8 @@ TEST_CASE("a fenced member's notes include the unfence command and a peer's repo
   json leader = page_of({.node = 1, .role = "leader"});
   leader["cluster"]["members"][1]["diverged_at"] = 64;
   const auto summary = make_cluster_report({read_cluster_row("127.0.0.1:9001", leader.dump()).value(),
-                                     read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
-                                    {});
+                                            read_cluster_row("127.0.0.1:9002", fenced.dump()).value()},
+                                           {});
   CHECK(note_of(node_in(summary, 2), "FENCED: state diverged from the majority at batch 64"));
   CHECK(note_of(node_in(summary, 2), "lockstep cluster unfence --data /var/lib/bank"));
   CHECK(note_of(node_in(summary, 2), "node 1 reports that this member diverged"));
@@ -225,3 +225,5 @@ TEST_CASE("a repairing member reports its gaps and does not count toward the quo
   CHECK(summary.reachable == 1);
   CHECK(summary.verdict == ExitCode::incomplete);
 }
+
+}  // namespace lockstep::cluster_status_test

@@ -25,16 +25,14 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
     return ExitCode::equal;
   }
   if (!unfenced->evidence.empty())
-    fmt::print(
-        "{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at, unfenced->evidence,
-        unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
+    fmt::print("{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at,
+               unfenced->evidence,
+               unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
   if (unfenced->crashed_at != 0)
     fmt::print("{}: seq {}, which crashed the program, will be executed again\n", options.data, unfenced->crashed_at);
-  fmt::print(
-      "{}: the next start replays the journal from {}; fix the program or hardware first\n",
-      options.data,
-      unfenced->from_snapshot == 0 ? std::string("the first batch")
-                                 : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
+  fmt::print("{}: the next start replays the journal from {}; fix the program or hardware first\n", options.data,
+             unfenced->from_snapshot == 0 ? std::string("the first batch")
+                                          : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
   return ExitCode::equal;
 }
 

@@ -25,7 +25,8 @@ namespace lockstep {
 namespace {
 
 constexpr const char* exit_codes =
-    "Exit status: 0 success; 1 states differ; 2 usage error; 3 corrupt data; 4 incompatible build or cluster;\n5 incomplete comparison or operation; 7 system error.";
+    "Exit status: 0 success; 1 states differ; 2 usage error; 3 corrupt data; 4 incompatible build or cluster;\n5 "
+    "incomplete comparison or operation; 7 system error.";
 
 /// Runs the selected subcommand. Set by that subcommand's callback.
 using Action = std::function<ExitCode()>;
@@ -83,13 +84,15 @@ void add_serve(CLI::App& app, const Application& application, const Program& pro
   flags->options.program = program;
   command->add_option("--config", flags->config_file, "TOML configuration file; flags override it");
   command->add_flag("--dump-config", flags->dump_config, "Print the effective configuration and exit");
-  command->add_option("--ready-file", flags->options.ready_file, "Write the node's addresses to this file once it is serving");
+  command->add_option("--ready-file", flags->options.ready_file,
+                      "Write the node's addresses to this file once it is serving");
   const auto flag = [&](const char* name, const char* key, const char* meaning) {
     command->add_option_function<std::string>(
         name, [flags, name, key](const std::string& value) { flags->overrides[key] = {name, value}; }, meaning);
   };
   flag("--data", "node.data", "Data directory; created if missing");
-  flag("--listen", "node.listen", "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
+  flag("--listen", "node.listen",
+       "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   flag("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
   flag("--admin", "node.admin", "Loopback HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
   flag("--durability", "node.durability", "Journal durability required before replying: fsync, write or none");
@@ -112,21 +115,22 @@ void add_serve(CLI::App& app, const Application& application, const Program& pro
 }
 
 void add_bench(CLI::App& app, const Program& program, Action& action) {
-  auto* command =
-      app.add_subcommand("bench", "Send this program's workload to a node and print latency percentiles");
+  auto* command = app.add_subcommand("bench", "Send this program's workload to a node and print latency percentiles");
   auto options = std::make_shared<BenchOptions>();
   options->program = program;
   options->load.requests = 1'000'000;
-  command->add_option("--connect", options->connect, "Client HOST:PORT of the node or cluster leader")
-      ->required();
+  command->add_option("--connect", options->connect, "Client HOST:PORT of the node or cluster leader")->required();
   command->add_option("--requests", options->load.requests, "Number of requests")->check(integer_in_range(1));
   command
       ->add_option("--rate", options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive")
       ->check(rate());
-  command->add_option("--connections", options->load.connections, "Number of connections")->check(integer_in_range(1, 10'000));
-  command->add_option("--depth", options->load.depth, "Requests in flight per connection")->check(integer_in_range(1, 4096));
+  command->add_option("--connections", options->load.connections, "Number of connections")
+      ->check(integer_in_range(1, 10'000));
+  command->add_option("--depth", options->load.depth, "Requests in flight per connection")
+      ->check(integer_in_range(1, 4096));
   command->add_option("--threads", options->load.threads, "Number of sending threads")->check(integer_in_range(1, 64));
-  command->add_option("--warmup", options->load.warmup, "Number of initial requests to exclude from the results")->check(integer_in_range(0));
+  command->add_option("--warmup", options->load.warmup, "Number of initial requests to exclude from the results")
+      ->check(integer_in_range(0));
   command->add_option("--hgrm", options->hgrm_file, "Write the latency distribution to this file");
   command->add_flag("--json", options->json, "Print the result as JSON");
   command->footer(exit_codes);
@@ -139,11 +143,12 @@ void add_query(CLI::App& app, const Application& application, Action& action) {
   command->add_option("ACTOR", options->actor, "Actor type and key, such as bank.Branch/3")->required();
   command->add_option("MESSAGE", options->message, "Query type, such as bank.GetBalance")->required();
   command->add_option("FIELDS", options->fields, "Message fields as a JSON object (default: empty)");
-  command->add_option("--connect", options->connect, "Client HOST:PORT of the node, or a comma-separated list of members")
+  command
+      ->add_option("--connect", options->connect, "Client HOST:PORT of the node, or a comma-separated list of members")
       ->required();
-  command->add_flag("--stale", options->stale,
-                    "Allow a stale read from the first reachable member");
-  command->add_option("--timeout-ms", options->timeout_ms, "Time to wait for the reply")->check(integer_in_range(1, 600'000));
+  command->add_flag("--stale", options->stale, "Allow a stale read from the first reachable member");
+  command->add_option("--timeout-ms", options->timeout_ms, "Time to wait for the reply")
+      ->check(integer_in_range(1, 600'000));
   command->add_flag("--json", options->json, "Print the result as JSON");
   command->footer(exit_codes);
   command->callback([options, &application, &action] {
@@ -182,11 +187,11 @@ void add_replay(CLI::App& app, const Application& application, Action& action) {
 }
 
 void add_journal_cut(CLI::App& journal, Action& action) {
-  auto* command =
-      journal.add_subcommand("cut", "Copy a range of the journal to a new data directory");
+  auto* command = journal.add_subcommand("cut", "Copy a range of the journal to a new data directory");
   auto options = std::make_shared<JournalCutOptions>();
   command->add_option("DIR", options->from, "Source data directory; not modified")->required();
-  command->add_option("RANGE", options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
+  command->add_option("RANGE", options->range,
+                      "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
   command->add_option("--range", options->range, "Same as RANGE; required for -N..end");
   command->add_option("-o,--out", options->to, "Directory to create")->required();
   command->add_flag("--with-snapshot", options->with_snapshot,
@@ -209,8 +214,7 @@ void add_journal_repair(CLI::App& journal, Action& action) {
 }
 
 void add_journal(CLI::App& app, Action& action) {
-  auto* command =
-      app.add_subcommand("journal", "Inspect, copy or repair a journal");
+  auto* command = app.add_subcommand("journal", "Inspect, copy or repair a journal");
   command->require_subcommand(1);
   constexpr const char* one = "Print the result as JSON";
   constexpr const char* lines = "Print one JSON object per line";
@@ -226,8 +230,7 @@ void add_journal(CLI::App& app, Action& action) {
   };
   add("info", "Show segments, batch ranges and the state of the tail", one, journal_info_command);
   add("verify", "Verify checksums, the hash chain, sequence numbers and timestamps", one, journal_verify_command);
-  const auto [dump, options] =
-      add("dump", "Print decoded messages", lines, journal_dump_command);
+  const auto [dump, options] = add("dump", "Print decoded messages", lines, journal_dump_command);
   dump->add_option("RANGE", options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
   dump->add_option("--range", options->range, "Same as RANGE; required for -N..end");
   dump->add_option("--type", options->message_type, "Print only messages whose type name contains this text");
@@ -252,16 +255,16 @@ void add_hash(CLI::App& app, Action& action) {
     auto* source = sub->add_option("SOURCE", options->sources, which)->required();
     if (act == hash_show_command) source->expected(1);
     sub->add_option("--at", options->at_batch, at)->check(integer_in_range(1));
-    sub->add_option("--timeout-ms", options->timeout_ms, "Time to wait for each node")->check(integer_in_range(1, 600'000));
+    sub->add_option("--timeout-ms", options->timeout_ms, "Time to wait for each node")
+        ->check(integer_in_range(1, 600'000));
     sub->add_flag("--json", options->json, "Print the result as JSON");
     sub->footer(exit_codes);
     sub->callback([options, act, &action] { action = [options, act] { return act(*options); }; });
   };
   add("compare", "Compare nodes or data directories at their latest common checkpoint",
-      "Two or more admin addresses (HOST:PORT) or data directories", "Compare at this batch",
-      hash_compare_command);
-  add("show", "Print the latest checkpoint of a node or data directory",
-      "Admin address (HOST:PORT) or data directory", "Show the checkpoint at this batch", hash_show_command);
+      "Two or more admin addresses (HOST:PORT) or data directories", "Compare at this batch", hash_compare_command);
+  add("show", "Print the latest checkpoint of a node or data directory", "Admin address (HOST:PORT) or data directory",
+      "Show the checkpoint at this batch", hash_show_command);
 }
 
 struct ClusterChangeFlags {
@@ -291,7 +294,8 @@ void add_cluster_changes(CLI::App& cluster, Action& action) {
     sub->add_option("--admin", flags->options.admins,
                     "Admin addresses (HOST:PORT) of the members, including the leader")
         ->required();
-    sub->add_option("--timeout-ms", flags->options.timeout_ms, "Time to wait for the change")->check(integer_in_range(1, 600'000));
+    sub->add_option("--timeout-ms", flags->options.timeout_ms, "Time to wait for the change")
+        ->check(integer_in_range(1, 600'000));
     sub->add_flag("--json", flags->options.json, "Print the result as JSON");
     sub->footer(exit_codes);
     sub->callback([flags, path, &action] {
@@ -326,7 +330,8 @@ void add_cluster_changes(CLI::App& cluster, Action& action) {
   add(
       "transfer", "Transfer leadership to another voter",
       [](CLI::App& sub, ClusterChangeFlags& flags) {
-        sub.add_option("NODE", flags.node, "Member ID (default: the most up-to-date voter)")->check(integer_in_range(1, 63));
+        sub.add_option("NODE", flags.node, "Member ID (default: the most up-to-date voter)")
+            ->check(integer_in_range(1, 63));
       },
       [](const ClusterChangeFlags& flags) {
         return flags.node == 0 ? std::string("/cluster/transfer") : fmt::format("/cluster/transfer?to={}", flags.node);
@@ -348,23 +353,26 @@ void add_force_reconfigure(CLI::App& cluster, Action& action) {
 }
 
 void add_cluster(CLI::App& app, Action& action) {
-  auto* command =
-      app.add_subcommand("cluster", "Inspect and manage a cluster");
+  auto* command = app.add_subcommand("cluster", "Inspect and manage a cluster");
   command->require_subcommand(1);
   auto* status = command->add_subcommand("status", "Show each member's role, progress and state hash");
   auto status_options = std::make_shared<ClusterStatusOptions>();
-  status->add_option("--admin", status_options->admins, "Admin addresses (HOST:PORT) of one or more members")->required();
-  status->add_option("--timeout-ms", status_options->timeout_ms, "Time to wait for each member")->check(integer_in_range(1, 600'000));
+  status->add_option("--admin", status_options->admins, "Admin addresses (HOST:PORT) of one or more members")
+      ->required();
+  status->add_option("--timeout-ms", status_options->timeout_ms, "Time to wait for each member")
+      ->check(integer_in_range(1, 600'000));
   status->add_flag("--json", status_options->json, "Print the result as JSON");
   status->footer(exit_codes);
-  status->callback([status_options, &action] { action = [status_options] { return cluster_status_command(*status_options); }; });
+  status->callback(
+      [status_options, &action] { action = [status_options] { return cluster_status_command(*status_options); }; });
   add_cluster_changes(*command, action);
   auto* unfence = command->add_subcommand("unfence", "Let a fenced or halted member execute again");
   auto unfence_options = std::make_shared<ClusterUnfenceOptions>();
   unfence->add_option("--data", unfence_options->data, "Data directory of the stopped member")->required();
   unfence->add_flag("--json", unfence_options->json, "Print the result as JSON");
   unfence->footer(exit_codes);
-  unfence->callback([unfence_options, &action] { action = [unfence_options] { return cluster_unfence_command(*unfence_options); }; });
+  unfence->callback(
+      [unfence_options, &action] { action = [unfence_options] { return cluster_unfence_command(*unfence_options); }; });
   add_force_reconfigure(*command, action);
 }
 
@@ -385,7 +393,8 @@ void add_snapshot(CLI::App& app, Action& action) {
   auto* take = command->add_subcommand("take", "Take a snapshot at a running node's next checkpoint");
   auto taken = std::make_shared<SnapshotTakeOptions>();
   take->add_option("ADMIN", taken->admin, "Admin address (HOST:PORT) of the node")->required();
-  take->add_option("--timeout-ms", taken->timeout_ms, "Time to wait for the snapshot")->check(integer_in_range(1, 86'400'000));
+  take->add_option("--timeout-ms", taken->timeout_ms, "Time to wait for the snapshot")
+      ->check(integer_in_range(1, 86'400'000));
   take->add_flag("--json", taken->json, "Print the result as JSON");
   take->footer(exit_codes);
   take->callback([taken, &action] { action = [taken] { return snapshot_take_command(*taken); }; });
@@ -401,10 +410,11 @@ void add_snapshot(CLI::App& app, Action& action) {
 }
 
 void add_skip(CLI::App& app, Action& action) {
-  auto* command =
-      app.add_subcommand("skip", "Permanently skip a message that crashes the program");
+  auto* command = app.add_subcommand("skip", "Permanently skip a message that crashes the program");
   auto options = std::make_shared<SkipOptions>();
-  command->add_option("SEQ", options->seq, "Sequence number reported by the halted node")->required()->check(integer_in_range(1));
+  command->add_option("SEQ", options->seq, "Sequence number reported by the halted node")
+      ->required()
+      ->check(integer_in_range(1));
   command->add_option("--data", options->data, "Data directory of the stopped node")->required();
   command->add_flag("--json", options->json, "Print the result as JSON");
   command->footer(exit_codes);
@@ -464,7 +474,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
-  CLI::App app{application != nullptr ? "A lockstep node and its tools" : "Administration tools for lockstep nodes and data directories"};
+  CLI::App app{application != nullptr ? "A lockstep node and its tools"
+                                      : "Administration tools for lockstep nodes and data directories"};
   app.require_subcommand(1);
   app.set_version_flag("--version", "lockstep " LOCKSTEP_VERSION);
   app.footer(exit_codes);
@@ -510,7 +521,8 @@ int run_command_line(const Application* application, const Program& program, int
   } catch (const std::exception& error) {
     return static_cast<int>(report({ErrorCode::io, fmt::format("fatal error: {}", error.what())}));
   }
-  const bool already_reported = code == static_cast<int>(ExitCode::failed);  // The command has already printed an error.
+  const bool already_reported =
+      code == static_cast<int>(ExitCode::failed);  // The command has already printed an error.
   if (const auto taken = flush_stdout(); !taken && !already_reported) return static_cast<int>(report(taken.error()));
   return code;
 }

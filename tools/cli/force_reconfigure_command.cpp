@@ -38,8 +38,10 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   fmt::print("{}: node {} at {} is the only member from batch {} on\n", options.data, reconfigured->member.id,
              reconfigured->member.address, reconfigured->batch);
   if (!left_out.empty())
-    fmt::print("never restart the removed members ({}) with their old data; clear their directories and add them as new members\n",
-               left_out);
+    fmt::print(
+        "never restart the removed members ({}) with their old data; clear their directories and add them as new "
+        "members\n",
+        left_out);
   return ExitCode::equal;
 }
 

@@ -14,7 +14,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/hash_compare.hpp"
-#include "replay/hash_page.hpp"
+#include "replay/hash_response.hpp"
 #include "replay/replay.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -192,8 +192,7 @@ std::string identity_of(const std::string& source) {
 /// Requires two or more sources and rejects duplicates, which would always compare equal.
 Result<void> check_sources(const std::vector<std::string>& sources) {
   if (sources.size() < 2)
-    return fail(ErrorCode::usage,
-                "specify at least two sources to compare, or use `hash show` for one");
+    return fail(ErrorCode::usage, "specify at least two sources to compare, or use `hash show` for one");
   std::map<std::string, std::string> named;  // Keyed by canonical name.
   for (const std::string& source : sources) {
     const auto [first, is_new] = named.emplace(identity_of(source), source);
@@ -211,8 +210,8 @@ Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std
   const auto found = std::ranges::find(source.checkpoints, *at_batch, &Checkpoint::batch);
   if (found != source.checkpoints.end()) return *found;
   return fail(ErrorCode::usage,
-              fmt::format("batch {} is not a checkpoint of {}; its checkpoints range from batch {} to {}", *at_batch, source.name,
-                          source.checkpoints.front().batch, source.checkpoints.back().batch));
+              fmt::format("batch {} is not a checkpoint of {}; its checkpoints range from batch {} to {}", *at_batch,
+                          source.name, source.checkpoints.front().batch, source.checkpoints.back().batch));
 }
 
 }  // namespace

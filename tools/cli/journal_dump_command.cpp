@@ -43,9 +43,9 @@ class RecordLines {
     if (first_seq_ == 0) return {};
     if (const auto type = printer_.check_type(); !type) return type;
     if (in_range_) return {};
-    return fail(ErrorCode::usage,
-                fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}", options.data, options.range,
-                            first_seq_, range_.last < first_seq_ ? "on" : fmt::format("to {}", last_seq_)));
+    return fail(ErrorCode::usage, fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}",
+                                              options.data, options.range, first_seq_,
+                                              range_.last < first_seq_ ? "on" : fmt::format("to {}", last_seq_)));
   }
   [[nodiscard]] Result<void> check_type() const { return printer_.check_type(); }
   [[nodiscard]] bool corrupt() const { return corrupt_; }

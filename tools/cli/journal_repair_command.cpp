@@ -61,12 +61,14 @@ void print_text(const Repaired& repaired) {
     fmt::print("{}\n", repaired.report.done.empty() ? "nothing to repair" : "repaired: the journal is valid");
   } else if (!repaired.report.left.empty()) {
     fmt::print(
-        "NOT REPAIRED: batches are missing; start a cluster member to fetch them from peers, or restore the directory from a backup or from another replica\n");
+        "NOT REPAIRED: batches are missing; start a cluster member to fetch them from peers, or restore the directory "
+        "from a backup or from another replica\n");
   } else if (only_roots) {
     fmt::print("NOT REPAIRED: only the hash log is affected; the journal is complete\n");
   } else {
-    fmt::print("NOT REPAIRED: {}\n", ambiguous ? "use --accept-tail to truncate the tail; this can discard acknowledged writes"
-                                               : "restore the missing data from a backup or from another replica");
+    fmt::print("NOT REPAIRED: {}\n",
+               ambiguous ? "use --accept-tail to truncate the tail; this can discard acknowledged writes"
+                         : "restore the missing data from a backup or from another replica");
   }
 }
 
@@ -106,8 +108,10 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
   const auto slice = cut(options);
   if (!slice) return report(slice.error());
   if (slice->skips_left_out > 0)
-    fmt::print(stderr, "lockstep: {} skip records come after the copied range; replaying the copy will execute the skipped messages\n",
-               slice->skips_left_out);
+    fmt::print(
+        stderr,
+        "lockstep: {} skip records come after the copied range; replaying the copy will execute the skipped messages\n",
+        slice->skips_left_out);
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
                        {"from", options.from},

@@ -81,7 +81,8 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
   const auto target = LOCKSTEP_TRY(target_of(application, options));
   const auto schema = LOCKSTEP_TRY(MessageDecoder::from_schema(application.schema()));
   if (schema.name(target.message_type).empty())
-    return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to the actor (see docs/guides/first-application.md)",
+    return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to "
+                                              "the actor (see docs/guides/first-application.md)",
                                               options.message));
   const auto payload = LOCKSTEP_TRY(schema.encode(target.message_type, options.fields));
 

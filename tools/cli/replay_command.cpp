@@ -42,7 +42,8 @@ struct JournalStats {
 };
 
 /// Scans the journal. Corruption from `stop_before_seq` on is recorded but is not an error.
-Result<JournalStats> measure(PosixDisk& disk, const std::string& data, std::uint64_t from, std::uint64_t stop_before_seq) {
+Result<JournalStats> measure(PosixDisk& disk, const std::string& data, std::uint64_t from,
+                             std::uint64_t stop_before_seq) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, from));
   JournalStats measured;
   for (;;) {
@@ -88,7 +89,8 @@ Result<Recorded> recorded_by_live_run(PosixDisk& disk, const std::string& data) 
 Result<void> check_end(const Recorded& live, const std::string& data, std::uint64_t last_batch) {
   if (live.durable_index <= last_batch) return {};
   return fail(ErrorCode::corrupt,
-              fmt::format("{}: the journal ends at batch {}, but {} records batch {} as durable: acknowledged batches are lost; restore the directory from a backup or from another replica",
+              fmt::format("{}: the journal ends at batch {}, but {} records batch {} as durable: acknowledged batches "
+                          "are lost; restore the directory from a backup or from another replica",
                           data, last_batch, hash_log_name, live.durable_index));
 }
 
@@ -118,18 +120,19 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   const std::optional<Genesis>& genesis = start.genesis;
   if (!genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", options.data));
   if (genesis->application != application.digest())
-    return fail(ErrorCode::incompatible,
-                fmt::format("{}: written by a different application ({:016x}; this program is {:016x}); replay it with the program that wrote it",
-                            options.data, genesis->application, application.digest()));
+    return fail(ErrorCode::incompatible, fmt::format("{}: written by a different application ({:016x}; this program is "
+                                                     "{:016x}); replay it with the program that wrote it",
+                                                     options.data, genesis->application, application.digest()));
   const auto measured = LOCKSTEP_TRY(measure(disk, options.data, start.position.index + 1, options.stop_before_seq));
   if (measured.corruption_after)
-    fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", measured.corruption_after->message);
+    fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n",
+               measured.corruption_after->message);
   const auto live = LOCKSTEP_TRY(recorded_by_live_run(disk, options.data));
   RecordedRoots recorded(live.content);
   if (options.stop_before_seq != 0 && options.stop_before_seq <= start.position.seq)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: cannot stop that early: replay starts after seq {}, from the snapshot of batch {}", options.data,
-                            start.position.seq, start.position.index));
+                fmt::format("{}: cannot stop that early: replay starts after seq {}, from the snapshot of batch {}",
+                            options.data, start.position.seq, start.position.index));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, start.position.index + 1));
 
   auto skips = LOCKSTEP_TRY(read_skips(disk, options.data, measured.has_skips));
@@ -191,11 +194,11 @@ void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
                with_separators(options.stop_before_seq));
   if (replayed.tail) fmt::print("note: {}\n", describe(*replayed.tail));
   if (options.mode != ReplayCommandOptions::Mode::verify) return;
-  fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n",
-             replayed.compared, replayed.compared + replayed.missing);
+  fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n", replayed.compared,
+             replayed.compared + replayed.missing);
   if (!replayed.not_compared.empty())
-    fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n", with_separators(replayed.equal_up_to),
-               replayed.not_compared);
+    fmt::print("INCOMPLETE: equal up to batch {}, later batches not compared: {}\n",
+               with_separators(replayed.equal_up_to), replayed.not_compared);
 }
 
 void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {

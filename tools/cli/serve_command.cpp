@@ -89,7 +89,7 @@ class NodeSupervisor {
  public:
   /// `ready`, if given, is written once the node serves clients.
   NodeSupervisor(const Application& application, const ServeOptions& options, const StopSignals& signals,
-          std::optional<ReadyFile> ready)
+                 std::optional<ReadyFile> ready)
       : application_(application),
         options_(options),
         config_(options.config),
@@ -120,7 +120,8 @@ class NodeSupervisor {
 
 Result<void> NodeSupervisor::start() {
   // Reserve extra connections so that clients cannot crowd out peers.
-  const io::ReactorOptions reactor_options{.max_connections = config_.max_connections + cluster::PeerMesh::max_peer_connections};
+  const io::ReactorOptions reactor_options{.max_connections =
+                                               config_.max_connections + cluster::PeerMesh::max_peer_connections};
   const auto make_reactor = [&] { return io::make_reactor(config_.io, reactor_options); };
   std::optional<Progress> progress;
   const auto show = [&](std::uint64_t seq, std::uint64_t last_seq) {
@@ -160,7 +161,8 @@ void NodeSupervisor::keep_addresses() {
 
 Result<void> NodeSupervisor::stop() {
   if (node_->failed())
-    log(LogLevel::error, "node", "stopping after a fatal error; nothing was acknowledged after it: {}", node_->failure().message);
+    log(LogLevel::error, "node", "stopping after a fatal error; nothing was acknowledged after it: {}",
+        node_->failure().message);
   else
     log(LogLevel::info, "node", "stopping");
   return node_->stop();

@@ -35,12 +35,14 @@ ExitCode skip_command(const SkipOptions& options) {
   if (!seq) return report(seq.error());
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (options.json) {
-    print_json_line(
-        {{"schema", "lockstep.skip/1"}, {"data", options.data}, {"skipped_seq", options.seq}, {"skip_record_seq", *seq}});
+    print_json_line({{"schema", "lockstep.skip/1"},
+                     {"data", options.data},
+                     {"skipped_seq", options.seq},
+                     {"skip_record_seq", *seq}});
     return ExitCode::equal;
   }
-  fmt::print("{}: seq {} and all its effects will be skipped; the skip record is at seq {}\n",
-             options.data, options.seq, *seq);
+  fmt::print("{}: seq {} and all its effects will be skipped; the skip record is at seq {}\n", options.data,
+             options.seq, *seq);
   return ExitCode::equal;
 }
 

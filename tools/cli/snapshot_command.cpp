@@ -55,8 +55,8 @@ Result<std::vector<std::string>> paths_of(Disk& disk, const std::string& at) {
   if (at.ends_with(".snp")) return std::vector<std::string>{at};
   const auto found = list_snapshots(disk, at);
   if (!found)
-    return fail(found.error().code, fmt::format("{}; specify a data directory or a snapshot file (*.snp)",
-                                                found.error().message));
+    return fail(found.error().code,
+                fmt::format("{}; specify a data directory or a snapshot file (*.snp)", found.error().message));
   std::vector<std::string> paths;
   for (const std::uint64_t index : *found) paths.push_back(at + "/" + snapshot_name(index));
   return paths;
@@ -126,10 +126,10 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   const auto request_id = page->at("requested").get<std::uint64_t>();
   while (page->value("done", std::uint64_t{0}) < request_id) {
     if (std::chrono::steady_clock::now() > deadline)
-      return fail(
-          ErrorCode::incomplete,
-          fmt::format("{}: no snapshot within {} ms; it will be taken at the next checkpoint; if the cluster is idle, also request a snapshot on the leader to force a checkpoint",
-                      options.admin, options.timeout_ms));
+      return fail(ErrorCode::incomplete,
+                  fmt::format("{}: no snapshot within {} ms; it will be taken at the next checkpoint; if the cluster "
+                              "is idle, also request a snapshot on the leader to force a checkpoint",
+                              options.admin, options.timeout_ms));
     std::this_thread::sleep_for(std::chrono::milliseconds(20));
     page = parse_page(admin_get(at, "/snapshot", options.timeout_ms), options.admin);
     if (!page) return page;
@@ -165,8 +165,8 @@ ExitCode snapshot_take_command(const SnapshotTakeOptions& options) {
 ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
   PosixDisk disk;
   if (disk.list(options.snapshot))
-    return report({ErrorCode::usage,
-                   fmt::format("{} is a directory; specify a snapshot file (*.snp)", options.snapshot)});
+    return report(
+        {ErrorCode::usage, fmt::format("{} is a directory; specify a snapshot file (*.snp)", options.snapshot)});
   SnapshotRestore restore{options.snapshot, options.data, std::nullopt};
   if (!options.journal.empty()) restore.journal = options.journal;
   const auto header = restore_directory(disk, restore);

@@ -28,8 +28,7 @@ Result<void> validate(const LoadOptions& options) {
   if (options.requests == 0) return fail(ErrorCode::usage, "requests must be at least 1");
   if (!std::isfinite(options.rate) || options.rate < 0)
     return fail(ErrorCode::usage, "rate must be a positive number of requests per second, or 0 for unlimited");
-  if (options.warmup >= options.requests)
-    return fail(ErrorCode::usage, "warmup must be less than requests");
+  if (options.warmup >= options.requests) return fail(ErrorCode::usage, "warmup must be less than requests");
   return {};
 }
 

@@ -45,9 +45,9 @@ struct LoadOptions {
   std::uint64_t requests = 100'000;
   double rate = 0;  ///< Total requests per second. 0 selects a closed loop.
   std::uint32_t connections = 16;
-  std::uint32_t depth = 64;                   ///< In-flight requests per connection, capped by the node.
-  std::uint32_t threads = 1;                  ///< Connections are divided among the threads.
-  std::uint64_t warmup = 0;                   ///< Initial requests excluded from measurement.
+  std::uint32_t depth = 64;                        ///< In-flight requests per connection, capped by the node.
+  std::uint32_t threads = 1;                       ///< Connections are divided among the threads.
+  std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
 };
 

@@ -22,9 +22,9 @@ Error rejection_of(const client::Frame& frame) {
   std::memcpy(&body, frame.payload.data(), sizeof body);
   const auto text = frame.payload.subspan(sizeof body);
   const bool never = body.code == wire::WireError::version || body.code == wire::WireError::malformed;
-  return {
-      never ? ErrorCode::incompatible : ErrorCode::busy,
-      fmt::format("connection rejected: {}", std::string_view(reinterpret_cast<const char*>(text.data()), text.size()))};
+  return {never ? ErrorCode::incompatible : ErrorCode::busy,
+          fmt::format("connection rejected: {}",
+                      std::string_view(reinterpret_cast<const char*>(text.data()), text.size()))};
 }
 
 }  // namespace
@@ -35,8 +35,8 @@ Result<LoadConnection> LoadConnection::open(const LoadOptions& options) {
   if (!socket) return fail(ErrorCode::io, std::move(socket.error()));
   LoadConnection connection(std::move(*socket));
   if (auto handshake_done = connection.send_handshake(deadline, options.depth); !handshake_done)
-    return fail(handshake_done.error().code,
-                fmt::format("handshake with {}:{} failed: {}", options.host, options.port, handshake_done.error().message));
+    return fail(handshake_done.error().code, fmt::format("handshake with {}:{} failed: {}", options.host, options.port,
+                                                         handshake_done.error().message));
   return connection;
 }
 
@@ -61,10 +61,9 @@ Result<void> LoadConnection::send_handshake(client::Deadline deadline, std::uint
     }
     if (fatal_error_) return fail(ErrorCode::io, *fatal_error_);
     if (!socket_.wait(!flushed, deadline))
-      return fail(
-          ErrorCode::io,
-          fmt::format("no reply within {} s; check that the server is a lockstep node and that its disk is not full (see its log or /status)",
-                      connect_timeout.count()));
+      return fail(ErrorCode::io, fmt::format("no reply within {} s; check that the server is a lockstep node and that "
+                                             "its disk is not full (see its log or /status)",
+                                             connect_timeout.count()));
   }
 }
 

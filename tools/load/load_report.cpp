@@ -34,7 +34,8 @@ std::string load_text(const LoadOptions& options, const LoadResult& result) {
     text += fmt::format(" {} {:.1f} ", p.name, microseconds(result.latency_ns.percentile(p.percent)));
   text += fmt::format(" max {:.1f}\n", microseconds(result.latency_ns.max()));
   if (result.rejected + result.trapped != 0)
-    text += fmt::format("{} rejected, {} trapped; first error: {}\n", result.rejected, result.trapped, result.first_error);
+    text +=
+        fmt::format("{} rejected, {} trapped; first error: {}\n", result.rejected, result.trapped, result.first_error);
   if (!result.complete())
     text += fmt::format(
         "INCOMPLETE: {} requests, {} succeeded, {} rejected, {} trapped, {} lost and {} never sent: {}\n",

@@ -14,13 +14,12 @@
 #include "runtime/testing/served_fixture.hpp"
 #include "tools/load/load_report.hpp"
 
-using namespace lockstep;
+namespace lockstep::load_test {
+
 using namespace lockstep::testing;
 
-namespace {
-
 /// Generates deposits. One in `rejected_every` targets an unknown actor type.
-class Deposits final : public Workload {
+class Deposits final : public lockstep::Workload {
  public:
   explicit Deposits(std::uint64_t rejected_every = 0) : builder_(1024), rejected_every_(rejected_every) {}
   LoadRequest make(std::uint64_t index) override {
@@ -75,8 +74,6 @@ std::string error_frame(wire::WireError code, const std::string& text) {
   std::string frame(reinterpret_cast<const char*>(&header), sizeof header);
   return frame.append(reinterpret_cast<const char*>(&body), sizeof body).append(text);
 }
-
-}  // namespace
 
 TEST_CASE("handshake errors distinguish a busy node from an incompatible server") {
   const Error later = rejection_after(error_frame(wire::WireError::overload, "try again later"));
@@ -186,8 +183,7 @@ TEST_CASE("requests in flight when the node stops are counted as lost") {
   CHECK_FALSE(result->complete());
   CHECK_FALSE(result->ended_by.empty());
   const std::string text = load_text(options, *result);
-  CHECK(text.find("100 requests, 0 succeeded, 0 rejected, 0 trapped, 16 lost and 84 never sent") !=
-        std::string::npos);
+  CHECK(text.find("100 requests, 0 succeeded, 0 rejected, 0 trapped, 16 lost and 84 never sent") != std::string::npos);
   CHECK(nlohmann::json::parse(load_json(options, *result))["unsent"] == 84);
 }
 
@@ -227,3 +223,5 @@ TEST_CASE("invalid options and unreachable addresses are errors") {
   REQUIRE_FALSE(unreachable.has_value());
   CHECK(unreachable.error().message.find("127.0.0.1:1") != std::string::npos);
 }
+
+}  // namespace lockstep::load_test

@@ -143,9 +143,10 @@ void LoadWorker::retire(Member& member) {
   if (!had_all) {
     result_.disconnected |= member.connection.is_closed();
     if (result_.ended_by.empty())
-      result_.ended_by = member.connection.is_closed()
-                             ? member.connection.reason()
-                             : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
+      result_.ended_by =
+          member.connection.is_closed()
+              ? member.connection.reason()
+              : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
   }
   member.next_index = options_.requests;
   ::epoll_ctl(epoll_, EPOLL_CTL_DEL, member.connection.descriptor(), nullptr);

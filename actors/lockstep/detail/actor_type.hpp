@@ -74,7 +74,8 @@ consteval bool check_handler() {
                 "lockstep: a message listed in Receives has no handler; add `void on(const Message&, "
                 "lockstep::Context&)`, or `void on(const Message&, lockstep::Query&) const` for a query");
   static_assert(!(Handles<A, M> && HandlesQuery<A, M>),
-                "lockstep: a message has both a handler and a query handler; queries are not journaled, so use a separate message type for the query");
+                "lockstep: a message has both a handler and a query handler; queries are not journaled, so use a "
+                "separate message type for the query");
   return Handles<A, M> != HandlesQuery<A, M>;
 }
 
@@ -136,7 +137,8 @@ struct IdTable<Sends<>> {
 template <class A>
 consteval bool check_actor() {
   static_assert(HasName<A>,
-                "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, because journaled addresses derive from it");
+                "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, "
+                "because journaled addresses derive from it");
   static_assert(HasReceives<A>,
                 "lockstep: an actor type lists no messages; add `using Receives = lockstep::Receives<...>;`");
   return HasName<A> && HasReceives<A>;

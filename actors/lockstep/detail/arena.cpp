@@ -34,7 +34,8 @@ Arena::Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barr
     mutable_header().capacity_bytes = capacity_bytes;
     mutable_header().high_water_bytes = sizeof(ArenaHeader);
   }
-  LOCKSTEP_ASSERT(is_image({memory, header().high_water_bytes}, capacity_bytes), "arena image must be valid and match the capacity");
+  LOCKSTEP_ASSERT(is_image({memory, header().high_water_bytes}, capacity_bytes),
+                  "arena image must be valid and match the capacity");
   mark(0, header().high_water_bytes);
 }
 

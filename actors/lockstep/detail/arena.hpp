@@ -15,7 +15,7 @@
 #include <cstdint>
 #include <span>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/size_class.hpp"
 #include "lockstep/detail/write_barrier.hpp"
 

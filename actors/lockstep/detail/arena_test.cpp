@@ -11,8 +11,10 @@
 #include <utility>
 #include <vector>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/standalone_arena.hpp"
+
+namespace lockstep::arena_test {
 
 using lockstep::Arena;
 using lockstep::ArenaHeader;
@@ -23,8 +25,6 @@ using lockstep::StandaloneArena;
 using lockstep::TrapError;
 using lockstep::TrapKind;
 using lockstep::WriteBarrier;
-
-namespace {
 
 /// Stores a value through the write barrier, as a container does.
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
@@ -112,8 +112,6 @@ std::span<const std::byte> page_of(std::span<const std::byte> image, std::uint64
 constexpr std::array<std::byte, page_bytes> zero_page{};
 constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough to run out occasionally.
 constexpr std::size_t workload_budget = 24'000;
-
-}  // namespace
 
 TEST_CASE("allocations are zeroed, 16-byte aligned and placed after the header") {
   StandaloneArena fixture;
@@ -406,3 +404,5 @@ TEST_CASE("a fixed workload produces the golden image hash") {
   // A change here invalidates the state hashes of every journal. Increment ArenaHeader::current_layout with it.
   CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "ab465ea05177ce0862bb619a078a5f57");
 }
+
+}  // namespace lockstep::arena_test

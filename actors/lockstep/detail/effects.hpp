@@ -26,9 +26,9 @@
 #include <type_traits>
 #include <utility>
 
-#include "base/assert.hpp"
-#include "base/digest.hpp"
 #include "lockstep/address.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/trap.hpp"
 

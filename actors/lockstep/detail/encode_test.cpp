@@ -9,12 +9,11 @@
 #include <string_view>
 #include <vector>
 
-#include "base/assert.hpp"
-#include "base/digest.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "test_messages_generated.h"
 
-namespace lockstep {
-namespace {
+namespace lockstep::encode_test {
 
 using namespace testing;
 
@@ -230,5 +229,4 @@ TEST_CASE("a truncated message is either rejected or safe to read") {
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::encode_test

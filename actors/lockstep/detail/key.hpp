@@ -10,7 +10,7 @@
 #include <string_view>
 #include <type_traits>
 
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 #include "lockstep/string.hpp"
 
 namespace lockstep::detail {

@@ -62,7 +62,8 @@ class LogLine {
     std::replace_if(
         bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
         [](char byte) { return static_cast<unsigned char>(byte) < ' '; }, ' ');
-    if (end != size_ + bytes) std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
+    if (end != size_ + bytes)
+      std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
     size_ = end;
   }
 

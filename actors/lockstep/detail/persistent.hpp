@@ -193,30 +193,39 @@ namespace detail {
 template <StateFault Fault>
 consteval bool explain() {
   static_assert(Fault != StateFault::floating_point,
-                "lockstep: state contains a float or double, whose results differ between CPUs and compilers; use lockstep::Fixed or a scaled integer, or opt in with lockstep::allow_floating_point");
+                "lockstep: state contains a float or double, whose results differ between CPUs and compilers; use "
+                "lockstep::Fixed or a scaled integer, or opt in with lockstep::allow_floating_point");
   static_assert(Fault != StateFault::long_double,
-                "lockstep: state contains a long double, whose size, padding and results differ between machines; use lockstep::Fixed or a scaled integer");
+                "lockstep: state contains a long double, whose size, padding and results differ between machines; use "
+                "lockstep::Fixed or a scaled integer");
   static_assert(Fault != StateFault::plain_char,
-                "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use std::int8_t or std::uint8_t for numbers and lockstep::String for text");
+                "lockstep: state contains a plain char or wchar_t, whose sign or size differs between machines; use "
+                "std::int8_t or std::uint8_t for numbers and lockstep::String for text");
   static_assert(Fault != StateFault::pointer,
-                "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a lockstep::Pool handle instead");
+                "lockstep: state contains a pointer, but addresses differ between replicas; store a key, an index or a "
+                "lockstep::Pool handle instead");
   static_assert(Fault != StateFault::reference,
-                "lockstep: state contains a reference, or a field that is not default-constructible; store a key, an index or a lockstep::Pool handle instead");
+                "lockstep: state contains a reference, or a field that is not default-constructible; store a key, an "
+                "index or a lockstep::Pool handle instead");
   static_assert(Fault != StateFault::virtual_function,
                 "lockstep: state has virtual functions, which add a vtable pointer; use an enum field and a switch");
   static_assert(Fault != StateFault::std_container,
-                "lockstep: state contains a std container, which stores pointers and allocates outside the arena; use lockstep::Vector, String, Map, HashMap, Ring, Pool, Optional or Array");
+                "lockstep: state contains a std container, which stores pointers and allocates outside the arena; use "
+                "lockstep::Vector, String, Map, HashMap, Ring, Pool, Optional or Array");
   static_assert(Fault != StateFault::opaque_class,
-                "lockstep: state contains a class with constructors or private fields, which cannot be inspected; make it a plain aggregate, or use a lockstep container");
+                "lockstep: state contains a class with constructors or private fields, which cannot be inspected; make "
+                "it a plain aggregate, or use a lockstep container");
   static_assert(Fault != StateFault::base_class,
                 "lockstep: state has a base class, so its fields cannot be inspected; make the base a field");
   static_assert(Fault != StateFault::union_type,
-                "lockstep: state contains a union, whose unused bytes make the state hash nondeterministic; use an enum and separate fields");
+                "lockstep: state contains a union, whose unused bytes make the state hash nondeterministic; use an "
+                "enum and separate fields");
   static_assert(Fault != StateFault::too_many_fields,
                 "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
                 "structs and use lockstep::Array for fixed arrays");
-  static_assert(Fault != StateFault::padding,
-                "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its fields");
+  static_assert(
+      Fault != StateFault::padding,
+      "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its fields");
   static_assert(Fault != StateFault::alignment,
                 "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas");
   return Fault == StateFault::none;

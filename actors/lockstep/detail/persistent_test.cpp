@@ -12,9 +12,9 @@
 
 #include "lockstep/address.hpp"
 
-// Tests fault classification and layout digests. tests/compile_fail checks the compiler messages.
+namespace lockstep::persistent_test {
 
-namespace {
+// Tests fault classification and layout digests. tests/compile_fail checks the compiler messages.
 
 using lockstep::Persistent;
 using lockstep::StateFault;
@@ -118,10 +118,12 @@ struct alignas(64) Aligned {
   std::uint64_t a[8];
 };
 
-}  // namespace
+}  // namespace lockstep::persistent_test
 
 template <>
-inline constexpr bool lockstep::allow_floating_point<OptedIn> = true;
+inline constexpr bool lockstep::allow_floating_point<lockstep::persistent_test::OptedIn> = true;
+
+namespace lockstep::persistent_test {
 
 TEST_SUITE("persistent") {
   TEST_CASE("fields are counted through nested aggregates, arrays and move-only members") {
@@ -208,3 +210,5 @@ TEST_SUITE("persistent") {
     CHECK(lockstep::layout_digest<Arrays>() == 11223204341867316224ULL);
   }
 }
+
+}  // namespace lockstep::persistent_test

@@ -13,7 +13,7 @@
 #include <cstring>
 #include <type_traits>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::detail {
 

@@ -61,10 +61,10 @@ class WriteBarrier {
   friend class FinalStep;
 
   enum class Kind : std::uint16_t {
-    enter,  ///< Switches to an arena and saves its counters.
-    write,  ///< Old contents of a range.
-    pop,    ///< A free block was allocated. Undo zeroes and frees it.
-    push,   ///< A block was freed. Undo reallocates and restores it.
+    enter,     ///< Switches to an arena and saves its counters.
+    write,     ///< Old contents of a range.
+    pop,       ///< A free block was allocated. Undo zeroes and frees it.
+    push,      ///< A block was freed. Undo reallocates and restores it.
     deferred,  ///< A block will be freed at commit(). Undo ignores it.
   };
   struct Trailer {          // Offsets and sizes are in 16-byte units.

@@ -5,10 +5,9 @@
 
 #include <algorithm>
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::checkpoint_agreement_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 Checkpoint at(std::uint64_t batch, std::uint64_t root) {
   Checkpoint checkpoint;
@@ -17,8 +16,6 @@ Checkpoint at(std::uint64_t batch, std::uint64_t root) {
   checkpoint.chain = {batch, 2};
   return checkpoint;
 }
-
-}  // namespace
 
 TEST_CASE("two matching checkpoints of three reach agreement") {
   CheckpointAgreement agreement(1, {1, 2, 3});
@@ -129,3 +126,5 @@ TEST_CASE("a learner detects its divergence but does not count toward a majority
   CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // Only one of the two is a voter.
   CHECK(voter.note(2, at(10, 7)).kind == Agreement::agreed);
 }
+
+}  // namespace lockstep::checkpoint_agreement_test

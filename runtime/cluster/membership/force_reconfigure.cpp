@@ -10,7 +10,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/write/append_record.hpp"
 #include "journal/write/recovery.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
@@ -26,19 +26,20 @@ Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
   const auto fence = LOCKSTEP_TRY(read_fence(disk, directory));
   if (fence)
     return fail(ErrorCode::diverged,
-                fmt::format("{0}: this member diverged from the majority at batch {1}; use another member's directory, or run 'lockstep cluster unfence --data {0}' first",
+                fmt::format("{0}: this member diverged from the majority at batch {1}; use another member's directory, "
+                            "or run 'lockstep cluster unfence --data {0}' first",
                             directory, fence->batch));
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
   if (state.replica_id == 0)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: cannot reconfigure a standalone node", directory));
+    return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));
   if (state.recovery_target_index == unknown_recovery_target)
-    return fail(ErrorCode::usage, fmt::format("{}: this member had not caught up; use another member's directory", directory));
+    return fail(ErrorCode::usage,
+                fmt::format("{}: this member had not caught up; use another member's directory", directory));
   if (state.recovery_state != RecoveryState::normal && !request.accept_tail)
-    return fail(
-        ErrorCode::ambiguous,
-        fmt::format("{}: the journal tail was corrupt, and acknowledged batches up to {} may be missing; use another member's directory, or pass --accept-tail to accept the loss",
-                    directory, state.recovery_target_index));
+    return fail(ErrorCode::ambiguous,
+                fmt::format("{}: the journal tail was corrupt, and acknowledged batches up to {} may be missing; use "
+                            "another member's directory, or pass --accept-tail to accept the loss",
+                            directory, state.recovery_target_index));
   return {};
 }
 
@@ -53,7 +54,8 @@ Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& direct
   const auto batch = LOCKSTEP_TRY(reader.next());
   if (!batch)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: the journal has no batch after the snapshot; use another member's directory, or create a standalone node with 'lockstep snapshot restore'",
+                fmt::format("{}: the journal has no batch after the snapshot; use another member's directory, or "
+                            "create a standalone node with 'lockstep snapshot restore'",
                             directory));
   const auto schema = reader.schema(batch->header->schema_id);
   return std::vector<std::byte>(schema.begin(), schema.end());
@@ -81,8 +83,9 @@ Result<ForcedMembership> force_reconfigure(Disk& disk, const ForceReconfigureReq
   const consensus::Member* const known =
       history.newest() == nullptr ? nullptr : consensus::find_member(history.newest()->membership, self);
   if (known == nullptr)
-    return fail(ErrorCode::usage, fmt::format("{}: node {} is not a member according to its own log; use a member's directory",
-                                              directory, self));
+    return fail(
+        ErrorCode::usage,
+        fmt::format("{}: node {} is not a member according to its own log; use a member's directory", directory, self));
   const auto schema = LOCKSTEP_TRY(last_schema(disk, directory, recovered->position.index));
 
   ForcedMembership reconfigured{.member = {self, request.address.empty() ? known->address : request.address}};

@@ -12,7 +12,7 @@
 
 #include "consensus/entry.hpp"
 #include "journal/disk/disk.hpp"
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 namespace lockstep::cluster {
 

@@ -6,15 +6,14 @@
 #include "journal/read/reader.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/append_record.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/membership/membership_history.hpp"
 #include "runtime/cluster/stored_log.hpp"
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::force_reconfigure_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 const std::string directory = "data";
 const std::string schema_text(300, 's');
@@ -50,8 +49,6 @@ ErrorCode rejection_of(MemoryDisk& disk, ForceReconfigureRequest request) {
   REQUIRE_FALSE(rejected);
   return rejected.error().code;
 }
-
-}  // namespace
 
 TEST_CASE("force_reconfigure appends a single-member configuration in a new term") {
   MemoryDisk disk;
@@ -121,3 +118,5 @@ TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be
   REQUIRE(force_reconfigure(disk, {.directory = directory, .address = "", .accept_tail = true}, &findings));
   CHECK(log_of(disk).state.recovery_target_index == 0);
 }
+
+}  // namespace lockstep::force_reconfigure_test

@@ -29,8 +29,8 @@ Result<Membership> plan_add(Membership members, const MembershipRequest& request
   LOCKSTEP_TRY(parse_endpoint(request.address));
   if (const Member* const known = consensus::find_member(members, request.node); known != nullptr) {
     if (known->address == request.address) return members;
-    return reject(fmt::format("node {} is already a member, at {}; remove it first or use another ID",
-                              request.node, known->address));
+    return reject(fmt::format("node {} is already a member, at {}; remove it first or use another ID", request.node,
+                              known->address));
   }
   members.push_back({request.node, request.address, MemberRole::learner});
   if (const auto fault = consensus::fault_of(members); !fault.empty())
@@ -56,7 +56,8 @@ Result<Membership> plan_remove(Membership members, const MembershipRequest& requ
   if (was_voter && left < 2) return reject("cannot reduce a cluster to fewer than two voters");
   if (was_voter && left < 3 && !request.below_three)
     return reject(
-        fmt::format("only {} voters would remain, so losing one would make the cluster unavailable; add another member first, or pass --force-below-three",
+        fmt::format("only {} voters would remain, so losing one would make the cluster unavailable; add another member "
+                    "first, or pass --force-below-three",
                     left));
   return members;
 }
@@ -130,11 +131,13 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
       reply_.leader = status.leader;
     }
     const Member* const leader = consensus::find_member(engine.membership(), status.leader);
-    return complete(Outcome::not_leader,
-                  leader == nullptr
-                      ? fmt::format("node {} is not the leader, and no leader is known; retry", self_)
-                      : fmt::format("node {} is not the leader; send the request to the admin address of node {} (peer address {})",
-                                    self_, leader->id, leader->address));
+    return complete(
+        Outcome::not_leader,
+        leader == nullptr
+            ? fmt::format("node {} is not the leader, and no leader is known; retry", self_)
+            : fmt::format(
+                  "node {} is not the leader; send the request to the admin address of node {} (peer address {})",
+                  self_, leader->id, leader->address));
   }
   term_ = status.term;
   if (request_.kind == Kind::transfer) return try_transfer(engine, log, request_.node);
@@ -157,7 +160,8 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
   }
   const bool is_final = !made && made.error().code != ErrorCode::busy;
   if (!is_final && !has_waited(options_.retry_timeout_ms)) return;
-  complete(Outcome::rejected, made ? "cannot append the membership change: all batch slabs are in use; retry" : made.error().message);
+  complete(Outcome::rejected,
+           made ? "cannot append the membership change: all batch slabs are in use; retry" : made.error().message);
 }
 
 void MembershipChanger::try_transfer(const consensus::Engine& engine, MembershipLog& log, consensus::NodeId to) {
@@ -180,10 +184,12 @@ void MembershipChanger::watch_commit(const consensus::Status& status) {
     return complete(Outcome::done, is_no_op_ ? "no change needed" : fmt::format("committed as batch {}", index_));
   if (status.term != term_ || status.role != Role::leader)
     return complete(Outcome::unknown,
-                  "leadership was lost before the change was committed, so its outcome is unknown; check 'cluster status' and retry on the new leader");
+                    "leadership was lost before the change was committed, so its outcome is unknown; check 'cluster "
+                    "status' and retry on the new leader");
   if (has_waited(options_.commit_timeout_ms))
-    complete(Outcome::unknown,
-           "the change is not committed yet because no quorum is reachable; it may still commit, check 'cluster status'");
+    complete(
+        Outcome::unknown,
+        "the change is not committed yet because no quorum is reachable; it may still commit, check 'cluster status'");
 }
 
 void MembershipChanger::watch_transfer(const consensus::Status& status) {
@@ -192,15 +198,15 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
     if (status.leader == 0 && !has_waited(options_.retry_timeout_ms)) return;
     if (!to_remove)
       return complete(status.leader != 0 && (request_.node == 0 || status.leader == request_.node) ? Outcome::done
-                                                                                                 : Outcome::unknown,
-                    status.leader == 0 ? "this node stepped down, but no new leader is known yet"
-                                       : fmt::format("node {} is the leader", status.leader));
+                                                                                                   : Outcome::unknown,
+                      status.leader == 0 ? "this node stepped down, but no new leader is known yet"
+                                         : fmt::format("node {} is the leader", status.leader));
     {
       const std::lock_guard lock(mutex_);
       reply_.leader = status.leader;
     }
     return complete(Outcome::not_leader,
-                  fmt::format("node {} transferred leadership; send the request to node {}", self_, status.leader));
+                    fmt::format("node {} transferred leadership; send the request to node {}", self_, status.leader));
   }
   if (status.term == term_ && status.transferring_to != 0) return;
   // Retry: a transfer expires after one election timeout, and a slow disk may need longer to persist a vote.
@@ -208,8 +214,10 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
     stage_ = Stage::trying;
     return;
   }
-  complete(Outcome::rejected, fmt::format("leadership transfer failed after {} attempts; check that the target voter is running and has caught up",
-                                        leadership_transfers_));
+  complete(Outcome::rejected,
+           fmt::format(
+               "leadership transfer failed after {} attempts; check that the target voter is running and has caught up",
+               leadership_transfers_));
 }
 
 void MembershipChanger::catch_up_learners(const consensus::Engine& engine, MembershipLog& log) {

@@ -104,7 +104,7 @@ class MembershipChanger {
   std::uint64_t since_ms_ = 0;    ///< Start of the current stage.
   consensus::Term term_ = 0;      ///< Term of the last attempt.
   consensus::Index index_ = 0;    ///< The change is done once this index is applied.
-  bool is_no_op_ = false;    ///< The log already has the requested membership.
+  bool is_no_op_ = false;         ///< The log already has the requested membership.
   int leadership_transfers_ = 0;  ///< Attempts for the current request.
   std::uint64_t next_catch_up_ms_ = 0;
 };

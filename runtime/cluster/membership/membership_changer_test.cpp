@@ -5,11 +5,10 @@
 
 #include <algorithm>
 
-using namespace lockstep;
+namespace lockstep::membership_changer_test {
+
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
-
-namespace {
 
 using Kind = MembershipRequest::Kind;
 using Outcome = MembershipReply::Outcome;
@@ -107,8 +106,6 @@ std::string rejection_of(const Membership& members, const MembershipRequest& req
   const auto planned = plan_change(members, request);
   return planned ? "" : planned.error().message;
 }
-
-}  // namespace
 
 TEST_CASE("plan_change applies valid requests and explains rejections") {
   const auto added = plan_change(voters(3), {Kind::add, 4, "10.0.0.4:7100"});
@@ -234,8 +231,7 @@ TEST_CASE("leadership is transferred only to the requested voter") {
   CHECK(fixture.work(request_id, 3).outcome == Outcome::done);
 }
 
-TEST_CASE(
-    "learner catch-up runs one at a time, restarts after an abort and yields to pending changes") {
+TEST_CASE("learner catch-up runs one at a time, restarts after an abort and yields to pending changes") {
   Fixture fixture;
   fixture.engine.membership_.push_back({4, "10.0.0.4:7100", MemberRole::learner});
   fixture.changer.work(0, fixture.engine, fixture.log);
@@ -257,3 +253,5 @@ TEST_CASE(
   fixture.changer.work(5000, fixture.engine, fixture.log);
   CHECK(fixture.log.catch_ups.size() == 2);
 }
+
+}  // namespace lockstep::membership_changer_test

@@ -41,8 +41,8 @@ class MembershipHistory {
   [[nodiscard]] std::vector<consensus::NodeId> removed() const;
 
  private:
-  std::deque<Change> changes_;        ///< The last committed change, then uncommitted ones.
-  std::size_t committed_ = 0;         ///< Number of committed elements in changes_.
+  std::deque<Change> changes_;                    ///< The last committed change, then uncommitted ones.
+  std::size_t committed_ = 0;                     ///< Number of committed elements in changes_.
   std::set<consensus::NodeId> all_time_members_;  ///< Members of any committed membership.
 };
 

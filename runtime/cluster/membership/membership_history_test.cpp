@@ -3,10 +3,10 @@
 
 #include <doctest/doctest.h>
 
+namespace lockstep::membership_history_test {
+
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
-
-namespace {
 
 Membership members(std::initializer_list<NodeId> ids) {
   Membership made;
@@ -19,8 +19,6 @@ MembershipHistory begun() {
   stored.entries = {membership_entry(1, members({1, 2, 3})), barrier_entry(1)};
   return MembershipHistory(stored);
 }
-
-}  // namespace
 
 TEST_CASE("an empty log has no members") {
   const MembershipHistory history{StoredState{}};
@@ -90,3 +88,5 @@ TEST_CASE("entries before the snapshot still identify removed members") {
   CHECK(history.newest()->index == 2);
   CHECK(history.was_removed(3));
 }
+
+}  // namespace lockstep::membership_history_test

@@ -10,10 +10,9 @@
 #include "journal/testing/batches.hpp"
 #include "journal/testing/golden.hpp"
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::batch_frames_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 struct alignas(16) Aligned {
   std::byte bytes[peer_body_alignment];
@@ -42,8 +41,6 @@ std::string piece_of(const std::deque<OwnedBatch>& batches) {
   for (const OwnedBatch& batch : batches) REQUIRE(piece.add({batch.view(), 6}));
   return piece.finish();
 }
-
-}  // namespace
 
 TEST_CASE("batch_piece round-trips batches, terms and the sender's status") {
   const auto batches = make_batches({100, 0, 5000});
@@ -105,3 +102,5 @@ TEST_CASE("repair frames match the golden file") {
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/batch_frames.txt", bytes));
 }
+
+}  // namespace lockstep::batch_frames_test

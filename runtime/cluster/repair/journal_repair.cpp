@@ -11,7 +11,7 @@
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 
 namespace lockstep::cluster {
 
@@ -33,8 +33,7 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       first_gap_(gaps_.front()) {
   peers_.set_local_state({.is_empty = false, .hears_leader = false, .leads = false});
   for (const Gap& gap : gaps_)
-    log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory,
-        describe(gap));
+    log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory, describe(gap));
   begin_gap();
 }
 
@@ -199,16 +198,16 @@ void JournalRepair::fall_back(std::string_view why) {
   const bool has_beginning = gap.before.index != 0 || (knows_beginning() && !gap.chain);
   const bool may_end = segment_bytes_ != 0 && has_beginning && gap.before.index >= state().snapshot_index;
   if (!may_end) return switch_to_snapshot(why);
-  log(LogLevel::warning, "cluster", "{}/{}: {}; fetching the rest of the log from the leader",
-      recovered_.directory, segment_name(gap.segment_id), why);
+  log(LogLevel::warning, "cluster", "{}/{}: {}; fetching the rest of the log from the leader", recovered_.directory,
+      segment_name(gap.segment_id), why);
   strategy_ = Strategy::end;
   tried_peers_.clear();
   publish_progress("waiting for a leader");
 }
 
 void JournalRepair::switch_to_snapshot(std::string_view why) {
-  log(LogLevel::warning, "cluster", "{}/{}: {}; replacing the journal with a peer's snapshot",
-      recovered_.directory, segment_name(gaps_.front().segment_id), why);
+  log(LogLevel::warning, "cluster", "{}/{}: {}; replacing the journal with a peer's snapshot", recovered_.directory,
+      segment_name(gaps_.front().segment_id), why);
   strategy_ = Strategy::install;
   tried_peers_.clear();
   publish_progress("waiting for a leader and a snapshot");
@@ -237,8 +236,7 @@ void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
   const bool may_go = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
-  const std::string why =
-      fmt::format("committed batch {} does not follow the local journal", position_.index + 1);
+  const std::string why = fmt::format("committed batch {} does not follow the local journal", position_.index + 1);
   if (!may_go) return switch_to_snapshot(why);
   log(LogLevel::warning, "cluster", "{}: {}; refetching everything after batch {}", recovered_.directory, why,
       committed.index);
@@ -314,9 +312,10 @@ void JournalRepair::finish() {
   }
   const Gap& next = left->front();
   if (next.segment_id == first_gap_.segment_id && next.before == first_gap_.before)
-    return fail_with({ErrorCode::corrupt,
-                      fmt::format("{}/{}, even after repair; check the disk and replace this member with 'lockstep cluster add' and 'lockstep cluster remove'",
-                                  recovered_.directory, describe(next))});
+    return fail_with(
+        {ErrorCode::corrupt, fmt::format("{}/{}, even after repair; check the disk and replace this member with "
+                                         "'lockstep cluster add' and 'lockstep cluster remove'",
+                                         recovered_.directory, describe(next))});
   // A new leader's commit index may be lower than the index this member had executed. Query it again later.
   if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
@@ -358,7 +357,7 @@ void JournalRepair::send_request() {
 void JournalRepair::wait(bool is_alone) {
   const std::string_view waits = is_alone          ? "waiting for another member"
                                  : needs_batches() ? "waiting for a member that has the batches"
-                                 : leader_status_           ? "waiting for peers to take a snapshot at their next checkpoint"
+                                 : leader_status_  ? "waiting for peers to take a snapshot at their next checkpoint"
                                                    : "waiting for a leader";
   publish_progress(waits);
   if (++backoffs_ < backoffs_before_warning || waits == logged_reason_) return;

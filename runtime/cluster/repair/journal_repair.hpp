@@ -47,7 +47,7 @@ struct RepairProgress {
 class JournalRepair final : public Agent, private PeerHandler {
  public:
   static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
-  static constexpr std::int64_t backoff_ns = 100'000'000;         ///< Backoff after all peers were tried.
+  static constexpr std::int64_t backoff_ns = 100'000'000;  ///< Backoff after all peers were tried.
 
   /// `recovered` must have gaps. `left` describes the readable part of the journal.
   JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
@@ -132,11 +132,11 @@ class JournalRepair final : public Agent, private PeerHandler {
   std::uint64_t gathered_bytes_ = 0;  ///< On-disk size of the fetched batches.
   std::optional<LeaderStatus> leader_status_;
   std::set<consensus::NodeId> tried_peers_;  ///< Peers that could not serve the current request.
-  std::size_t pruned_peers_ = 0;                  ///< Peers that have pruned the requested batches.
+  std::size_t pruned_peers_ = 0;             ///< Peers that have pruned the requested batches.
   consensus::NodeId asked_ = 0;
   std::int64_t asked_ns_ = 0;
   std::int64_t backoff_until_ns_ = 0;
-  int backoffs_ = 0;          ///< Backoffs since the last progress.
+  int backoffs_ = 0;                ///< Backoffs since the last progress.
   std::string_view logged_reason_;  ///< The last logged stall reason.
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = 0;

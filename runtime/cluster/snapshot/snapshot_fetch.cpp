@@ -51,9 +51,8 @@ void SnapshotFetch::begin_newer() {
 }
 
 void SnapshotFetch::begin() {
-  log(LogLevel::info, "cluster",
-      "cannot catch up from the log; fetching node {}'s snapshot of batch {}, {} bytes", offer_->peer,
-      offer_->manifest.index, offer_->manifest.file_bytes);
+  log(LogLevel::info, "cluster", "cannot catch up from the log; fetching node {}'s snapshot of batch {}, {} bytes",
+      offer_->peer, offer_->manifest.index, offer_->manifest.file_bytes);
   static_cast<void>(disk_.remove(path()));  // Left by an earlier attempt.
   auto file = disk_.open(path(), OpenMode::create_direct);
   if (!file) return reject(file.error().message);
@@ -135,8 +134,8 @@ std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
 }
 
 void SnapshotFetch::reject(const std::string& why) {
-  log(LogLevel::warning, "cluster", "discarding the snapshot of batch {} from node {}: {}",
-      offer_->manifest.index, offer_->peer, why);
+  log(LogLevel::warning, "cluster", "discarding the snapshot of batch {} from node {}: {}", offer_->manifest.index,
+      offer_->peer, why);
   begin_newer();
 }
 

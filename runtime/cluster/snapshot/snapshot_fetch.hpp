@@ -34,7 +34,7 @@ struct FetchProgress {
 class SnapshotFetch {
  public:
   static constexpr std::uint64_t window_bytes = std::uint64_t{8} * snapshot_piece_bytes;
-  static constexpr std::int64_t retry_ns = 500'000'000;  ///< Retry timeout.
+  static constexpr std::int64_t retry_ns = 500'000'000;      ///< Retry timeout.
   static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Stall time before switching to a newer offer.
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)

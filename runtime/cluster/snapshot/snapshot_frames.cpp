@@ -5,26 +5,26 @@
 #include <cstring>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "journal/format/format.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
 namespace lockstep::cluster {
 
 namespace {
 
-std::unexpected<Error> bad(const char* what) {
+std::unexpected<Error> invalid_snapshot_frame(const char* what) {
   return fail(ErrorCode::corrupt, what);
 }
 
 Result<SnapshotPiece> read_piece(std::span<const std::byte> body) {
   SnapshotPiece piece;
-  if (body.size() < sizeof piece) return bad("invalid peer frame: snapshot piece header is too short");
+  if (body.size() < sizeof piece) return invalid_snapshot_frame("invalid peer frame: snapshot piece header is too short");
   std::memcpy(&piece, body.data(), sizeof piece);
   const bool aligned = piece.offset % disk_block_bytes == 0 && piece.length % disk_block_bytes == 0;
   if (piece.index == 0 || piece.length > snapshot_piece_bytes || !aligned ||
       !std::ranges::all_of(piece.zero, [](std::uint8_t byte) { return byte == 0; }))
-    return bad("invalid peer frame: malformed snapshot piece header");
+    return invalid_snapshot_frame("invalid peer frame: malformed snapshot piece header");
   return piece;
 }
 
@@ -48,13 +48,13 @@ std::string encode(const consensus::InstallRequest& request) {
 
 Result<consensus::InstallRequest> read_install_request(std::span<const std::byte> bytes) {
   InstallRequestBody body;
-  if (bytes.size() < sizeof body) return bad("invalid peer frame: install_request is too short");
+  if (bytes.size() < sizeof body) return invalid_snapshot_frame("invalid peer frame: install_request is too short");
   std::memcpy(&body, bytes.data(), sizeof body);
   const SnapshotManifest& manifest = body.manifest;
   if (bytes.size() - sizeof body != body.members_bytes || body.members_bytes > log_base_members_bytes ||
       manifest.index != body.index || manifest.file_bytes == 0 || manifest.file_bytes % disk_block_bytes != 0 ||
       !std::ranges::all_of(body.zero, [](std::uint8_t byte) { return byte == 0; }))
-    return bad("invalid peer frame: malformed install_request");
+    return invalid_snapshot_frame("invalid peer frame: malformed install_request");
   auto members = LOCKSTEP_TRY(decode_membership(bytes.subspan(sizeof body)));
   return consensus::InstallRequest{
       body.term, {{body.index, body.index_term, body.members_index, std::move(members)}, encode(manifest)}};
@@ -63,14 +63,14 @@ Result<consensus::InstallRequest> read_install_request(std::span<const std::byte
 Result<SnapshotPiece> read_snapshot_fetch(std::span<const std::byte> body) {
   auto piece = read_piece(body);
   if (piece && (piece->length == 0 || body.size() != sizeof *piece))
-    return bad("invalid peer frame: malformed snapshot_fetch");
+    return invalid_snapshot_frame("invalid peer frame: malformed snapshot_fetch");
   return piece;
 }
 
 Result<SnapshotPiece> read_snapshot_piece(std::span<const std::byte> body) {
   auto piece = read_piece(body);
   if (piece && body.size() != sizeof *piece + piece->length)
-    return bad("invalid peer frame: snapshot_piece has the wrong length");
+    return invalid_snapshot_frame("invalid peer frame: snapshot_piece has the wrong length");
   return piece;
 }
 

@@ -32,7 +32,8 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
   if (newest_ && newest_->mark.index == named.previous_index) {
     named.base = base_of(newest_->mark);
     if (named.base.members.size() > log_base_members_bytes)
-      return fail(ErrorCode::full, fmt::format("batch {}: the membership exceeds the {} bytes available in the hard state; use fewer members or shorter addresses",
+      return fail(ErrorCode::full, fmt::format("batch {}: the membership exceeds the {} bytes available in the hard "
+                                               "state; use fewer members or shorter addresses",
                                                named.base.index, log_base_members_bytes));
   }
   writer_.store_snapshots(named);

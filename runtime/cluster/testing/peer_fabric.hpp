@@ -97,9 +97,9 @@ class PeerFabric {
     bool announced = false;
     bool open = true;
     bool sent = false;
-    bool closing = false;    ///< Closed locally.
-    bool peer_gone = false;  ///< Closed by the peer.
-    bool drops_input = false;       ///< New incoming data is dropped.
+    bool closing = false;      ///< Closed locally.
+    bool peer_gone = false;    ///< Closed by the peer.
+    bool drops_input = false;  ///< New incoming data is dropped.
     std::size_t inbox_bytes = 0;
     std::int64_t stalled_until_ns = 0;
   };

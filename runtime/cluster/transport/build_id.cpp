@@ -14,7 +14,7 @@
 #include <span>
 
 #include "base/descriptor.hpp"
-#include "base/digest.hpp"
+#include "lockstep/detail/digest.hpp"
 
 namespace lockstep::cluster {
 

@@ -19,7 +19,7 @@ class ClockWatch {
  public:
   static constexpr std::int64_t bound_ns = 5'000'000'000;
   static constexpr std::int64_t grace_period_ns = 2'000'000'000;  ///< How long the skew must last.
-  static constexpr std::int64_t every_ns = 500'000'000;       ///< Interval between clock samples.
+  static constexpr std::int64_t every_ns = 500'000'000;           ///< Interval between clock samples.
 
   explicit ClockWatch(consensus::NodeId self) : self_(self) {}
 

@@ -3,11 +3,10 @@
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
+namespace lockstep::clock_watch_test {
+
 using namespace lockstep::cluster;
 using consensus::MemberRole;
-
-namespace {
 
 constexpr std::int64_t second_ns = 1'000'000'000;
 
@@ -32,8 +31,6 @@ struct Watched {
   ClockWatch watch{1};
   std::int64_t now_s = 0;
 };
-
-}  // namespace
 
 TEST_CASE("persistent skew against two of three voters is detected") {
   Watched node;
@@ -64,3 +61,5 @@ TEST_CASE("learners and stale samples are ignored") {
   CHECK(node.after(10, 60, {0, 0, 0}) == 60);
   CHECK(node.after(3, 60, {0}) == 0);
 }
+
+}  // namespace lockstep::clock_watch_test

@@ -8,7 +8,7 @@
 
 #include <cstring>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/private_file.hpp"
 
 namespace lockstep::cluster {
@@ -23,8 +23,9 @@ Result<ClusterKey> read_cluster_key(const std::string& path) {
   auto text = LOCKSTEP_TRY(io::read_private_file("the cluster key", path));
   if (text.ends_with('\n')) text.pop_back();
   if (text.size() < min_cluster_key_bytes)
-    return fail(ErrorCode::usage, fmt::format("the cluster key {} has {} bytes, fewer than {}; generate one with 'openssl rand -hex 32'",
-                                              path, text.size(), min_cluster_key_bytes));
+    return fail(ErrorCode::usage,
+                fmt::format("the cluster key {} has {} bytes, fewer than {}; generate one with 'openssl rand -hex 32'",
+                            path, text.size(), min_cluster_key_bytes));
   const auto bytes = std::as_bytes(std::span(text));
   return ClusterKey{bytes.begin(), bytes.end()};
 }

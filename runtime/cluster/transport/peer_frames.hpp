@@ -103,7 +103,7 @@ struct PeerHello {
   std::uint64_t node = 0;
   std::uint64_t application = 0;  ///< Application::digest(): messages, actors and state layout.
   std::uint64_t schema_id = 0;
-  Digest genesis;               ///< See genesis_digest().
+  Digest genesis;  ///< See genesis_digest().
   BuildId build;
   std::uint8_t nonce[32] = {};  ///< Random; covered by the peer's proof.
 };

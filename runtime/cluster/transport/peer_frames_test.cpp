@@ -12,11 +12,10 @@
 #include "journal/testing/golden.hpp"
 #include "runtime/cluster/log_entry.hpp"
 
-using namespace lockstep;
+namespace lockstep::peer_frames_test {
+
 using namespace lockstep::cluster;
 using namespace lockstep::consensus;
-
-namespace {
 
 /// An in-memory log of a few batches.
 struct History final : BatchSource {
@@ -61,8 +60,6 @@ std::vector<Result<PeerMessage>> read_all(std::string& output, std::deque<std::v
   }
   return messages;
 }
-
-}  // namespace
 
 TEST_CASE("Raft messages round-trip") {
   History history({100, 0, 5000});
@@ -242,3 +239,5 @@ TEST_CASE("the entry kind is derived from the batch's records") {
   CHECK(entry(batch_of({{RecordKind::membership, {}}}), 1).error().code == ErrorCode::corrupt);
   CHECK(entry(batch_of({{RecordKind::membership, encode(Membership{})}}), 1).error().code == ErrorCode::corrupt);
 }
+
+}  // namespace lockstep::peer_frames_test

@@ -80,7 +80,8 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
   if (body.size() < sizeof hello) return fail_with("hello frame is too short");
   std::memcpy(&hello, body.data(), sizeof hello);
   const PeerHello& own = hello_;
-  if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id) return fail_with("peer belongs to another cluster");
+  if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id)
+    return fail_with("peer belongs to another cluster");
   if (hello.version != peer_version)
     return fail_with(
         fmt::format("peer uses protocol version {}, but this node uses version {}", hello.version, peer_version));
@@ -92,7 +93,8 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
     return fail_with(fmt::format("peer unexpectedly identifies as node {}", hello.node));
   if (hello.is_empty != 0 && is_one_of(self_.voters))
     return fail_with(
-        fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep cluster remove', start it with [cluster] join = true and add it again",
+        fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep "
+                    "cluster remove', start it with [cluster] join = true and add it again",
                     hello.node));
   if (hello.application != own.application || hello.schema_id != own.schema_id)
     return fail_with(
@@ -103,7 +105,8 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
                                  own.genesis.short_hex()));
   if (hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
-        fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set [cluster] upgrade = true on the new build for a rolling upgrade",
+        fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "
+                    "[cluster] upgrade = true on the new build for a rolling upgrade",
                     hello.node, hello.build.text(), own.build.text()));
   peer_ = hello;
   stage_ = Stage::proof;

@@ -11,10 +11,9 @@
 
 #include "journal/testing/scratch_directory.hpp"
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::peer_link_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 PeerLink::Self self_of(consensus::NodeId node) {
   PeerLink::Self self;
@@ -70,8 +69,6 @@ struct Pair {
   std::vector<std::pair<PeerFrameKind, std::string>> frames;
   std::string carried;
 };
-
-}  // namespace
 
 TEST_CASE("two members complete the handshake and exchange frames") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
@@ -132,7 +129,8 @@ TEST_CASE("different builds connect if either side enables upgrades") {
 }
 
 TEST_CASE("a TLS peer is recognized by its first bytes") {
-  for (const std::string_view wire_bytes : {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
+  for (const std::string_view wire_bytes :
+       {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
     Pair pair;
     for (PeerLink* const link : {&*pair.dialler, &*pair.acceptor}) {
       (void)link->take(std::as_bytes(std::span(wire_bytes)));
@@ -226,3 +224,5 @@ TEST_CASE("the cluster key file must be private and long enough") {
   write("0123456789abcde\n", 0600);
   CHECK(read_cluster_key(path).error().message.find("openssl rand") != std::string::npos);
 }
+
+}  // namespace lockstep::peer_link_test

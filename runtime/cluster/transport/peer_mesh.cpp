@@ -209,17 +209,17 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
       return dispatch(read_removed(frame.body), [&](const RemovedBody& body) { handler.on_removed(node, body.index); });
     case PeerFrameKind::snapshot_fetch:
       return dispatch(read_snapshot_fetch(frame.body),
-                     [&](const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
+                      [&](const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
     case PeerFrameKind::snapshot_piece:
       return dispatch(read_snapshot_piece(frame.body), [&](const SnapshotPiece& piece) {
         handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
       });
     case PeerFrameKind::batch_fetch:
       return dispatch(read_batch_fetch(frame.body),
-                     [&](const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
+                      [&](const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
     case PeerFrameKind::batch_piece:
       return dispatch(read_batch_piece(frame.body),
-                     [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
+                      [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
     case PeerFrameKind::term_question:
       return dispatch(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
     case PeerFrameKind::term_reply:
@@ -265,8 +265,8 @@ void PeerMesh::finish_handshake(Peer& peer) {
   peer.logged.fault.clear();
   const BuildId& build = peer.connection->link->build();
   if (build == self_.hello.build || std::exchange(peer.logged_build, build) == build) return;
-  log(LogLevel::warning, "cluster", "rolling upgrade: node {} runs build {}, and this node runs {}",
-      peer.address.node, build.text(), self_.hello.build.text());
+  log(LogLevel::warning, "cluster", "rolling upgrade: node {} runs build {}, and this node runs {}", peer.address.node,
+      build.text(), self_.hello.build.text());
 }
 
 bool PeerMesh::should_log(LoggedFault& logged, std::string_view fault) const {
@@ -311,7 +311,7 @@ void PeerMesh::drop_silent() {
   for (const Peer& peer : peers_) look(peer.connection.get());
   for (const auto& incoming : unauthenticated_) look(incoming.get());
   for (Connection* const connection : silent)
-    drop(*connection, connection->is_removed       ? ""
+    drop(*connection, connection->is_removed        ? ""
                       : connection->link->is_open() ? "keepalive timed out"
                                                     : "handshake timed out");
 }
@@ -369,8 +369,8 @@ std::int64_t PeerMesh::deadline_ns() const {
   std::int64_t earliest = INT64_MAX;
   const auto look = [&](const Connection& connection) {
     const bool is_open = connection.link->is_open();
-    earliest =
-        std::min(earliest, is_open ? connection.last_received_ns + options_.silence_ns : connection.handshake_deadline_ns);
+    earliest = std::min(earliest,
+                        is_open ? connection.last_received_ns + options_.silence_ns : connection.handshake_deadline_ns);
     // No keepalive is due while a send is in flight.
     if (is_open && !connection.sending) earliest = std::min(earliest, connection.last_sent_ns + options_.keepalive_ns);
   };

@@ -83,10 +83,10 @@ class PeerMesh {
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;
-    std::int64_t dial_again_ns = 100'000'000;           ///< Reconnect delay.
-    std::int64_t reverse_dial_delay_ns = 700'000'000;   ///< Time disconnected before dialing a node with a lower ID.
-    std::int64_t keepalive_ns = 200'000'000;      ///< Idle time before a keepalive is sent.
-    std::int64_t silence_ns = 1'000'000'000;  ///< Time without input before a connection is closed.
+    std::int64_t dial_again_ns = 100'000'000;          ///< Reconnect delay.
+    std::int64_t reverse_dial_delay_ns = 700'000'000;  ///< Time disconnected before dialing a node with a lower ID.
+    std::int64_t keepalive_ns = 200'000'000;           ///< Idle time before a keepalive is sent.
+    std::int64_t silence_ns = 1'000'000'000;           ///< Time without input before a connection is closed.
     std::function<void(std::span<std::uint8_t>)> draw_nonce;  ///< Must be cryptographically secure.
   };
 
@@ -144,8 +144,8 @@ class PeerMesh {
     PeerAddress address;
     std::unique_ptr<Connection> connection;  ///< Null unless connected or connecting.
     std::int64_t dial_at_ns = 0;
-    std::int64_t lost_ns = 0;  ///< Time of the last disconnect.
-    bool is_non_member = false;     ///< Not a known member; erased on disconnect.
+    std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
+    bool is_non_member = false;  ///< Not a known member; erased on disconnect.
     LoggedFault logged;
     BuildId logged_build;  ///< The last mismatched build that was logged.
   };

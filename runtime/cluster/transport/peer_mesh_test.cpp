@@ -16,10 +16,9 @@
 #include "runtime/io/testing/test_authority.hpp"
 #include "runtime/io/tls/tls_network.hpp"
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::peer_mesh_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 struct NoBatches final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
@@ -105,8 +104,6 @@ struct Simulated {
   std::array<std::unique_ptr<PeerMesh>, 3> meshes;
   NoBatches none;
 };
-
-}  // namespace
 
 TEST_CASE("all members connect and messages reach their recipients") {
   Simulated net(1);
@@ -253,8 +250,6 @@ TEST_CASE("peers and clients share a reactor with real sockets") {
   CHECK(inboxes[0].messages.front() == consensus::Message{3, consensus::ElectNow{5, 7, 4}});
 }
 
-namespace {
-
 std::vector<PeerAddress> peers_of(consensus::NodeId self, std::initializer_list<consensus::NodeId> members) {
   std::vector<PeerAddress> peers;
   for (const consensus::NodeId node : members)
@@ -264,8 +259,6 @@ std::vector<PeerAddress> peers_of(consensus::NodeId self, std::initializer_list<
            {.host = std::string(1, static_cast<char>('a' + node - 1)), .port = static_cast<std::uint16_t>(node)}});
   return peers;
 }
-
-}  // namespace
 
 TEST_CASE("a removed member is notified, also after a restart, and is no longer dialed") {
   Simulated net(3);
@@ -332,3 +325,5 @@ TEST_CASE("each handshake reports whether the peer is log-only") {
   net.start(1);
   REQUIRE(net.wait([&] { return !net.inboxes[0].log_only.at(2) && !net.inboxes[2].log_only.at(2); }));
 }
+
+}  // namespace lockstep::peer_mesh_test

@@ -9,9 +9,9 @@
 #include <cstdlib>
 #include <utility>
 
-#include "base/assert.hpp"
 #include "base/system_error.hpp"
 #include "journal/disk/posix_files.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 namespace {

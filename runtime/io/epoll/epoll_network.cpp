@@ -7,10 +7,10 @@
 
 #include <cerrno>
 
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep::io {

@@ -4,9 +4,9 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 

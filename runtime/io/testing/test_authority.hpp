@@ -13,7 +13,7 @@
 #include <string>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/tls/tls_credentials.hpp"
 
 namespace lockstep::testing {

@@ -10,8 +10,8 @@
 #include <algorithm>
 #include <ctime>
 
-#include "base/assert.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/private_file.hpp"
 
 namespace lockstep::io {
@@ -46,7 +46,8 @@ Result<void> load_key(SSL_CTX& context, const TlsFiles& files) {
   // Without this, OpenSSL would ask the terminal for a password.
   const auto has_no_password = [](char*, int, int, void*) { return -1; };
   const PrivateKey key(PEM_read_bio_PrivateKey(pem.get(), nullptr, has_no_password, nullptr));
-  if (key == nullptr) return reject(what, files.key, openssl_error() + "; the key must be in PEM format without a password");
+  if (key == nullptr)
+    return reject(what, files.key, openssl_error() + "; the key must be in PEM format without a password");
   if (SSL_CTX_use_PrivateKey(&context, key.get()) != 1)
     return reject(what, files.key,
                   fmt::format("{}; the key does not match the certificate {}", openssl_error(), files.certificate));
@@ -73,9 +74,11 @@ Result<std::int64_t> verify_chain(SSL_CTX& context, const TlsFiles& files) {
     if (X509_verify_cert(check.get()) != 1) {
       const char* const why = X509_verify_cert_error_string(X509_STORE_CTX_get_error(check.get()));
       ERR_clear_error();
-      return reject("the certificate", files.certificate,
-                    fmt::format("{}; use a currently valid certificate that is signed by {} and allows client and server authentication",
-                                why, files.authority));
+      return reject(
+          "the certificate", files.certificate,
+          fmt::format(
+              "{}; use a currently valid certificate that is signed by {} and allows client and server authentication",
+              why, files.authority));
     }
     const STACK_OF(X509)* const chain = X509_STORE_CTX_get0_chain(check.get());
     for (int i = 0; i < sk_X509_num(chain); ++i) expiry_s = std::min(expiry_s, expiry_of(sk_X509_value(chain, i)));

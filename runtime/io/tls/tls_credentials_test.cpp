@@ -10,11 +10,10 @@
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/io/testing/test_authority.hpp"
 
-using namespace lockstep;
+namespace lockstep::tls_credentials_test {
+
 using namespace lockstep::io;
 using lockstep::testing::TestAuthority;
-
-namespace {
 
 /// Requires loading to fail and returns the error message.
 std::string rejection(const TlsFiles& files) {
@@ -28,8 +27,6 @@ bool contains_text(const std::string& text, const std::string& part) {
   CAPTURE(text);
   return text.find(part) != std::string::npos;
 }
-
-}  // namespace
 
 TEST_CASE("credentials expire with the earliest certificate in the chain") {
   const ScratchDirectory scratch;
@@ -70,3 +67,5 @@ TEST_CASE("invalid credentials fail to load and the error names the file") {
   ::chmod(good.key.c_str(), 0640);
   CHECK(contains_text(rejection(good), "chmod 600"));
 }
+
+}  // namespace lockstep::tls_credentials_test

@@ -9,7 +9,7 @@
 #include <cerrno>
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 
@@ -48,15 +48,15 @@ struct TlsNetwork::Session {
     void operator()(SSL* connection) const { SSL_free(connection); }
   };
   std::unique_ptr<SSL, Free> ssl;
-  bool received_any = false;           ///< At least one byte has arrived.
-  bool hello_sent = false;  ///< Outbound only: the ClientHello was sent.
-  bool closed_locally = false;            ///< The caller has called close().
+  bool received_any = false;    ///< At least one byte has arrived.
+  bool hello_sent = false;      ///< Outbound only: the ClientHello was sent.
+  bool closed_locally = false;  ///< The caller has called close().
   std::string fault;            ///< Error message, or empty if the session has not failed.
 
   std::span<const std::byte> unsent;  ///< Plaintext waiting to be encrypted.
-  bool sent_event_pending = false;             ///< The caller is waiting for `sent`.
+  bool sent_event_pending = false;    ///< The caller is waiting for `sent`.
   std::uint32_t records = 0;          ///< Number of TLS records sent.
-  std::vector<std::byte> ciphertext;      ///< Send buffer for the underlying network.
+  std::vector<std::byte> ciphertext;  ///< Send buffer for the underlying network.
   bool sending = false;               ///< A send is in flight on the underlying network.
 };
 
@@ -147,7 +147,8 @@ void TlsNetwork::decrypt(ConnectionId id, Session& session, std::span<const std:
 void TlsNetwork::send(ConnectionId id, std::span<const std::byte> bytes) {
   Session* const session = find(id);
   if (session == nullptr) return;
-  LOCKSTEP_ASSERT(!session->sent_event_pending && !bytes.empty(), "a send must be non-empty and must not overlap another send");
+  LOCKSTEP_ASSERT(!session->sent_event_pending && !bytes.empty(),
+                  "a send must be non-empty and must not overlap another send");
   session->sent_event_pending = true;
   session->unsent = bytes;
   push(id, *session);

@@ -17,12 +17,11 @@
 #include "runtime/io/testing/test_authority.hpp"
 #include "runtime/io/testing/test_support.hpp"
 
-using namespace lockstep;
+namespace lockstep::tls_network_test {
+
 using namespace lockstep::io;
 using lockstep::testing::PeerFabric;
 using lockstep::testing::TestAuthority;
-
-namespace {
 
 std::string text_of(std::span<const std::byte> bytes) {
   return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
@@ -120,8 +119,6 @@ bool contains_text(const std::string& text, const std::string& part) {
   CAPTURE(part);
   return text.find(part) != std::string::npos;
 }
-
-}  // namespace
 
 TEST_CASE("TLS delivers data intact in both directions and reports each send once") {
   const Nodes nodes;
@@ -309,3 +306,5 @@ TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
     CHECK(dialler.received == replied);
   });
 }
+
+}  // namespace lockstep::tls_network_test

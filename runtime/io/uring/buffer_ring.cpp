@@ -7,8 +7,8 @@
 #include <bit>
 #include <cerrno>
 
-#include "base/assert.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 
@@ -20,7 +20,8 @@ Result<void> BufferRing::open(IoUring& ring, ReceiveBuffers& buffers, std::uint1
   LOCKSTEP_ASSERT(ring_ == nullptr, "a buffer ring must be opened only once");
   const std::uint32_t count = buffers.count();
   if (!std::has_single_bit(count) || count > 32768)
-    return fail(ErrorCode::usage, fmt::format("invalid receive buffer count {}; use a power of two up to 32768", count));
+    return fail(ErrorCode::usage,
+                fmt::format("invalid receive buffer count {}; use a power of two up to 32768", count));
   mapped_bytes_ = count * sizeof(io_uring_buf);
   void* memory = ::mmap(nullptr, mapped_bytes_, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   if (memory == MAP_FAILED) return system_failure("map", "a buffer ring", errno);

@@ -6,9 +6,9 @@
 #include <algorithm>
 #include <cerrno>
 
-#include "base/assert.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/uring/uring_abi.hpp"
 
 namespace lockstep::io {
@@ -97,14 +97,15 @@ int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> 
   }
   if (result == 0 && submissions != submission_entries) {
     log(LogLevel::warning, "io",
-        "io_uring queues reduced to {} submissions and {} completions by the locked memory limit; raise ulimit -l to 8192",
+        "io_uring queues reduced to {} submissions and {} completions by the locked memory limit; raise ulimit -l to "
+        "8192",
         submissions, completions);
   }
   return result;
 }
 
 int IoUring::try_flag_sets(const io_uring_params& wanted, std::span<const unsigned> steps,
-                        std::uint32_t submission_entries, std::uint32_t completion_entries) {
+                           std::uint32_t submission_entries, std::uint32_t completion_entries) {
   int result = -EINVAL;
   for (const unsigned flags : steps) {
     io_uring_params params = wanted;

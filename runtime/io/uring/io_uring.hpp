@@ -100,7 +100,7 @@ class IoUring {
   int open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
                 std::uint32_t completion_entries);
   int try_flag_sets(const io_uring_params& wanted, std::span<const unsigned> steps, std::uint32_t submission_entries,
-                 std::uint32_t completion_entries);
+                    std::uint32_t completion_entries);
   io_uring_sqe* next_entry();
   void submit();
   void move_waiting();

@@ -12,10 +12,9 @@
 #include "base/descriptor.hpp"
 #include "runtime/io/uring/buffer_ring.hpp"
 
-using namespace lockstep;
-using namespace lockstep::io;
+namespace lockstep::io_uring_test {
 
-namespace {
+using namespace lockstep::io;
 
 /// Opens a ring. Returns false if io_uring is unavailable.
 bool open_or_skip(IoUring& ring, std::uint32_t submissions, std::uint32_t completions) {
@@ -49,8 +48,6 @@ std::vector<std::uint32_t> up_to(std::uint32_t count) {
   for (std::uint32_t i = 0; i < count; ++i) all[i] = i;
   return all;
 }
-
-}  // namespace
 
 TEST_CASE("a tag round-trips through 64 bits and matches only its own generation") {
   const Tag tag{TagKind::send, 0x01ABCDEF, 0xFFFF'FFFE};
@@ -181,3 +178,5 @@ TEST_CASE("a multishot receive fails with ENOBUFS and can resume after a buffer 
   CHECK((seen[5].flags >> IORING_CQE_BUFFER_SHIFT) == 2);
   ring.close();
 }
+
+}  // namespace lockstep::io_uring_test

@@ -3,7 +3,7 @@
 
 #include <utility>
 
-#include "base/assert.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep::io {
 

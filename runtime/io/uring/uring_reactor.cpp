@@ -3,9 +3,9 @@
 
 #include <algorithm>
 
-#include "base/assert.hpp"
 #include "base/clock.hpp"
 #include "base/system_error.hpp"
+#include "lockstep/detail/assert.hpp"
 #include "runtime/io/io_caps.hpp"
 
 namespace lockstep::io {

@@ -5,6 +5,8 @@
 
 #include <cerrno>
 
+namespace lockstep::zero_copy_test {
+
 using namespace lockstep::io;
 
 TEST_CASE("zero-copy send support is reported as informational") {
@@ -43,3 +45,5 @@ TEST_CASE("the zero-copy send probe does not time out") {
   CAPTURE(error);
   CHECK((error >= 0 && error != ETIME));
 }
+
+}  // namespace lockstep::zero_copy_test

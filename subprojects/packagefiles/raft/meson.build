@@ -14,7 +14,7 @@ foreach name : [
   sources += 'src/@0@.c'.format(name)
 endforeach
 
-# The library is compiled the same way in every build of lockstep: with its assertions and without sanitizers.
+# Assertions are off, as in upstream's release build. Sanitizers are off, as in a packaged library.
 raft_lib = static_library('raft', sources, include_directories: 'include',
-  c_args: ['-D_GNU_SOURCE', '-UNDEBUG', '-fno-strict-aliasing', '-fno-sanitize=all'], override_options: 'unity=off')
+  c_args: ['-D_GNU_SOURCE', '-DNDEBUG', '-fno-strict-aliasing', '-fno-sanitize=all'], override_options: 'unity=off')
 raft_dep = declare_dependency(link_with: raft_lib, include_directories: include_directories('include', is_system: true))

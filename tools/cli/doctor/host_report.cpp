@@ -83,12 +83,10 @@ void add_processors(std::vector<Capability>& rows) {
   CPU_ZERO(&allowed);
   ::sched_getaffinity(0, sizeof allowed, &allowed);
   const int count = CPU_COUNT(&allowed);
-  rows.push_back(row("available CPUs", count >= 2,
-                     fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)), "a single thread",
-                     "allow at least two CPUs"));
+  rows.push_back(row("available CPUs", count >= 2, fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)),
+                     "a single thread", "allow at least two CPUs"));
   const std::string clock = line_of("/sys/devices/system/clocksource/clocksource0/current_clocksource").value_or("?");
-  rows.push_back(row("vDSO clock source",
-                     clock == "tsc" || clock == "kvm-clock" || clock == "arch_sys_counter", clock,
+  rows.push_back(row("vDSO clock source", clock == "tsc" || clock == "kvm-clock" || clock == "arch_sys_counter", clock,
                      "a system call per clock read", "choose tsc in /sys/devices/system/clocksource"));
 }
 

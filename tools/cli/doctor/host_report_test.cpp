@@ -7,6 +7,8 @@
 
 #include "runtime/io/proc_files.hpp"
 
+namespace lockstep::host_report_test {
+
 using namespace lockstep::io;
 
 TEST_CASE("every check has a value, and every failed check has a fallback and a remedy") {
@@ -33,3 +35,5 @@ TEST_CASE("/proc readers return nullopt for missing files and fields") {
   CHECK(!number_in("/proc/self/no_such_file"));
   CHECK(!number_in("/proc/self/status"));
 }
+
+}  // namespace lockstep::host_report_test

@@ -99,7 +99,8 @@ Capability check_tickless(const TuningFacts& facts) {
   const bool rcu = facts.rcu_offloaded || ticking.empty();  // nohz_full= implies rcu_nocbs=
   if (ticking.empty() && rcu) return {feature, true, list_of_cpus(facts.isolated), "", ""};
   return {feature, false, fmt::format("tick on {}{}", list_of_cpus(ticking), rcu ? "" : ", RCU callbacks on every CPU"),
-          "a timer tick every 1 to 4 ms", fmt::format("boot with nohz_full={0} rcu_nocbs={0}", list_of_cpus(facts.isolated))};
+          "a timer tick every 1 to 4 ms",
+          fmt::format("boot with nohz_full={0} rcu_nocbs={0}", list_of_cpus(facts.isolated))};
 }
 
 Capability check_buffer(const char* feature, const char* sysctl, std::optional<std::int64_t> bytes,

@@ -5,9 +5,9 @@
 
 #include <algorithm>
 
-using namespace lockstep::io;
+namespace lockstep::host_tuning_test {
 
-namespace {
+using namespace lockstep::io;
 
 TuningFacts eight_cpus() {
   TuningFacts facts;
@@ -28,8 +28,6 @@ Capability row(const TuningFacts& facts, const char* part) {
   CHECK(!found->here.empty());
   return *found;
 }
-
-}  // namespace
 
 TEST_CASE("CPU lists use the kernel's format") {
   CHECK(cpus_of_list("0-2,5") == std::vector<int>{0, 1, 2, 5});
@@ -129,3 +127,5 @@ TEST_CASE("read_tuning_facts works on this host") {
   for (const DeviceInterrupt& interrupt : facts.interrupts) CHECK(!interrupt.cpus.empty());
   CHECK(check_tuning(facts).size() == 6);
 }
+
+}  // namespace lockstep::host_tuning_test

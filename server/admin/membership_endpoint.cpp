@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/membership_page.hpp"
+#include "server/admin/membership_endpoint.hpp"
 
 #include <fmt/format.h>
 
@@ -86,8 +86,9 @@ std::string membership_page(MembershipChanger& changer, const std::string& verb,
     if (!reply || reply->outcome != Outcome::waiting) break;
     std::this_thread::sleep_for(std::chrono::milliseconds(step_ms));
   }
-  return print(*request_id, changer.reply(*request_id).value_or(
-                          MembershipReply{Outcome::unknown, "another change has been requested since", 0, 0}));
+  return print(*request_id,
+               changer.reply(*request_id)
+                   .value_or(MembershipReply{Outcome::unknown, "another change has been requested since", 0, 0}));
 }
 
 }  // namespace lockstep::cluster

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 
 #include <fmt/format.h>
 
@@ -99,22 +99,25 @@ Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self,
   if (auto left = write_evidence(disk, directory, text + "\n", removal_name); !left)
     log(LogLevel::error, "cluster", "{}", left.error().message);
   return {ErrorCode::incompatible,
-          fmt::format("{}: {}; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",
-                      directory, text)};
+          fmt::format(
+              "{}: {}; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",
+              directory, text)};
 }
 
 Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (names && std::ranges::find(*names, removal_name) != names->end())
     return fail(ErrorCode::incompatible,
-                fmt::format("{0}/{1}: this member was removed from its cluster; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",
+                fmt::format("{0}/{1}: this member was removed from its cluster; to rejoin, clear the directory, start "
+                            "with [cluster] join = true and run 'lockstep cluster add'",
                             directory, removal_name));
   auto evidence = LOCKSTEP_TRY(read_evidence(disk, directory));
   if (evidence.fence || !evidence.is_undecided) return std::move(evidence.fence);
-  return fail(
-      ErrorCode::diverged,
-      fmt::format("{0}/{1}: no majority of members agreed on the state; compare their directories with 'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {0}' on each member to replay its journal",
-                  directory, evidence_name));
+  return fail(ErrorCode::diverged,
+              fmt::format("{0}/{1}: no majority of members agreed on the state; compare their directories with "
+                          "'lockstep hash compare', fix the cause, then run 'lockstep cluster unfence --data {0}' on "
+                          "each member to replay its journal",
+                          directory, evidence_name));
 }
 
 }  // namespace lockstep::cluster

@@ -16,8 +16,7 @@
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
-namespace lockstep {
-namespace {
+namespace lockstep::regression_test {
 
 const std::string directory = "data";
 
@@ -494,5 +493,4 @@ TEST_CASE("T67: a reader that reaches corruption returns the error on every late
   }
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::regression_test

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "runtime/cluster/divergence/evidence.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
 
 #include <doctest/doctest.h>
 
 #include "journal/testing/memory_disk.hpp"
 
-using namespace lockstep;
-using namespace lockstep::cluster;
+namespace lockstep::marker_files_test {
 
-namespace {
+using namespace lockstep::cluster;
 
 constexpr Checkpoint right{.batch = 64, .seq = 190, .time_ns = 17, .root = {1, 2}, .effects = {3, 4}, .chain = {5, 6}};
 
@@ -17,8 +16,6 @@ struct Directory {
   Result<std::optional<Fence>> look() { return read_fence(disk, "data"); }
   MemoryDisk disk;
 };
-
-}  // namespace
 
 TEST_CASE("a fence round-trips with the majority checkpoint and ignores later lines") {
   Directory at;
@@ -60,3 +57,5 @@ TEST_CASE("a torn header line is ignored and does not corrupt the next one") {
     CHECK((*at.look())->majority == right);
   }
 }
+
+}  // namespace lockstep::marker_files_test

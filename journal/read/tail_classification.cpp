@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 #include <fmt/format.h>
 

@@ -128,8 +128,7 @@ class Client {
   /// standalone node this is equivalent to request().
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<Reply> query_stale(Ref<Actor> to, const Args&... fields) {
-    static_assert(is_query<M, Actor>,
-                  "lockstep: query_stale() requires a message that the actor handles as a query");
+    static_assert(is_query<M, Actor>, "lockstep: query_stale() requires a message that the actor handles as a query");
     const ClientResult<std::uint64_t> number = queue<M>(wire::flag_stale, to, fields...);
     if (!number) return std::unexpected(number.error());
     return collect_or_abandon(*number);

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "journal/read/verdict.hpp"
+#include "journal/read/tail_classification.hpp"
 
 #include <doctest/doctest.h>
 
-namespace lockstep {
-namespace {
+namespace lockstep::tail_classification_test {
 
 // Block 5 is the first invalid block, and up to four blocks can be in flight.
 constexpr TailEvidence unacknowledged{.bad_block = 5, .max_inflight = 4, .highest_durable = 4, .highest_block = 8};
@@ -45,5 +44,4 @@ TEST_CASE("a finding names file, offset, block, batch, class and evidence in one
         "seg-1.jnl: offset 8192, block 2, batch 17: torn: part of the block header was never written");
 }
 
-}  // namespace
-}  // namespace lockstep
+}  // namespace lockstep::tail_classification_test

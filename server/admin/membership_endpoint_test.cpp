@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "server/admin/membership_page.hpp"
+#include "server/admin/membership_endpoint.hpp"
 
 #include <doctest/doctest.h>
 
-using namespace lockstep;
+namespace lockstep::membership_endpoint_test {
+
 using namespace lockstep::cluster;
 using Kind = MembershipRequest::Kind;
 
@@ -41,3 +42,5 @@ TEST_CASE("a pending request is reported as waiting and blocks further changes")
   CHECK(membership_page(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
   CHECK(membership_page(changer, "remove", {{"node", "4"}}).find("change is in progress") != std::string::npos);
 }
+
+}  // namespace lockstep::membership_endpoint_test

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/hash_page.hpp"
+#include "replay/hash_response.hpp"
 
 #include <nlohmann/json.hpp>
 #include <type_traits>

@@ -19,10 +19,9 @@
 #include "runtime/sequencer/sequencer.hpp"
 #include "runtime/testing/bank_application.hpp"
 
-using namespace lockstep;
-using namespace lockstep::testing;
+namespace lockstep::perimeter_threads_test {
 
-namespace {
+using namespace lockstep::testing;
 
 /// One perimeter with its reactor, its thread and its rings.
 struct Side {
@@ -141,8 +140,6 @@ class EchoNode {
   std::thread thread_;
 };
 
-}  // namespace
-
 TEST_CASE("multiple perimeter threads share one sequencer and route replies to the right clients") {
   constexpr std::int64_t requests = 3'000;
   EchoNode node;
@@ -175,3 +172,5 @@ TEST_CASE("multiple perimeter threads share one sequencer and route replies to t
   CHECK(node.defects() == 0);
   CHECK(node.records() == 4 * requests);
 }
+
+}  // namespace lockstep::perimeter_threads_test

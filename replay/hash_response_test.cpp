@@ -1,18 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "replay/hash_page.hpp"
+#include "replay/hash_response.hpp"
 
 #include <doctest/doctest.h>
 #include <fmt/format.h>
 
-using namespace lockstep;
-
-namespace {
+namespace lockstep::hash_response_test {
 
 Checkpoint checkpoint(std::uint64_t batch, std::uint64_t root) {
   return {batch, batch * 10, -5, {root, 1}, {2, 2}, {batch, 3}};
 }
-
-}  // namespace
 
 TEST_CASE("a /hash response round-trips and malformed input is rejected") {
   const HashPage page{{{5, 6}, ~0ULL, {7, 8}}, {checkpoint(1, 7), checkpoint(4, ~0ULL)}};
@@ -32,3 +28,5 @@ TEST_CASE("a /hash response round-trips and malformed input is rejected") {
         whole("lockstep.hash/2", origin, R"({"batch":1,"seq":1,"time_ns":1,"root":"xyz","effects":"","chain":""})")})
     CHECK_FALSE(parse_hash_page(bad).has_value());
 }
+
+}  // namespace lockstep::hash_response_test

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/customer/witness bench/cluster/cluster_load bench/cluster/floor_probe bench/cluster/follower_lag
+# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/bank_clients/failover_probe bench/cluster/cluster_load bench/cluster/floor_probe bench/cluster/follower_lag
 """Three nodes on loopback beside etcd and NATS JetStream, three each: how many messages of 128 bytes a second, how long
 one takes at a planned rate, how long nobody leads when the leader is killed, and how far behind an idle follower is.
 

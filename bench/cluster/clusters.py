@@ -160,11 +160,11 @@ class Lockstep:
         return before == after and not any(name.endswith(".tmp") for names in after for name in names)
 
     def probe(self):
-        return Witness(f"{self.build}/tests/end_to_end/customer/witness", self.cluster.ports, self.work)
+        return Witness(f"{self.build}/tests/end_to_end/bank_clients/failover_probe", self.cluster.ports, self.work)
 
     def check(self):
         """All that was answered is in the journals, and what the three came to is equal."""
-        self.cluster.wait_level()
+        self.cluster.wait_converged()
         self.cluster.stop()
         tool = f"{self.build}/tools/lockstep"
         run(tool, "hash", "compare", *[self.cluster.data(i) for i in range(3)])

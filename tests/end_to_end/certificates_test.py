@@ -65,7 +65,7 @@ with tempfile.TemporaryDirectory() as work:
         restart(cluster, 2, authority.issue(f"{work}/renewed", days=100))
         assert "expires in" not in cluster.nodes[2].log_text(), cluster.logs()
         cluster.finish_requests()
-        cluster.wait_level()
+        cluster.wait_converged()
 
         subprocess.run(["openssl", "s_client", "-tls1_3", "-connect", cluster.peers[0]], stdin=subprocess.DEVNULL,
                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=30)
@@ -75,7 +75,7 @@ with tempfile.TemporaryDirectory() as work:
         await_line(cluster, [2], "it talks TLS, and this node has no certificate")
         await_line(cluster, [0, 1], "either all have a certificate, or none")
         restart(cluster, 2, authority.issue(f"{work}/again", days=100))
-        cluster.wait_level()
+        cluster.wait_converged()
 
         cluster.nodes[0].stop()
         another_key(cluster, 0)
@@ -83,7 +83,7 @@ with tempfile.TemporaryDirectory() as work:
         await_line(cluster, [0], "it refuses this node, and its log says why")
         await_line(cluster, [1, 2], "node 1 has another cluster key")
         restart(cluster, 0, authority.issue(f"{work}/last", days=100))
-        cluster.wait_level()
+        cluster.wait_converged()
         cluster.stop()
     finally:
         cluster.end()

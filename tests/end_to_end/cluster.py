@@ -116,7 +116,7 @@ class Cluster:
             time.sleep(0.01)
         raise AssertionError("nobody leads:\n" + self.logs())
 
-    def wait_level(self, patience_s=30):
+    def wait_converged(self, patience_s=30):
         """Until all have all there is; then their last batch."""
         deadline = time.monotonic() + patience_s
         while time.monotonic() < deadline:

@@ -54,7 +54,7 @@ class Rounds:
         self.history = History(f"{directory}/history.jsonl")
         self.load = loads[options.example](network, self.history, seed=options.seed, clients_count=options.clients,
                                            pause_seconds=0.002, directory=directory,
-                                           teller=f"{build}/tests/end_to_end/customer/teller")
+                                           teller=f"{build}/tests/end_to_end/bank_clients/history_client")
         self.plan = plan(options.faults, options.rounds, options.seed)
         self.disk = SmallDisk(self.members.data(Full.disk_member)) if "full" in self.plan else None
         self.fail_overs_ms = []
@@ -119,9 +119,9 @@ class Rounds:
 
     def finish(self):
         self.load.stop()
-        self.members.await_level()
+        self.members.await_converged()
         self.load.read_all(self.members.await_leader())
-        self.members.await_level()
+        self.members.await_converged()
         for i in numbers:
             self.members.end(i)
         conserved = self.load.conserved()

@@ -110,7 +110,7 @@ with tempfile.TemporaryDirectory() as work:
             cluster.start(dead)
         stop_leaders(cluster)
         cluster.finish_requests()
-        cluster.wait_level()
+        cluster.wait_converged()
         check_status(cluster)
         check_queries(cluster)
         check_metrics(cluster)

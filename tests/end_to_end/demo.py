@@ -86,7 +86,7 @@ class Demo:
     def __init__(self, build, work, requests):
         self.work, self.requests = work, requests
         self.bank, self.lockstep = f"{build}/examples/bank/bank", f"{build}/tools/lockstep"
-        self.programs = f"{build}/tests/end_to_end/customer"
+        self.programs = f"{build}/tests/end_to_end/bank_clients"
         self.cluster, self.customers, self.dead = None, [], None
 
     def customer(self, name, *arguments):
@@ -128,8 +128,8 @@ class Demo:
 
     def fail_over(self):
         step("2. The leader is killed in the middle (kill -9) of what two customers do, and comes back later")
-        customer = self.customer("customer", str(self.requests // 5))
-        witness = self.customer("witness")
+        customer = self.customer("exactly_once_client", str(self.requests // 5))
+        witness = self.customer("failover_probe")
         customer.wait_for(lambda lines: len(lines) * 1000 >= self.requests // 10, "the middle")
         witness.wait_for(lambda lines: lines, "its first answer")
         self.dead = self.cluster.leader()
@@ -143,7 +143,7 @@ class Demo:
         began = time.monotonic()
         self.cluster.start(self.dead)
         witness.finish()
-        last = self.cluster.wait_level(100)
+        last = self.cluster.wait_converged(100)
         say(f"after {time.monotonic() - began:.1f} s all three are at batch {last}; its admin address is "
             f"{self.cluster.admin(self.dead)} now")
         self.judge(witness, killed_ns)

@@ -34,7 +34,7 @@ with tempfile.TemporaryDirectory() as work:
     try:
         cluster.leader()
         run(customer, ",".join(str(port) for port in cluster.ports), "3000")
-        cluster.wait_level()
+        cluster.wait_converged()
         for i in range(3):
             cluster.kill(i)
         for i in (1, 2):
@@ -46,7 +46,7 @@ with tempfile.TemporaryDirectory() as work:
         run(tool, "cluster", "status", "--admin", cluster.admin(0))
         join(cluster, 1, 4)
         join(cluster, 2, 5)
-        last = cluster.wait_level()
+        last = cluster.wait_converged()
         assert last > rescued["batch"], (last, rescued)
         admins = [cluster.admin(i) for i in range(3)]
         deadline = time.monotonic() + 10

@@ -84,7 +84,7 @@ class OddCluster(Cluster):
 
     def finish(self, expected):
         assert self.add(1, 40) == expected
-        self.wait_level()
+        self.wait_converged()
         self.wait("all have executed everything", lambda: [self.total(i) for i in range(3)] == [expected] * 3)
         self.stop()
         run(lockstep, "hash", "compare", *[self.data(i) for i in range(3)])

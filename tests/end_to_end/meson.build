@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 # Whole programs over real sockets and files. Each starts its own nodes and leaves none behind.
-subdir('customer')
+subdir('bank_clients')
 subdir('poison')
-alias_target('demo', lockstep, bank, customer, witness)
+alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 end_to_end = {
   'actor_log': [poison],
   'command_line': [bank, kv, lockstep],
@@ -16,18 +16,18 @@ end_to_end = {
   'power_cut': [kv],
   'quiet_executor': [bank],
   'serve_and_bench': [bank],
-  'session_crash': [bank, customer],
+  'session_crash': [bank, exactly_once_client],
   'snapshot': [kv, lockstep],
 }
 if get_option('cluster')
   end_to_end += {
-    'certificates': [bank, lockstep, customer],
-    'cluster': [bank, lockstep, customer],
-    'membership': [bank, lockstep, customer],
+    'certificates': [bank, lockstep, exactly_once_client],
+    'cluster': [bank, lockstep, exactly_once_client],
+    'membership': [bank, lockstep, exactly_once_client],
     'procedures': [poison, lockstep],
-    'force_reconfigure': [bank, lockstep, customer],
+    'force_reconfigure': [bank, lockstep, exactly_once_client],
     'log_only_member': [poison, lockstep],
-    'two_builds': [bank, lockstep, customer],
+    'two_builds': [bank, lockstep, exactly_once_client],
   }
 endif
 foreach name, programs : end_to_end
@@ -39,7 +39,7 @@ test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to
 # each hiccup.
 if get_option('cluster')
   faults = {'bank': 'kill,stop,partition,two,deaf,mute,vanish', 'kv': 'kill,stop,partition,two,full,damage,replace'}
-  foreach example, program : {'bank': [bank, teller], 'kv': [kv]}
+  foreach example, program : {'bank': [bank, history_client], 'kv': [kv]}
     test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, depends: [lockstep, program],
       args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
              '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])

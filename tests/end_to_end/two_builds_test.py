@@ -37,7 +37,7 @@ with tempfile.TemporaryDirectory() as work:
     cluster = Cluster(bank, work)
     try:
         cluster.leader()
-        cluster.wait_level()
+        cluster.wait_converged()
         old = builds(cluster)[0]
         assert builds(cluster) == [old] * 3, builds(cluster)
         cluster.program = another_build(old, work + "/bank")
@@ -56,7 +56,7 @@ with tempfile.TemporaryDirectory() as work:
             cluster.start(i)
             cluster.leader()
         cluster.finish_requests()
-        cluster.wait_level()
+        cluster.wait_converged()
         assert builds(cluster) == [new] * 3, builds(cluster)
         assert f"runs build {old} of the program, this node {new}, while builds are replaced" in cluster.nodes[0].log_text()
         cluster.stop()

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// An actor that adds up and logs what it adds, and on two values kills its process: by a signal, or by never coming
-/// back; on another it throws. What it does then depends on its message alone, so it does it again at every restart. On
-/// one more it does what no actor may: it reads its host. POISON_FIXED stands for a program whose fault was mended.
+/// A test application that sums and logs values. Four special values make its handler misbehave.
 
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>
@@ -21,10 +19,10 @@
 
 namespace poison {
 
-constexpr std::int64_t host_value = 664;
-constexpr std::int64_t trap_value = 665;
-constexpr std::int64_t crash_value = 666;
-constexpr std::int64_t endless_value = 667;
+constexpr std::int64_t host_value = 664;     // Diverges if POISON_HOST_DIFFERS is set.
+constexpr std::int64_t trap_value = 665;     // Throws.
+constexpr std::int64_t crash_value = 666;    // Crashes unless POISON_FIXED is set.
+constexpr std::int64_t endless_value = 667;  // Never returns.
 
 struct Adder {
   static constexpr auto name = "adder";
@@ -35,7 +33,7 @@ struct Adder {
 
   void on(const Add& message, lockstep::Context& cx) {
     cx.log("adds {} to {}", message.value(), sum);
-    if (message.value() == trap_value) throw std::invalid_argument("not that one");
+    if (message.value() == trap_value) throw std::invalid_argument("trap value");
     if (message.value() == crash_value && std::getenv("POISON_FIXED") == nullptr) std::raise(SIGSEGV);
     for (std::atomic<bool> again{true}; message.value() == endless_value && again.load();) {
     }
@@ -46,7 +44,7 @@ struct Adder {
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }
 };
 
-/// ADD value
+/// Translates the RESP command `ADD value`.
 void translate(lockstep::resp::Command& command) {
   if (command.name() != "ADD" || !command.has_arguments(1)) return;
   if (const auto value = command.integer(0)) command.ask<Add>(lockstep::ref<Adder>(1), *value);
@@ -59,7 +57,7 @@ void render(const lockstep::resp::Reply& reply, lockstep::resp::Writer& out) {
 
 constexpr lockstep::resp::Application resp_application{.translate = translate, .render = render};
 
-/// total HOST PORT: asks by a query, which a halted node answers too.
+/// Implements `poison total HOST PORT`. Uses a stale query, which a halted node also serves.
 int print_total(const char* host, const char* port) {
   auto client = lockstep::Client::connect({.host = host, .port = static_cast<std::uint16_t>(std::stoi(port))});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;

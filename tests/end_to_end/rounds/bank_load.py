@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Customers of the bank by the client library: runs the teller (customer/teller.cpp), which writes down what each of them
+"""Customers of the bank by the client library: runs the teller (bank_clients/history_client.cpp), which writes down what each of them
 asked and was told, and takes that into the history."""
 
 import dataclasses

@@ -167,7 +167,7 @@ class Members:
             if time.monotonic() > deadline:
                 raise AssertionError(f"{' '.join(command)}: exit {done.returncode}\n{done.stdout}")
 
-    def await_level(self, seconds=120):
+    def await_converged(self, seconds=120):
         """Until all have executed the same, to the end, and nobody writes any more."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// A bank's customer by the client library: deposits and transfers without pause, whatever becomes of the node
-// meanwhile, then the accounts. Each deposit of 1 into an account is answered with the balance it led to, so the
-// answers must be 1, 2, 3, … without a gap or a repetition: had one run twice, or an answer been another's, it would
-// show.
+// Sends pipelined deposits and transfers to the bank, and checks that each executes exactly once despite node failures.
+// Every deposit adds 1 and returns the new balance, so an account's replies must be 1, 2, 3, ... with no gap or repeat.
 //
-// usage: customer PORT[,PORT...] REQUESTS, the ports of a cluster's nodes. Prints a line every 1000 requests; exit 0 if
-// all is right, else 1 and what is not.
+// usage: exactly_once_client PORT[,PORT...] REQUESTS
+// Prints the number of requests sent after every 1000. Exits with status 1 if a check fails.
 #include <fmt/format.h>
 
 #include <cstdlib>
@@ -22,12 +20,12 @@ namespace {
 constexpr std::uint64_t deposit_accounts = 64;
 constexpr std::uint64_t first_transfer_account = 1000;
 constexpr std::uint64_t transfer_accounts = 64;
-constexpr std::int64_t capital = 1'000'000;
+constexpr std::int64_t opening_balance = 1'000'000;
 constexpr std::size_t depth = 256;
 
-[[noreturn]] void give_up(const std::string& what) {
-  fmt::print(stderr, "customer: {}\n", what);
-  std::exit(1);  // NOLINT(concurrency-mt-unsafe): one thread
+[[noreturn]] void die(const std::string& message) {
+  fmt::print(stderr, "exactly_once_client: {}\n", message);
+  std::exit(1);  // NOLINT(concurrency-mt-unsafe): single-threaded
 }
 
 lockstep::Ref<bank::Branch> branch_of(std::uint64_t account) {
@@ -42,7 +40,8 @@ class TestClient {
   void run() {
     for (std::uint64_t i = 0; i < transfer_accounts; ++i) {
       const std::uint64_t account = first_transfer_account + i;
-      if (!client_.request<bank::Deposit>(branch_of(account), account, capital)) give_up("the capital was refused");
+      if (!client_.request<bank::Deposit>(branch_of(account), account, opening_balance))
+        die("the opening deposit failed");
     }
     for (std::uint64_t i = 0; i < requests_; ++i) {
       if (i % 4 == 3)
@@ -61,49 +60,50 @@ class TestClient {
   struct Pending {
     std::uint64_t number = 0;
     std::uint64_t account = 0;
-    std::int64_t balance = 0;  ///< it must lead to; 0: a transfer
+    std::int64_t balance = 0;  ///< The expected balance, or 0 for a transfer.
   };
 
   void deposit(std::uint64_t account) {
     const auto number = client_.send<bank::Deposit>(branch_of(account), account, std::int64_t{1});
-    if (!number) give_up(number.error().message);
+    if (!number) die(number.error().message);
     pending_.push_back({*number, account, ++deposits_[account]});
   }
   void transfer(std::uint64_t i) {
     const std::uint64_t from = first_transfer_account + i * 7 % transfer_accounts;
     const std::uint64_t to = first_transfer_account + i * 13 % transfer_accounts;
     const auto number = client_.send<bank::Transfer>(branch_of(from), from, to, std::int64_t{3});
-    if (!number) give_up(number.error().message);
+    if (!number) die(number.error().message);
     pending_.push_back({*number, from, 0});
   }
   void collect() {
     const Pending oldest = pending_.front();
     pending_.pop_front();
     const auto reply = client_.collect(oldest.number);
-    if (!reply) give_up(fmt::format("request {}: {}", oldest.number, reply.error().message));
+    if (!reply) die(fmt::format("request {}: {}", oldest.number, reply.error().message));
     if (oldest.balance == 0) {
-      if (reply->as<bank::Transferred>() == nullptr) give_up("a transfer was not answered as one");
+      if (reply->as<bank::Transferred>() == nullptr) die("unexpected reply to a transfer");
       return;
     }
     const auto* const balance = reply->as<bank::Balance>();
-    if (balance == nullptr) give_up("a deposit was not answered as one");
+    if (balance == nullptr) die("unexpected reply to a deposit");
     if (balance->amount() != oldest.balance)
-      give_up(fmt::format("deposit {} of account {} led to a balance of {}", oldest.balance, oldest.account,
-                          balance->amount()));
+      die(fmt::format("deposit {} to account {} returned balance {}", oldest.balance, oldest.account,
+                      balance->amount()));
   }
   std::int64_t balance_of(std::uint64_t account) {
     const auto reply = client_.request<bank::GetBalance>(branch_of(account), account);
-    if (!reply || reply->as<bank::Balance>() == nullptr) give_up("a balance was not told");
+    if (!reply || reply->as<bank::Balance>() == nullptr) die("cannot read a balance");
     return reply->as<bank::Balance>()->amount();
   }
   void check() {
     for (std::uint64_t account = 0; account < deposit_accounts; ++account) {
-      if (balance_of(account) != deposits_[account]) give_up(fmt::format("account {} is wrong", account));
+      if (balance_of(account) != deposits_[account]) die(fmt::format("account {} has the wrong balance", account));
     }
     std::int64_t sum = 0;
     for (std::uint64_t i = 0; i < transfer_accounts; ++i) sum += balance_of(first_transfer_account + i);
-    if (sum != static_cast<std::int64_t>(transfer_accounts) * capital)
-      give_up(fmt::format("the transfers made {} of {}", sum, static_cast<std::int64_t>(transfer_accounts) * capital));
+    if (sum != static_cast<std::int64_t>(transfer_accounts) * opening_balance)
+      die(fmt::format("transfer accounts hold {}, expected {}", sum,
+                      static_cast<std::int64_t>(transfer_accounts) * opening_balance));
   }
 
   lockstep::Client client_;
@@ -115,7 +115,7 @@ class TestClient {
 }  // namespace
 
 int main(int argc, char** argv) {
-  if (argc != 3) give_up("usage: customer PORT[,PORT...] REQUESTS");
+  if (argc != 3) die("usage: exactly_once_client PORT[,PORT...] REQUESTS");
   lockstep::ClientOptions options;
   std::stringstream ports(argv[1]);
   for (std::string port; std::getline(ports, port, ',');)
@@ -124,6 +124,6 @@ int main(int argc, char** argv) {
   options.others.erase(options.others.begin());
   options.request_timeout = std::chrono::seconds(60);
   auto client = lockstep::Client::connect(options);
-  if (!client) give_up(client.error().message);
+  if (!client) die(client.error().message);
   TestClient(std::move(*client), std::stoull(argv[2])).run();
 }

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// A customer who keeps a record of when he was answered: deposits of 1 into one account by the client library, one at a
-// time, until his standard input ends. Each must be answered with the balance it leads to, so no acknowledged one may
-// be lost and none may run twice.
+// Measures failover as a client sees it. Deposits 1 into one account, one request at a time, until stdin is closed.
+// Checks every returned balance, which detects lost and duplicated deposits.
 //
-// usage: witness PORT[,PORT...], the ports of a cluster's nodes. Prints for each deposit when it was sent and when it
-// was acknowledged, in ns of CLOCK_MONOTONIC; exit 0 if all is right, else 1 and what is not.
+// usage: failover_probe PORT[,PORT...]
+// Prints the send and reply times of each deposit in CLOCK_MONOTONIC nanoseconds. Exits with status 1 if a check fails.
 #include <fmt/format.h>
 #include <poll.h>
 #include <unistd.h>
@@ -20,18 +19,18 @@
 
 namespace {
 
-constexpr std::uint64_t account = 1'000'000'007;  // that nobody else deposits into
+constexpr std::uint64_t account = 1'000'000'007;  // No other client uses this account.
 
-[[noreturn]] void give_up(const std::string& what) {
-  fmt::print(stderr, "witness: {}\n", what);
-  std::exit(1);  // NOLINT(concurrency-mt-unsafe): one thread
+[[noreturn]] void die(const std::string& message) {
+  fmt::print(stderr, "failover_probe: {}\n", message);
+  std::exit(1);  // NOLINT(concurrency-mt-unsafe): single-threaded
 }
 
 std::int64_t now_ns() {
   return std::chrono::steady_clock::now().time_since_epoch() / std::chrono::nanoseconds(1);
 }
 
-bool input_has_ended() {
+bool stdin_closed() {
   pollfd input{.fd = STDIN_FILENO, .events = POLLIN, .revents = 0};
   return ::poll(&input, 1, 0) != 0;
 }
@@ -39,17 +38,16 @@ bool input_has_ended() {
 void deposit(lockstep::Client& client, std::int64_t balance) {
   const auto reply =
       client.request<bank::Deposit>(lockstep::ref<bank::Branch>(account % bank::branches), account, std::int64_t{1});
-  if (!reply) give_up(fmt::format("deposit {}: {}", balance, reply.error().message));
-  const auto* const reached = reply->as<bank::Balance>();
-  if (reached == nullptr) give_up("a deposit was not answered as one");
-  if (reached->amount() != balance)
-    give_up(fmt::format("deposit {} led to a balance of {}", balance, reached->amount()));
+  if (!reply) die(fmt::format("deposit {}: {}", balance, reply.error().message));
+  const auto* const actual = reply->as<bank::Balance>();
+  if (actual == nullptr) die("unexpected reply to a deposit");
+  if (actual->amount() != balance) die(fmt::format("deposit {} returned balance {}", balance, actual->amount()));
 }
 
 }  // namespace
 
 int main(int argc, char** argv) {
-  if (argc != 2) give_up("usage: witness PORT[,PORT...]");
+  if (argc != 2) die("usage: failover_probe PORT[,PORT...]");
   lockstep::ClientOptions options;
   std::stringstream ports(argv[1]);
   for (std::string port; std::getline(ports, port, ',');)
@@ -58,8 +56,8 @@ int main(int argc, char** argv) {
   options.others.erase(options.others.begin());
   options.request_timeout = std::chrono::seconds(60);
   auto client = lockstep::Client::connect(options);
-  if (!client) give_up(client.error().message);
-  for (std::int64_t balance = 1; !input_has_ended(); ++balance) {
+  if (!client) die(client.error().message);
+  for (std::int64_t balance = 1; !stdin_closed(); ++balance) {
     const std::int64_t sent_ns = now_ns();
     deposit(*client, balance);
     fmt::print("{} {}\n", sent_ns, now_ns());

@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Customers of a bank by the client library, a thread each, that write down what they asked and were told: balances,
-// deposits, withdrawals and transfers between a few accounts, one after the other or some at once, whatever becomes of
-// the nodes meanwhile. A line of JSON is written to stdout as each operation ends, until SIGTERM.
+// Records an operation history for the linearizability checker. Each client thread sends random bank operations on a
+// few accounts until SIGTERM, and prints one JSON line per finished operation (parsed by rounds/bank_load.py).
 //
-// usage: teller HOST:PORT[,HOST:PORT...] CUSTOMERS SEED PAUSE_US     (the members of a cluster)
-//        teller HOST:PORT balances                                  (of all accounts, as the node has them)
-// Exit 0: all was answered or is noted as unknown; 1: something was answered that cannot be right, or no node was
-// there.
+// usage: history_client HOST:PORT[,HOST:PORT...] CLIENTS SEED PAUSE_US
+//        history_client HOST:PORT balances    (reads every account once)
+// Exits with status 1 on an invalid reply, or if no node is reachable at startup.
 #include <fmt/format.h>
 #include <pthread.h>
 #include <signal.h>
@@ -30,15 +28,15 @@
 namespace {
 
 constexpr std::uint64_t accounts = 24;
-constexpr std::int64_t largest_amount = 50;
-constexpr std::size_t largest_depth = 5;  // requests of one customer at once
+constexpr std::int64_t max_amount = 50;
+constexpr std::size_t max_depth = 5;  // Requests in flight per client.
 
-std::atomic<bool> stopped{false};  // relaxed: nothing is published by it
+std::atomic<bool> stopped{false};  // Relaxed: publishes no other data.
 
-[[noreturn]] void give_up(const std::string& what) {
-  fmt::print(stderr, "teller: {}\n", what);
+[[noreturn]] void die(const std::string& message) {
+  fmt::print(stderr, "history_client: {}\n", message);
   std::fflush(stdout);
-  std::_Exit(1);  // other customers may be in the middle of a line
+  std::_Exit(1);  // Other threads are still running.
 }
 
 std::int64_t now_ns() {
@@ -64,12 +62,12 @@ lockstep::ClientOptions options_for(const std::string& addresses) {
   return options;
 }
 
-/// A node may be down, or all of them without a leader, when a customer comes.
+/// Retries, because the cluster may be unavailable when the client starts.
 lockstep::Client connect(const lockstep::ClientOptions& options) {
   for (int tries = 0;; ++tries) {
     auto client = lockstep::Client::connect(options);
     if (client) return std::move(*client);
-    if (tries == 100) give_up(client.error().message);
+    if (tries == 100) die(client.error().message);
     std::this_thread::sleep_for(std::chrono::milliseconds(100));
   }
 }
@@ -82,8 +80,9 @@ struct Operation {
   std::int64_t invoked_ns = 0;
 };
 
-/// `result` as JSON.
-void note(std::size_t test_client, const Operation& operation, std::string_view outcome, std::string_view result) {
+/// Prints one history entry. `result` must be a JSON value.
+void print_entry(std::size_t test_client, const Operation& operation, std::string_view outcome,
+                 std::string_view result) {
   static std::mutex mutex;
   const std::scoped_lock lock(mutex);
   fmt::print(R"({{"client": "{}", "kind": "{}", "account": {}, "to": {}, "amount": {}, "invoked_ns": {}, )"
@@ -97,12 +96,12 @@ void note(std::size_t test_client, const Operation& operation, std::string_view 
 class TestClient {
  public:
   TestClient(std::size_t number, const lockstep::ClientOptions& options, std::uint64_t seed)
-      : number_(number), only_asks_(number == 1), client_(connect(options)), random_(seed * 1000 + number) {}
+      : number_(number), read_only_(number == 1), client_(connect(options)), random_(seed * 1000 + number) {}
 
   void run(std::chrono::microseconds pause) {
-    const std::size_t depth = 1 + number_ % largest_depth;
+    const std::size_t depth = 1 + number_ % max_depth;
     while (!stopped.load(std::memory_order_relaxed)) {
-      ask();
+      send_random();
       if (in_flight_.size() < depth) continue;
       collect();
       std::this_thread::sleep_for(pause);
@@ -116,11 +115,11 @@ class TestClient {
     Operation operation;
   };
 
-  void ask() {
+  void send_random() {
     Operation operation{"", random_() % accounts, random_() % accounts, 0, now_ns()};
-    operation.amount = 1 + static_cast<std::int64_t>(random_() % largest_amount);
+    operation.amount = 1 + static_cast<std::int64_t>(random_() % max_amount);
     const std::uint64_t dice = random_() % 10;
-    if (only_asks_ || dice < 2) {
+    if (read_only_ || dice < 2) {
       send<bank::GetBalance>(operation, "balance", operation.account);
     } else if (dice < 5) {
       send<bank::Deposit>(operation, "deposit", operation.account, operation.amount);
@@ -136,7 +135,7 @@ class TestClient {
     for (;;) {
       const auto number = client_.send<Message>(branch_of(operation.account), fields...);
       if (number) return in_flight_.push_back({*number, operation});
-      if (!may_be_tried_again(number.error())) give_up(number.error().message);
+      if (!is_retryable(number.error())) die(number.error().message);
     }
   }
   void collect() {
@@ -144,41 +143,40 @@ class TestClient {
     in_flight_.pop_front();
     for (;;) {
       const auto reply = client_.collect(oldest.number);
-      if (reply) return note(number_, oldest.operation, "ok", result_of(*reply));
-      if (may_be_tried_again(reply.error())) continue;         // it is still in flight
-      if (reply.error().trap == lockstep::TrapKind::no_actor)  // a query makes none: nobody has been there yet
-        return note(number_, oldest.operation, "ok", "0");
+      if (reply) return print_entry(number_, oldest.operation, "ok", result_of(*reply));
+      if (is_retryable(reply.error())) continue;               // The request is still in flight.
+      if (reply.error().trap == lockstep::TrapKind::no_actor)  // The branch has received no write yet.
+        return print_entry(number_, oldest.operation, "ok", "0");
       if (reply.error().kind != lockstep::ClientError::Kind::unknown)
-        give_up(fmt::format("a {} was answered: {}", oldest.operation.kind, reply.error().message));
-      return note(number_, oldest.operation, "unknown", "null");
+        die(fmt::format("{} failed: {}", oldest.operation.kind, reply.error().message));
+      return print_entry(number_, oldest.operation, "unknown", "null");
     }
   }
-  static bool may_be_tried_again(const lockstep::ClientError& error) {
+  static bool is_retryable(const lockstep::ClientError& error) {
     return error.kind == lockstep::ClientError::Kind::timeout || error.kind == lockstep::ClientError::Kind::closed;
   }
   static std::string result_of(const lockstep::Reply& reply) {
     if (const auto* const balance = reply.as<bank::Balance>()) return fmt::format("{}", balance->amount());
     if (reply.as<bank::Transferred>() != nullptr) return "\"done\"";
     const auto* const rejected = reply.as<bank::Rejected>();
-    if (rejected == nullptr || rejected->reason() != bank::Reason::InsufficientFunds)
-      give_up("an answer is not one of the question");
+    if (rejected == nullptr || rejected->reason() != bank::Reason::InsufficientFunds) die("unexpected reply type");
     return "\"rejected\"";
   }
 
   std::size_t number_;
-  bool only_asks_;  ///< so that it has no session, and finds out only by asking that a member does not lead
+  bool read_only_;  ///< A read-only client has no session, so it must detect leader changes through queries.
   lockstep::Client client_;
   std::mt19937_64 random_;
   std::deque<InFlight> in_flight_;
 };
 
-int tell_balances(const lockstep::ClientOptions& options) {
+int print_balances(const lockstep::ClientOptions& options) {
   lockstep::Client client = connect(options);
   for (std::uint64_t account = 0; account < accounts; ++account) {
     const Operation operation{"balance", account, account, 0, now_ns()};
     const auto reply = client.request<bank::GetBalance>(branch_of(account), account);
-    if (!reply || reply->as<bank::Balance>() == nullptr) give_up("a balance was not told");
-    note(0, operation, "ok", fmt::format("{}", reply->as<bank::Balance>()->amount()));
+    if (!reply || reply->as<bank::Balance>() == nullptr) die("cannot read a balance");
+    print_entry(0, operation, "ok", fmt::format("{}", reply->as<bank::Balance>()->amount()));
   }
   return 0;
 }
@@ -193,13 +191,13 @@ void wait_for_sigterm(const sigset_t& signals) {
 
 int main(int argc, char** argv) {
   const std::vector<std::string> arguments(argv + 1, argv + argc);
-  if (arguments.size() == 2 && arguments[1] == "balances") return tell_balances(options_for(arguments[0]));
+  if (arguments.size() == 2 && arguments[1] == "balances") return print_balances(options_for(arguments[0]));
   if (arguments.size() != 4)
-    give_up("usage: teller HOST:PORT[,HOST:PORT...] CUSTOMERS SEED PAUSE_US | HOST:PORT balances");
+    die("usage: history_client HOST:PORT[,HOST:PORT...] CLIENTS SEED PAUSE_US | HOST:PORT balances");
   sigset_t signals;
   ::sigemptyset(&signals);
   ::sigaddset(&signals, SIGTERM);
-  ::pthread_sigmask(SIG_BLOCK, &signals, nullptr);  // for all threads: one waits for it
+  ::pthread_sigmask(SIG_BLOCK, &signals, nullptr);  // The client threads inherit this mask.
   const lockstep::ClientOptions options = options_for(arguments[0]);
   const std::uint64_t seed = std::stoull(arguments[2]);
   const std::chrono::microseconds pause(std::stoll(arguments[3]));

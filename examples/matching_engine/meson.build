@@ -2,7 +2,7 @@
 matching_messages = custom_target('matching_messages', input: 'matching_engine.fbs', kwargs: compile_schema)
 matching_messages_dep = declare_dependency(sources: matching_messages, include_directories: include_directories('.'))
 
-# The book, the order flow and the reports made of both, for the bench and for tests too.
+# The order book and the order generator, shared by the server, the tests and the benchmarks.
 matching_lib = static_library('matching', 'book.cpp', 'flow_run.cpp', 'lobster.cpp', 'order_flow.cpp',
   dependencies: [matching_messages_dep, actors_dep, pch_dep])
 matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matching_messages_dep, actors_dep])

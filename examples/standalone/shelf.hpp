@@ -8,7 +8,7 @@
 #include <cstdint>
 #include <limits>
 
-#include "shelf_bfbs_generated.h"  // AddBinarySchema: the schema, which travels in the journal
+#include "shelf_bfbs_generated.h"  // Defines AddBinarySchema.
 #include "shelf_generated.h"
 
 namespace shelf {

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 # Checks the SDK's compile-time errors. Each file must compile normally and fail with -DFAIL.
-# A case is: file name, regex for the expected error, extra compiler arguments.
 expect_error = find_program('expect_error.sh')
 compile_only = cpp.cmd_array() + ['-std=c++23', '-fsyntax-only',
   '-I' + meson.project_source_root() / 'base/include', '-I' + meson.project_source_root() / 'actors']
 
 with_messages = ['-I' + meson.project_build_root() / 'actors']
 
+# Each case lists the file name, a regex for the expected error, and extra compiler arguments.
 compile_fail_cases = [
   ['padding', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],
   ['padding_in_element', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],

@@ -1,40 +1,40 @@
-# Prometheus rules for lockstep. What each means, and what to do, stands in docs/guides/operations.md under its name.
+# Prometheus alerting rules for a scrape job named "lockstep". docs/guides/operations.md#alerts explains each alert.
 groups:
   - name: lockstep
     rules:
       - alert: LockstepDown
         expr: up{job="lockstep"} == 0
         for: 30s
-      - alert: LockstepNobodyLeads
+      - alert: LockstepNoLeader
         expr: max by (job) (lockstep_cluster_accepts_requests) == 0
         for: 10s
-      - alert: LockstepDiffers
+      - alert: LockstepDiverged
         expr: lockstep_cluster_peer_diverged == 1 or lockstep_cluster_fenced == 1
       - alert: LockstepHalted
         expr: lockstep_halted == 1
-      - alert: LockstepNoSpace
+      - alert: LockstepDiskFull
         expr: lockstep_disk_full == 1
-      - alert: LockstepPeerGone
+      - alert: LockstepPeerDisconnected
         expr: lockstep_cluster_peer_connected == 0
         for: 1m
-      - alert: LockstepPeerLags
+      - alert: LockstepPeerLagging
         expr: lockstep_cluster_peer_lag_batches > 1000
         for: 1m
       - alert: LockstepFewVoters
         expr: lockstep_cluster_voters < 3
         for: 10m
-      - alert: LockstepElections
+      - alert: LockstepFrequentElections
         expr: increase(lockstep_cluster_leaders_total[15m]) > 3
-      - alert: LockstepLimbo
+      - alert: LockstepRecovering
         expr: lockstep_cluster_recovering == 1
         for: 5m
-      - alert: LockstepRepairs
+      - alert: LockstepRepairing
         expr: lockstep_repairing > 0
         for: 5m
-      - alert: LockstepNoSnapshot
+      - alert: LockstepSnapshotsAbandoned
         expr: increase(lockstep_snapshots_abandoned_total[1h]) > 3
-      - alert: LockstepClientsHeld
+      - alert: LockstepBackpressure
         expr: rate(lockstep_connection_pauses_total[5m]) > 10
         for: 5m
-      - alert: LockstepActorLog
+      - alert: LockstepActorLogFailed
         expr: lockstep_actor_log_failed == 1

@@ -1,0 +1,79 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Checks that the links, paths, metrics, alerts and log messages in the documentation exist."""
+import re
+import sys
+import unittest
+
+sys.dont_write_bytecode = True
+from layers_test import LAYERS, ROOT, is_test_code
+
+FOLDERS = " ".join(LAYERS[""]).split() + ["docs"]
+ALERTS = ROOT / "docs/guides/alerts.yml"
+
+
+def files(*patterns):
+    return sorted(path for folder in FOLDERS for pattern in patterns for path in (ROOT / folder).rglob(pattern))
+
+
+def read(path):
+    return path.read_text(encoding="utf-8")
+
+
+PAGES = sorted(ROOT.glob("*.md")) + files("*.md")
+# The production sources, with adjacent string literals joined.
+CODE = "".join(re.sub(r'"\s+"', "", read(path)) for path in files("*.[ch]pp")
+               if not is_test_code(str(path.relative_to(ROOT))))
+
+
+def anchors(page):
+    """Returns the anchors that GitHub generates for the headings of a page."""
+    text = re.sub(r"(?s)```.*?```", "", read(page))
+    return {re.sub(r"[^\w -]", "", title).lower().replace(" ", "-") for title in re.findall(r"(?m)^#+ (.+)", text)}
+
+
+def link_exists(page, link):
+    name, _, anchor = link.partition("#")
+    target = page.parent / name if name else page
+    return target.exists() and (not anchor or anchor in anchors(target))
+
+
+def path_exists(_, path):
+    return link_exists(ROOT / "README.md", path)
+
+
+class DocsTest(unittest.TestCase):
+    def check(self, paths, pattern, exists):
+        """Requires exists(path, match) for each match of the pattern, and at least one match."""
+        found = [(path, match) for path in paths for match in re.findall(pattern, read(path))]
+        self.assertTrue(found, f"nothing matches {pattern}")
+        missing = [f"{path.relative_to(ROOT)}: cannot find {match}" for path, match in found if not exists(path, match)]
+        if missing:
+            self.fail("\n" + "\n".join(missing))
+
+    def test_links(self):
+        self.check(PAGES, r"(?m)(?:\]\(|^\[.+\]: )(?!https?:)([^\s)]+)", link_exists)
+
+    def test_repository_paths(self):
+        self.check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)
+
+    def test_references_from_sources(self):
+        sources = [ROOT / "dev", *files("*.[ch]pp", "*.py", "*.sh", "*.yml", "meson.build")]
+        self.check(sources, r"(?<![\w/])docs/[\w/-]+\.\w+(?:#[\w-]+)?", path_exists)
+
+    def test_metrics(self):
+        # lockstep_add_schema is a CMake function.
+        self.check([*PAGES, ALERTS], r"(?<![\w/])lockstep_(?!add_schema)\w+", lambda _, name: f'"{name}"' in CODE)
+
+    def test_alerts(self):
+        explained = re.findall(r"`(Lockstep\w+)`", read(ROOT / "docs/guides/operations.md"))
+        self.assertCountEqual(explained, re.findall(r"alert: (\w+)", read(ALERTS)))
+
+    def test_log_messages(self):
+        # The log messages are quoted in the first column of the two-column tables.
+        self.check([ROOT / "docs/guides/troubleshooting.md"], r"(?m)^\| (`[^|]+`) \|[^|\n]+\|$",
+                   lambda _, cell: all(quote in CODE for quote in re.findall(r"`(.+?)`", cell)))
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -166,7 +166,7 @@ Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   // A node that may not campaign still becomes a pre-vote candidate, with its requests suppressed. libraft needs this
   // to forget the old leader and grant votes again. A sole voter is excluded because it would win immediately.
   if (may_campaign() || leads() || !is_sole_voter(membership_)) {
-    if (options_.rules.pre_vote_each_term && raft_.pre_vote && raft_.state == RAFT_CANDIDATE &&
+    if (options_.rules.pre_vote_each_term && raft_.pre_vote && state_of(raft_) == RAFT_CANDIDATE &&
         now_ms >= raft_timeout(&raft_)) {
       raft_.candidate_state.in_pre_vote = true;
       raft_.candidate_state.disrupt_leader = false;
@@ -357,7 +357,7 @@ void RaftCore::may_lead(bool allowed) {
 
 /// Ignores targets from earlier terms: committing the new leader's first entry ends that recovery anyway.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
-  if (leads() || term != raft_.current_term || last_index >= recovery_target_index_) return;
+  if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;
   recovery_target_index_ = last_index;
   recovery_target_term_ = term;

@@ -52,7 +52,7 @@ class RaftCore final : public Engine {
   Result<void> check_change(const Membership& next) const;
   Result<Index> append(std::span<const Entry> entries, const char* what, Update& update);
   Result<void> begin_call(std::uint64_t now_ms);
-  [[nodiscard]] bool leads() const { return raft_.state == RAFT_LEADER; }
+  [[nodiscard]] bool leads() const { return state_of(raft_) == RAFT_LEADER; }
   [[nodiscard]] bool may_campaign() const { return may_lead_ && recovery_target_index_ == 0; }
   [[nodiscard]] bool is_sole_voter(const Membership& membership) const;
 

@@ -2,6 +2,14 @@
 #pragma once
 
 /// Version checks, type conversions and RAII wrappers for libraft. Include only from raft_*.cpp. Not thread-safe.
+///
+/// RaftCore uses libraft's accessors where they exist. The following fields of struct raft have none. Their layout and
+/// meaning can change in any release, so they pin the version. Review each use, and RaftRules, before upgrading.
+///
+/// * Read: last_stored (the durable index), trail (the compaction point), configuration,
+///   configuration_uncommitted_index, leader_state.promotee_id, election_timeout and pre_vote.
+/// * Written: voted_for (to vote before a promotion arrives), candidate_state (to repeat the pre-vote in each term)
+///   and tracer (to disable tracing).
 
 #include <memory>
 #include <span>
@@ -45,6 +53,19 @@ enum RaftUpdateFlag : unsigned {
   raft_update_messages = (RAFT_UPDATE_MESSAGES),
   raft_update_commit = (RAFT_UPDATE_COMMIT_INDEX),
 };
+
+// raft_state() and raft_leader() only read, but take a non-const pointer.
+[[nodiscard]] inline auto state_of(const ::raft& node) {
+  return raft_state(const_cast<::raft*>(&node));
+}
+
+/// Returns the leader's ID, or 0 if it is unknown. Also returns 0 on a leader that is transferring leadership.
+[[nodiscard]] inline NodeId leader_of(const ::raft& node) {
+  raft_id id = 0;
+  const char* address = nullptr;
+  raft_leader(const_cast<::raft*>(&node), &id, &address);
+  return id;
+}
 
 /// The caller must close the result or transfer its ownership to libraft.
 [[nodiscard]] raft_configuration to_raft(const Membership& membership);

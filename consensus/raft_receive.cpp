@@ -90,7 +90,7 @@ Result<void> RaftCore::deliver(NodeId peer, raft_message& message, Update& updat
 
 bool RaftCore::has_active_leader() const {
   if (leads()) return true;
-  return raft_.state == RAFT_FOLLOWER && raft_.follower_state.current_leader.id != 0 &&
+  return state_of(raft_) == RAFT_FOLLOWER && leader_of(raft_) != 0 &&
          now_ms_ - leader_contact_ms_ < raft_.election_timeout;
 }
 
@@ -104,9 +104,10 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   const bool below_recovery_target =
       recovery_target_index_ != 0 &&
       std::tuple(request.last_term, request.last_index) < std::tuple(recovery_target_term_, recovery_target_index_);
-  const bool lower_pre_vote = rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_.current_term;
+  const bool lower_pre_vote =
+      rules.reply_to_stale_pre_votes && request.pre_vote && request.term < raft_current_term(&raft_);
   if (below_recovery_target || lower_pre_vote) {
-    update.messages.push_back({peer, VoteReply{raft_.current_term, false, request.pre_vote}});
+    update.messages.push_back({peer, VoteReply{raft_current_term(&raft_), false, request.pre_vote}});
     return {};
   }
   const Member* const self = find_member(membership_, options_.id);
@@ -124,10 +125,10 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
 /// may depend on this vote. libraft updates the term and this function applies the usual voting rules. Leader liveness
 /// is based on time because a learner never clears its leader.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
-  const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_.current_term &&
+  const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
                       !installing_ && !is_behind(request.last_index, request.last_term);
   if (request.pre_vote || !wanted) {
-    const Term term = request.pre_vote ? request.term : raft_.current_term;
+    const Term term = request.pre_vote ? request.term : raft_current_term(&raft_);
     update.messages.push_back({peer, VoteReply{term, wanted, request.pre_vote}});
     return {};
   }
@@ -137,16 +138,16 @@ Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& req
   message.request_vote = {newest_message_version, request.term, peer, request.last_index,
                           request.last_term,      true,         false};
   LOCKSTEP_TRY(deliver(peer, message, update));
-  if (raft_.state != RAFT_FOLLOWER || (raft_.voted_for != 0 && raft_.voted_for != peer)) return {};
+  if (state_of(raft_) != RAFT_FOLLOWER || (raft_voted_for(&raft_) != 0 && raft_voted_for(&raft_) != peer)) return {};
   raft_.voted_for = peer;
   take_vote(update);
   update.messages.resize(replies);
-  update.messages.push_back({peer, VoteReply{raft_.current_term, true, false}});
+  update.messages.push_back({peer, VoteReply{raft_current_term(&raft_), true, false}});
   return {};
 }
 
 Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
-  if (options_.rules.votes_for_candidates_only && raft_.state != RAFT_CANDIDATE) return {};
+  if (options_.rules.votes_for_candidates_only && state_of(raft_) != RAFT_CANDIDATE) return {};
   if (!may_campaign()) return {};
   raft_message message{};
   message.type = RAFT_REQUEST_VOTE_RESULT;
@@ -155,13 +156,14 @@ Result<void> RaftCore::on(NodeId peer, const VoteReply& reply, Update& update) {
 }
 
 Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
-  if (request.term < raft_.current_term) {
+  if (request.term < raft_current_term(&raft_)) {
     // Reply directly: libraft would send an uninitialised last index.
     const Index rejected = std::max<Index>(request.previous_index, 1);
-    update.messages.push_back({peer, AppendReply{raft_.current_term, rejected, rejected - 1}});
+    update.messages.push_back({peer, AppendReply{raft_current_term(&raft_), rejected, rejected - 1}});
     return {};
   }
-  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "detected two leaders in one term");
+  if (request.term == raft_current_term(&raft_) && leads())
+    return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
   if (options_.rules.anchor_at_snapshot) anchor_at_snapshot(request);
   ack_committed_prefix(peer, request, update);
@@ -247,7 +249,7 @@ bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index mat
 
 Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
-  if (const auto known = progress(peer); leads() && known && term == raft_.current_term) {
+  if (const auto known = progress(peer); leads() && known && term == raft_current_term(&raft_)) {
     // Fake a higher term to step down, which resets all match indexes.
     if (has_lost_entries(peer, reply, known->match_index))
       ++term;
@@ -271,11 +273,12 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
 }
 
 Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) {
-  if (request.term < raft_.current_term) {
-    update.messages.push_back({peer, AppendReply{raft_.current_term, 0, 0}});
+  if (request.term < raft_current_term(&raft_)) {
+    update.messages.push_back({peer, AppendReply{raft_current_term(&raft_), 0, 0}});
     return {};
   }
-  if (request.term == raft_.current_term && leads()) return end(RAFT_SHUTDOWN, "detected two leaders in one term");
+  if (request.term == raft_current_term(&raft_) && leads())
+    return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
   const bool forgotten = installing_.has_value();  // libraft ignores the request without freeing it.
   const SnapshotMark& mark = request.snapshot.mark;

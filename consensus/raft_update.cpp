@@ -53,7 +53,7 @@ Result<void> RaftCore::step(raft_event& event, const char* what, Update& update)
 std::unexpected<Error> RaftCore::rejection(int raft_error, const char* what) const {
   return fail(code_of(raft_error),
               fmt::format("{}: {} (term {}, last entry {}, committed {})", what, raft_strerror(raft_error),
-                          raft_.current_term, log_.last_index(), commit_index_));
+                          raft_current_term(&raft_), log_.last_index(), commit_index_));
 }
 
 std::unexpected<Error> RaftCore::end(int raft_error, const char* what) {
@@ -170,9 +170,9 @@ void RaftCore::refresh() {
       (covered >= recovery_target_index_ || term_of(covered) > recovery_target_term_))
     recovery_target_index_ = 0;
 
-  status_.role = leads() ? Role::leader : raft_.state == RAFT_CANDIDATE ? Role::candidate : Role::follower;
+  status_.role = leads() ? Role::leader : state_of(raft_) == RAFT_CANDIDATE ? Role::candidate : Role::follower;
   status_.term = raft_current_term(&raft_);
-  status_.leader = leads() ? options_.id : status_.role == Role::follower ? raft_.follower_state.current_leader.id : 0;
+  status_.leader = leads() ? options_.id : leader_of(raft_);
   status_.settled = leads() && settled_term_ == status_.term;
   status_.transferring_to = raft_transferee(&raft_);
   status_.installing = installing_.has_value();

@@ -81,7 +81,6 @@ class MembershipChanger {
   enum class Stage : std::uint8_t { idle, trying, committing, transferring };
 
   void complete(MembershipReply::Outcome outcome, std::string message);
-  void begin(const consensus::Status& status);
   void try_request(const consensus::Engine& engine, MembershipLog& log);
   void try_transfer(const consensus::Engine& engine, MembershipLog& log, consensus::NodeId to);
   void watch_commit(const consensus::Status& status);

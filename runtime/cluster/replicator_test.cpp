@@ -97,14 +97,12 @@ class ScriptedEngine final : public Engine {
 };
 
 /// A fake leader that generates batches and records received messages.
-struct Leader final : BatchSource, PeerHandler {
+struct Leader final : BatchSource, RaftHandler {
   Result<BatchView> batch(Index index, const Entry&) override { return batches[index - 1].view(); }
   bool on_message(PeerMessage message) override {
     inbox.push_back(std::move(message.message));
     return true;
   }
-  void on_checkpoint(NodeId, const Checkpoint&) override {}
-  void on_removed(NodeId, Index) override {}
 
   /// Truncates the log at `first`. Batches generated afterwards have different contents.
   void rewind_to(Index first) {
@@ -178,7 +176,7 @@ struct Fixture {
     const Now now{.real_ns = clock.real_ns(), .steady_ns = clock.steady_ns()};
     replicator->do_work(now);
     for (PeerMesh* const other : {leader_mesh.get(), third_mesh.get()})
-      if (other != nullptr) other->poll(now, leader), other->flush();
+      if (other != nullptr) other->poll(now, {.raft = &leader}), other->flush();
     clock.advance(100'000);
   }
   void poll_times(int count) {

@@ -64,7 +64,7 @@ class TestPeer {
 };
 
 /// A member shared by all inputs, with one well-behaved peer. The clock is frozen, so nothing times out.
-class Victim final : PeerHandler {
+class Victim final : RaftHandler, SnapshotHandler {
  public:
   Victim() : mesh_(network_, options()) {
     mesh_.set_peers({{friendly_node, {}, true}, {attackers[0], {}, true}}, {{removed_node, 5}});
@@ -102,7 +102,7 @@ class Victim final : PeerHandler {
   void settle(Others others) {
     for (int idle = 0; idle < 3;) {
       others();
-      idle = mesh_.poll({.real_ns = 0, .steady_ns = 1}, *this) > 0 ? 0 : idle + 1;
+      idle = mesh_.poll({.real_ns = 0, .steady_ns = 1}, {.raft = this, .snapshots = this}) > 0 ? 0 : idle + 1;
       mesh_.flush();
     }
   }
@@ -133,8 +133,6 @@ class Victim final : PeerHandler {
       LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "batch payload must match its digest");
     return true;
   }
-  void on_checkpoint(consensus::NodeId, const Checkpoint&) override {}
-  void on_removed(consensus::NodeId, consensus::Index) override {}
   void on_snapshot_piece(consensus::NodeId, const SnapshotPiece& piece, std::span<const std::byte> bytes) override {
     LOCKSTEP_ASSERT(bytes.size() == piece.length && piece.length <= snapshot_piece_bytes,
                     "snapshot chunk length must match its header and be within the limit");

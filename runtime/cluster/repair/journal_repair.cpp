@@ -39,7 +39,7 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
 
 int JournalRepair::do_work(const Now& now) {
   now_ns_ = now.steady_ns;
-  int done = peers_.poll(now, *this);
+  int done = peers_.poll(now, {.raft = this, .removal = this, .snapshots = this, .repair = this});
   if (!has_ended()) done += advance();
   peers_.flush();
   const std::int64_t own_ns = asked_ != 0 ? asked_ns_ + retry_ns : backoff_until_ns_;

@@ -44,7 +44,11 @@ struct RepairProgress {
   std::string doing;
 };
 
-class JournalRepair final : public Agent, private PeerHandler {
+class JournalRepair final : public Agent,
+                            private RaftHandler,
+                            private RemovalHandler,
+                            private SnapshotHandler,
+                            private RepairHandler {
  public:
   static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
   static constexpr std::int64_t backoff_ns = 100'000'000;  ///< Backoff after all peers were tried.
@@ -78,9 +82,7 @@ class JournalRepair final : public Agent, private PeerHandler {
     bool is_committed = false;
   };
 
-  // PeerHandler
   [[nodiscard]] bool on_message(PeerMessage message) override;
-  void on_checkpoint(consensus::NodeId, const Checkpoint&) override {}
   void on_removed(consensus::NodeId peer, consensus::Index index) override;
   void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
   void on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) override;

@@ -10,11 +10,11 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Passes a decoded body to `take`, or returns the decoding error.
-template <class Body, class Take>
-Result<bool> dispatch(const Result<Body>& body, Take take) {
+/// Passes a decoded body to `take` unless `handler` is null, or returns the decoding error.
+template <class Body, class Handler, class Take>
+Result<bool> dispatch(const Result<Body>& body, Handler* handler, Take take) {
   if (!body) return std::unexpected(body.error());
-  take(*body);
+  if (handler != nullptr) take(*handler, *body);
   return true;
 }
 
@@ -123,10 +123,10 @@ std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId
   return connection;
 }
 
-int PeerMesh::poll(const Now& now, PeerHandler& handler) {
+int PeerMesh::poll(const Now& now, const PeerHandlers& handlers) {
   now_ns_ = now.steady_ns;
   const std::span<const io::NetworkEvent> events = network_.poll();
-  for (const io::NetworkEvent& event : events) take_event(event, handler);
+  for (const io::NetworkEvent& event : events) take_event(event, handlers);
   drop_silent();
   send_keepalives();
   std::erase_if(peers_, [](const Peer& peer) { return peer.is_non_member && peer.connection == nullptr; });
@@ -155,7 +155,7 @@ void PeerMesh::dial(Peer& peer) {
   peer.dial_at_ns = now_ns_ + options_.dial_again_ns;
 }
 
-void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
+void PeerMesh::take_event(const io::NetworkEvent& event, const PeerHandlers& handlers) {
   if (event.kind == io::NetworkEventKind::accepted) {
     while (unauthenticated_.size() >= max_unauthenticated)
       drop(*unauthenticated_.front(), "too many unauthenticated connections");
@@ -171,10 +171,10 @@ void PeerMesh::take_event(const io::NetworkEvent& event, PeerHandler& handler) {
     if (!connection->sending && connection->link->output().empty()) drop(*connection, "");
     return;
   }
-  if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handler);
+  if (event.kind == io::NetworkEventKind::received) take(*connection, event.data, handlers);
 }
 
-void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler) {
+void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers) {
   PeerLink& link = *connection.link;
   connection.last_received_ns = now_ns_;
   while (!bytes.empty()) {
@@ -187,48 +187,55 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, Pe
     if (peer == nullptr) return;
     if (!was_open) {
       finish_handshake(*peer);
-      handler.on_handshake_done(peer->address.node, link.is_log_only());
+      if (handlers.checkpoints != nullptr)
+        handlers.checkpoints->on_handshake_done(peer->address.node, link.is_log_only());
     }
     if (!link.frame()) continue;
-    const auto delivered = deliver(peer->address.node, *link.frame(), handler);
+    const auto delivered = deliver(peer->address.node, *link.frame(), handlers);
     if (!delivered) return drop(connection, delivered.error().message);
     if (!*delivered) return drop(connection, "peer violated the Raft protocol");
   }
 }
 
 /// Dispatches a frame. Returns false if the handler rejects the message.
-Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler) {
+Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& frame, const PeerHandlers& handlers) {
   switch (frame.kind) {
     case PeerFrameKind::alive:
       return true;
     case PeerFrameKind::checkpoint:
-      return dispatch(read_checkpoint(frame.body), [&](const Checkpoint& body) { handler.on_checkpoint(node, body); });
+      return dispatch(read_checkpoint(frame.body), handlers.checkpoints,
+                      [&](auto& handler, const Checkpoint& body) { handler.on_checkpoint(node, body); });
     case PeerFrameKind::clock:
-      return dispatch(read_clock(frame.body), [&](const ClockBody& clock) { handler.on_clock(node, clock); });
+      return dispatch(read_clock(frame.body), handlers.leadership,
+                      [&](auto& handler, const ClockBody& clock) { handler.on_clock(node, clock); });
     case PeerFrameKind::removed:
-      return dispatch(read_removed(frame.body), [&](const RemovedBody& body) { handler.on_removed(node, body.index); });
+      return dispatch(read_removed(frame.body), handlers.removal,
+                      [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });
     case PeerFrameKind::snapshot_fetch:
-      return dispatch(read_snapshot_fetch(frame.body),
-                      [&](const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
+      return dispatch(read_snapshot_fetch(frame.body), handlers.snapshots,
+                      [&](auto& handler, const SnapshotPiece& wanted) { handler.on_snapshot_fetch(node, wanted); });
     case PeerFrameKind::snapshot_piece:
-      return dispatch(read_snapshot_piece(frame.body), [&](const SnapshotPiece& piece) {
-        handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
-      });
+      return dispatch(read_snapshot_piece(frame.body), handlers.snapshots,
+                      [&](auto& handler, const SnapshotPiece& piece) {
+                        handler.on_snapshot_piece(node, piece, frame.body.subspan(sizeof piece));
+                      });
     case PeerFrameKind::batch_fetch:
-      return dispatch(read_batch_fetch(frame.body),
-                      [&](const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
+      return dispatch(read_batch_fetch(frame.body), handlers.repair,
+                      [&](auto& handler, const BatchFetch& wanted) { handler.on_batch_fetch(node, wanted); });
     case PeerFrameKind::batch_piece:
-      return dispatch(read_batch_piece(frame.body),
-                      [&](const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
+      return dispatch(read_batch_piece(frame.body), handlers.repair,
+                      [&](auto& handler, const BatchPieceView& piece) { handler.on_batch_piece(node, piece); });
     case PeerFrameKind::term_question:
-      return dispatch(read_term(frame.body), [&](const TermBody& term) { handler.on_term_question(node, term); });
+      return dispatch(read_term(frame.body), handlers.leadership,
+                      [&](auto& handler, const TermBody& term) { handler.on_term_question(node, term); });
     case PeerFrameKind::term_reply:
-      return dispatch(read_term(frame.body), [&](const TermBody& term) { handler.on_term_reply(node, term); });
+      return dispatch(read_term(frame.body), handlers.leadership,
+                      [&](auto& handler, const TermBody& term) { handler.on_term_reply(node, term); });
     default:
       break;
   }
   auto message = LOCKSTEP_TRY(read_message(node, frame.kind, frame.body));
-  return handler.on_message(std::move(message));
+  return handlers.raft == nullptr || handlers.raft->on_message(std::move(message));
 }
 
 /// Attaches a newly authenticated connection to its peer. Drops any older connection, which the peer has abandoned.

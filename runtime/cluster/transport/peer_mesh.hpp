@@ -21,8 +21,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "runtime/cluster/repair/batch_frames.hpp"
-#include "runtime/cluster/snapshot/snapshot_frames.hpp"
+#include "runtime/cluster/transport/peer_handlers.hpp"
 #include "runtime/cluster/transport/peer_link.hpp"
 #include "runtime/core/agent.hpp"
 #include "runtime/io/network.hpp"
@@ -44,29 +43,6 @@ struct PeerAddress {
 struct RemovedPeer {
   consensus::NodeId node = 0;
   consensus::Index index = 0;
-};
-
-/// Receives frames from authenticated peers. Views into a frame are valid only during the call.
-class PeerHandler {
- public:
-  virtual ~PeerHandler() = default;
-  /// Handles a Raft message. Returns false on a protocol violation, which closes the connection.
-  [[nodiscard]] virtual bool on_message(PeerMessage message) = 0;
-  /// Reports a completed handshake. A log-only peer sends no checkpoints on this connection.
-  virtual void on_handshake_done(consensus::NodeId, bool /*is_log_only*/) {}
-  virtual void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) = 0;
-  virtual void on_clock(consensus::NodeId, const ClockBody&) {}
-  /// Reports that the membership entry at `index` removed this node.
-  virtual void on_removed(consensus::NodeId peer, consensus::Index index) = 0;
-  /// Snapshot transfer request and reply.
-  virtual void on_snapshot_fetch(consensus::NodeId, const SnapshotPiece&) {}
-  virtual void on_snapshot_piece(consensus::NodeId, const SnapshotPiece&, std::span<const std::byte>) {}
-  /// ReadIndex request and reply.
-  virtual void on_term_question(consensus::NodeId, const TermBody&) {}
-  virtual void on_term_reply(consensus::NodeId, const TermBody&) {}
-  /// Journal repair request and reply.
-  virtual void on_batch_fetch(consensus::NodeId, const BatchFetch&) {}
-  virtual void on_batch_piece(consensus::NodeId, const BatchPieceView&) {}
 };
 
 class PeerMesh {
@@ -96,7 +72,7 @@ class PeerMesh {
   /// Starts accepting peers. Returns the bound endpoint.
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) { return network_.listen(at); }
 
-  /// Replaces the peer set. Must not be called from a PeerHandler callback.
+  /// Replaces the peer set. Must not be called from a handler.
   void set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer> removed);
   /// Local state that controls dialing and future handshakes.
   struct State {
@@ -108,7 +84,7 @@ class PeerMesh {
   void set_local_state(const State& state);
 
   /// Processes network events and dials disconnected peers. Returns the number of events.
-  int poll(const Now& now, PeerHandler& handler);
+  int poll(const Now& now, const PeerHandlers& handlers);
   /// Queues a Raft message, reading its entries from `batches`.
   void send(const consensus::Message& message, BatchSource& batches);
   /// Queues a frame with an already encoded body.
@@ -155,9 +131,10 @@ class PeerMesh {
   [[nodiscard]] Connection* find(io::ConnectionId id);
   std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialled);
   void dial(Peer& peer);
-  void take_event(const io::NetworkEvent& event, PeerHandler& handler);
-  [[nodiscard]] Result<bool> deliver(consensus::NodeId node, const PeerLink::Frame& frame, PeerHandler& handler);
-  void take(Connection& connection, std::span<const std::byte> bytes, PeerHandler& handler);
+  void take_event(const io::NetworkEvent& event, const PeerHandlers& handlers);
+  [[nodiscard]] Result<bool> deliver(consensus::NodeId node, const PeerLink::Frame& frame,
+                                     const PeerHandlers& handlers);
+  void take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers);
   /// Returns the peer that owns `connection`, or null if it is not attached to one.
   [[nodiscard]] Peer* owner(const Connection& connection);
   /// Returns null for a removed member, which is sent a removal notice.

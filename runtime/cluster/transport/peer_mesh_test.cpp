@@ -26,7 +26,8 @@ struct NoBatches final : BatchSource {
   }
 };
 
-struct Inbox final : PeerHandler {
+struct Inbox final : RaftHandler, RemovalHandler, CheckpointHandler {
+  PeerHandlers handlers() { return {.raft = this, .removal = this, .checkpoints = this}; }
   bool on_message(PeerMessage message) override {
     messages.push_back(std::move(message.message));
     return valid;
@@ -78,7 +79,7 @@ struct Simulated {
   void turn() {
     for (std::uint32_t i = 0; i < 3; ++i) {
       if (meshes[i] == nullptr) continue;
-      meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
+      meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i].handlers());
       meshes[i]->flush();
     }
     clock.advance(100'000);
@@ -238,7 +239,7 @@ TEST_CASE("peers and clients share a reactor with real sockets") {
       for (std::size_t i = 0; i < 3; ++i) {
         reactors[i]->run_once();
         CHECK(splits[i]->first().poll().empty());
-        meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i]);
+        meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i].handlers());
         meshes[i]->flush();
       }
     }

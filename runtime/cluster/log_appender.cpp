@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Replicator: ordered execution of the engine's votes, appends and messages.
-#include "runtime/cluster/replicator.hpp"
+#include "runtime/cluster/log_appender.hpp"
 
 #include <fmt/format.h>
 
@@ -26,8 +25,51 @@ constexpr std::size_t kept_bytes_limit = 16U << 20U;
 
 }  // namespace
 
-/// Drops the entries that do not fit in the pool. The leader resends them.
-void Replicator::fit(AppendRequest& request, std::vector<BatchView>& batches) {
+LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed)
+    : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
+  LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
+                  "pool commit index must match the committed position");
+  uncommitted_.push_back(committed);
+  for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
+    uncommitted_.push_back(position_after(parts_.pool.header(index)));
+}
+
+bool LogAppender::persist_initial_log(const consensus::StoredState& stored) {
+  JournalWriter& writer = parts_.writer;
+  if (writer.appended_index() < submitted_) {
+    LOCKSTEP_ASSERT(submitted_ == 1, "only the first batch may be missing from the journal at startup");
+    if (!writer.can_append()) return false;
+    writer.append(parts_.pool.view(1), stored.entries.front().term);
+  }
+  return writer.durable_index() >= submitted_;
+}
+
+std::vector<consensus::Descriptor> LogAppender::take_sealed() {
+  const std::uint64_t sealed = parts_.pool.sealed();
+  std::vector<consensus::Descriptor> descriptors;
+  for (std::uint64_t index = submitted_ + 1; index <= sealed; ++index) {
+    descriptors.push_back(descriptor_of(parts_.pool.header(index)));
+    uncommitted_.push_back(position_after(parts_.pool.header(index)));
+  }
+  submitted_ = sealed;
+  return descriptors;
+}
+
+void LogAppender::adopt_last_batch() {
+  uncommitted_.push_back(parts_.sequencer.end());
+  submitted_ = uncommitted_.back().index;
+}
+
+LogAppender::DurableAppends LogAppender::take_durable() {
+  DurableAppends durable;
+  for (; !placed_.empty() && placed_.front().last_index <= parts_.writer.durable_index(); placed_.pop_front()) {
+    durable.newest = placed_.front().ticket;
+    ++durable.count;
+  }
+  return durable;
+}
+
+void LogAppender::fit(AppendRequest& request, std::vector<BatchView>& batches) const {
   std::size_t fitting = 0;
   while (fitting < request.entries.size()) {
     const consensus::Index index = request.previous_index + 1 + fitting;
@@ -39,30 +81,25 @@ void Replicator::fit(AppendRequest& request, std::vector<BatchView>& batches) {
   batches.resize(fitting);
 }
 
-void Replicator::accept(const Result<void>& done) {
-  if (!done) return fail_with(done.error());
-  queue({}, 0);
-}
-
-void Replicator::queue(const std::vector<BatchView>& batches, consensus::Index first_batch) {
-  if (update_.vote) actions_.emplace_back(VoteAction{*update_.vote});
-  for (consensus::Append& append : update_.appends) {
+void LogAppender::queue(consensus::Update& update, const std::vector<BatchView>& batches,
+                        consensus::Index first_batch) {
+  if (update.vote) actions_.emplace_back(VoteAction{*update.vote});
+  for (consensus::Append& append : update.appends) {
     AppendAction action{std::move(append)};
     const consensus::Index first = action.append.first_index;
-    if (membership_.append(first, action.append.entries)) membership_changed_ = true;
+    parts_.roster.note_entries(action.append);
     if (!batches.empty() && first >= first_batch && first - first_batch < batches.size())
       action.batches.assign(
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch),
           batches.begin() + static_cast<std::ptrdiff_t>(first - first_batch + action.append.entries.size()));
     actions_.emplace_back(std::move(action));
   }
-  if (update_.install) actions_.emplace_back(InstallAction{*update_.install});
-  for (consensus::Message& message : update_.messages) actions_.emplace_back(std::move(message));
-  update_.clear();
+  if (update.install) actions_.emplace_back(InstallAction{*update.install});
+  for (consensus::Message& message : update.messages) actions_.emplace_back(std::move(message));
+  update.clear();
 }
 
-/// Copies the batches of pending appends out of the receive buffer before it is reused.
-void Replicator::keep_batches() {
+void LogAppender::keep_batches() {
   for (Action& each : actions_) {
     auto* const action = std::get_if<AppendAction>(&each);
     if (action == nullptr || action->batches.empty() || !action->kept.empty()) continue;
@@ -81,10 +118,9 @@ void Replicator::keep_batches() {
   }
 }
 
-int Replicator::run_actions() {
-  follow_leadership();
+int LogAppender::run_actions() {
   int done = 0;
-  while (!actions_.empty() && !has_ended()) {
+  while (!actions_.empty() && !parts_.state.has_ended()) {
     if (!std::visit([this](auto& action) { return run(action); }, actions_.front())) return done + send_ahead();
     if (const auto* const append = std::get_if<AppendAction>(&actions_.front()); append != nullptr)
       kept_bytes_ -= append->kept.size();
@@ -96,10 +132,10 @@ int Replicator::run_actions() {
 
 /// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's barrier may get
 /// no slab until the new leader learns where this log ends.
-int Replicator::send_ahead() {
+int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
-  for (auto each = actions_.begin() + 1; each != actions_.end() && !has_ended();) {
+  for (auto each = actions_.begin() + 1; each != actions_.end() && !parts_.state.has_ended();) {
     if (std::holds_alternative<InstallAction>(*each)) break;
     if (auto* const vote = std::get_if<VoteAction>(&*each); vote != nullptr && !run(*vote)) break;
     auto* const message = std::get_if<consensus::Message>(&*each);
@@ -115,13 +151,13 @@ int Replicator::send_ahead() {
   return sent;
 }
 
-bool Replicator::run(VoteAction& action) {
+bool LogAppender::run(VoteAction& action) {
   if (!std::exchange(action.asked, true))
     parts_.writer.store_vote(action.vote.term, stored_vote(action.vote.voted_for));
   return vote_of(parts_.writer.hard_state()) == action.vote;
 }
 
-bool Replicator::run(AppendAction& action) {
+bool LogAppender::run(AppendAction& action) {
   if (!truncate_conflicts(action)) return false;
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
@@ -135,7 +171,7 @@ bool Replicator::run(AppendAction& action) {
 }
 
 /// Truncates any conflicting suffix. Returns true when the append can proceed.
-bool Replicator::truncate_conflicts(AppendAction& action) {
+bool LogAppender::truncate_conflicts(AppendAction& action) {
   const consensus::Index first = action.append.first_index;
   JournalWriter& writer = parts_.writer;
   action.conflicts_truncated = action.conflicts_truncated || first > writer.appended_index();
@@ -145,10 +181,10 @@ bool Replicator::truncate_conflicts(AppendAction& action) {
   log(LogLevel::info, "cluster", "truncating uncommitted batches {} to {}, which conflict with the leader's log", first,
       writer.appended_index());
   if (auto asked = writer.truncate_to(target); !asked) {
-    fail_with(asked.error());
+    parts_.state.fail_with(asked.error());
     return false;
   }
-  repair_source_.forget();
+  parts_.repair.note_truncation();
   parts_.sequencer.rewind_to(target);
   submitted_ = target.index;
   while (uncommitted_.back().index > target.index) uncommitted_.pop_back();
@@ -157,7 +193,7 @@ bool Replicator::truncate_conflicts(AppendAction& action) {
 }
 
 /// Places the entry's batch in its slab. Returns false if that is not yet possible.
-bool Replicator::place_entry(const AppendAction& action, std::size_t entry) {
+bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= parts_.sequencer.end().index) return true;
   if (!action.batches.empty()) {
@@ -169,21 +205,21 @@ bool Replicator::place_entry(const AppendAction& action, std::size_t entry) {
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
   }
-  uncommitted_.push_back(parts_.sequencer.end());
-  submitted_ = index;
+  adopt_last_batch();
   return true;
 }
 
-bool Replicator::place_peer_batch(const BatchView& batch) {
+bool LogAppender::place_peer_batch(const BatchView& batch) {
   BatchPool& pool = parts_.pool;
   const BatchHeader& header = *batch.header;
   const JournalPosition& end = parts_.sequencer.end();
   if (header.prev_chain != end.chain || header.first_seq != end.seq + 1 || header.first_time_ns < end.time_ns ||
       header.schema_id != parts_.writer.schema_id() || batch.payload.size() > pool.max_batch_bytes()) {
-    fail_with({ErrorCode::diverged,
-               fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or "
-                           "exceeds [batches] max_bytes; compare the two journals",
-                           parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
+    parts_.state.fail_with(
+        {ErrorCode::diverged,
+         fmt::format("{}: batch {} from the leader does not follow the local journal (chain {}, local {}) or "
+                     "exceeds [batches] max_bytes; compare the two journals",
+                     parts_.directory, header.index, header.prev_chain.short_hex(), end.chain.short_hex())});
     return false;
   }
   if (!pool.can_open(header.index)) return false;
@@ -195,62 +231,26 @@ bool Replicator::place_peer_batch(const BatchView& batch) {
   return true;
 }
 
+/// Never completes: the replicator stops, and the remaining actions are dropped.
+bool LogAppender::run(const InstallAction& action) {
+  parts_.snapshots.install(action.snapshot);
+  return false;
+}
+
 /// Sends a message with at least the commit index recovered at startup. A restarted engine knows no commit index until
 /// it commits in its own term, and a follower that lags by more than its pool needs one to free slabs.
-bool Replicator::run(consensus::Message& message) {
+bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      commit_seen_ns_ = 0;  // Entries go to all peers; an empty request may go to only one.
+      cancel_hint();  // Entries go to all peers; an empty request may go to only one.
   }
-  serving_ = message.peer;
-  parts_.peers.send(message, *this);
+  parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
   return true;
 }
 
-Result<BatchView> Replicator::batch(consensus::Index index, const consensus::Entry& entry) {
-  const auto matches = [&](const BatchView& found) {
-    return entry.kind != EntryKind::batch || descriptor_of(*found.header) == entry.descriptor;
-  };
-  const auto missing = [&] {
-    return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not available", parts_.directory, index));
-  };
-  const std::uint64_t end = parts_.sequencer.end().index;
-  // The slab may have been reused by the open batch or by a batch that was later truncated.
-  if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {
-    const BatchView found = parts_.pool.view(index);
-    return matches(found) ? Result<BatchView>(found) : missing();
-  }
-  auto reader = readers_.find(serving_);
-  if (reader == readers_.end() || reader->second.next_index() != index) {
-    auto begun = JournalReader::begin(parts_.disk, parts_.directory, index);
-    if (!begun) note_corruption(begun.error());
-    if (!begun) return std::unexpected(begun.error());
-    reader = readers_.insert_or_assign(serving_, std::move(*begun)).first;
-  }
-  if (!reader->second.pass(seek_step_bytes).value_or(true)) {
-    seeking_.insert(serving_);
-    return missing();  // The engine retries.
-  }
-  const auto found = reader->second.next();
-  if (!found) note_corruption(found.error());
-  if (found && *found && reader->second.term() == entry.term && matches(**found)) return **found;
-  readers_.erase(reader);
-  return missing();
-}
-
-/// Advances seeking readers in bounded steps, so that a slow disk does not delay votes and commits.
-int Replicator::advance_readers() {
-  const auto done = static_cast<int>(seeking_.size());
-  std::erase_if(seeking_, [&](consensus::NodeId peer) {
-    const auto reader = readers_.find(peer);
-    return reader == readers_.end() || reader->second.pass(seek_step_bytes).value_or(true);
-  });
-  return done;
-}
-
 /// Returns the last index at which the pool matches the engine's log. The two differ while a truncation is queued.
-consensus::Index Replicator::agreed_end() const {
+consensus::Index LogAppender::agreed_end() const {
   consensus::Index end = parts_.sequencer.end().index;
   for (const Action& each : actions_)
     if (const auto* const action = std::get_if<AppendAction>(&each); action != nullptr && !action->conflicts_truncated)
@@ -258,11 +258,15 @@ consensus::Index Replicator::agreed_end() const {
   return end;
 }
 
-consensus::Index Replicator::committed_here() const {
+consensus::Index LogAppender::committed_here() const {
   return std::min(parts_.engine.status().commit_index, agreed_end());
 }
 
-const JournalPosition& Replicator::position_following(consensus::Index index) const {
+void LogAppender::note_committed(consensus::Index index) {
+  while (uncommitted_.front().index < index) uncommitted_.pop_front();
+}
+
+const JournalPosition& LogAppender::position_following(consensus::Index index) const {
   LOCKSTEP_ASSERT(index >= uncommitted_.front().index && index <= uncommitted_.back().index,
                   "a committed batch must not be truncated");
   return uncommitted_[index - uncommitted_.front().index];

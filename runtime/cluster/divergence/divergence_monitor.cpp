@@ -1,16 +1,32 @@
 // SPDX-License-Identifier: Apache-2.0
-// Replicator: divergence handling and log-only operation.
-#include <fmt/format.h>
+#include "runtime/cluster/divergence/divergence_monitor.hpp"
 
-#include <utility>
+#include <fmt/format.h>
 
 #include "base/log.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
-#include "runtime/cluster/replicator.hpp"
 
 namespace lockstep::cluster {
 
-void Replicator::handle_verdict(const AgreementVerdict& verdict) {
+void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
+  if (!parts_.state.is_working()) return;
+  parts_.peers.broadcast(checkpoint);
+  newest_checkpoint_ = checkpoint;
+  handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
+}
+
+/// Resends the newest checkpoint. The old connection may have lost it, and an idle cluster produces no new one.
+void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
+  parts_.agreement.note_log_only(peer, is_log_only);
+  if (newest_checkpoint_)
+    parts_.peers.send(peer, PeerFrameKind::checkpoint, object_bytes(body_of(*newest_checkpoint_)));
+}
+
+void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) {
+  if (parts_.state.is_working()) handle_verdict(parts_.agreement.note(peer, checkpoint));
+}
+
+void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
   if (fenced_) return;
   switch (verdict.kind) {
     case Agreement::pending:
@@ -27,9 +43,10 @@ void Replicator::handle_verdict(const AgreementVerdict& verdict) {
       break;
   }
   const std::string known = parts_.agreement.describe(verdict.batch);
-  if (auto left = write_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known); !left)
-    log(LogLevel::error, "cluster", "{}", left.error().message);
-  fail_with(
+  if (auto written = write_evidence(parts_.disk, parts_.directory, first_line_undecided(verdict.batch) + known);
+      !written)
+    log(LogLevel::error, "cluster", "{}", written.error().message);
+  parts_.state.fail_with(
       {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
                                         "compare their directories with 'lockstep hash compare', fix the cause, then "
                                         "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
@@ -37,14 +54,15 @@ void Replicator::handle_verdict(const AgreementVerdict& verdict) {
 }
 
 /// Fences this member. Persists the marker file first, so that the fence survives a crash.
-void Replicator::fence(const AgreementVerdict& verdict) {
+void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
-  if (auto left = write_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
-      !left)
-    return fail_with(
-        {left.error().code,
+  if (auto written =
+          write_evidence(parts_.disk, parts_.directory, first_line({verdict.batch, verdict.majority}) + known);
+      !written)
+    return parts_.state.fail_with(
+        {written.error().code,
          fmt::format("this member diverged from the majority at batch {} and cannot write the marker file: {}",
-                     verdict.batch, left.error().message)});
+                     verdict.batch, written.error().message)});
   log(LogLevel::error, "cluster",
       "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but "
       "does not execute (hashes in {}/{}); fix the cause, stop this member, run 'lockstep cluster unfence --data {}' "
@@ -52,31 +70,15 @@ void Replicator::fence(const AgreementVerdict& verdict) {
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
   fenced_ = true;
   parts_.engine.may_lead(false);
-  transfer_leadership();
+  parts_.transfer.request();
 }
 
-/// Requests a reopen of a fenced member once any leadership transfer has ended. The open batch is dropped.
-void Replicator::end_fenced() {
-  if (!fenced_ || has_ended()) return;
+void DivergenceMonitor::reopen_if_fenced() {
+  if (!fenced_ || parts_.state.has_ended()) return;
   const consensus::Status& status = parts_.engine.status();
-  const bool is_transferring = transfer_requested_.load(std::memory_order_relaxed) || status.transferring_to != 0;
+  const bool is_transferring = parts_.transfer.is_requested() || status.transferring_to != 0;
   if (status.role == consensus::Role::leader && is_transferring) return;
-  wants_reopening_.store(true, std::memory_order_release);
-  parts_.leadership.stamping.store(false, std::memory_order_relaxed);
-}
-
-/// Compacts the engine's in-memory log on a log-only member by reporting a placeholder snapshot. The member never
-/// leads, so it never sends that snapshot. The journal keeps every entry, and a leader resends no entry older than its
-/// pool.
-int Replicator::compact_engine_log() {
-  const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
-  const consensus::Index applied = parts_.engine.status().applied_index;
-  if (applied < compacted_index_ + remembered) return 0;
-  auto mark = parts_.engine.mark(applied);
-  if (!mark) return 0;  // Not durable yet.
-  compacted_index_ = applied;
-  accept(parts_.engine.snapshot_taken(now_ms_, {std::move(*mark), {}}, remembered, update_));
-  return 1 + run_actions();
+  parts_.state.request_reopening();
 }
 
 }  // namespace lockstep::cluster

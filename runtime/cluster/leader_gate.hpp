@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// LeaderGate decides when this member may serve clients. Writes need a leader that has applied an entry of its term,
+/// is not transferring leadership and has no clock skew. Linearizable queries need a ReadIndex round.
+///
+/// Runs on the replicator's thread.
+
+#include <cstdint>
+
+#include "consensus/engine.hpp"
+#include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/membership/leadership_transfer.hpp"
+#include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/transport/clock_watch.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/core/batch_pool.hpp"
+#include "runtime/core/leadership.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+
+namespace lockstep::cluster {
+
+class LeaderGate final : public LeadershipHandler {
+ public:
+  struct Parts {
+    consensus::Engine& engine;
+    const BatchPool& pool;
+    Sequencer& sequencer;
+    PeerMesh& peers;
+    Leadership& leadership;
+    const RunState& state;
+    LeadershipTransfer& transfer;
+    const DivergenceMonitor& divergence;
+  };
+
+  LeaderGate(const Parts& parts, consensus::NodeId self)
+      : parts_(parts), read_index_(self, parts.leadership.reads), clock_watch_(self) {}
+
+  /// Publishes the current leader, and enables or disables the sequencer.
+  void update();
+  /// Exchanges clock readings with peers. A node with a skewed clock gives up leadership.
+  void watch_clock(const Now& now);
+  int poll_read_index(const Now& now);
+  [[nodiscard]] std::int64_t deadline_ns() const { return read_index_.deadline_ns(); }
+
+ private:
+  void on_clock(consensus::NodeId peer, const ClockBody& clock) override;
+  void on_term_question(consensus::NodeId peer, const TermBody& question) override;
+  void on_term_reply(consensus::NodeId peer, const TermBody& reply) override;
+
+  Parts parts_;
+  ReadIndex read_index_;
+  ClockWatch clock_watch_;
+  std::int64_t next_clock_check_ns_ = 0;
+  bool is_clock_off_ = false;  ///< Clock skew prevents this node from leading.
+};
+
+}  // namespace lockstep::cluster

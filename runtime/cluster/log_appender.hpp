@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// LogAppender performs the engine's votes, appends, snapshot installs and sends from one ordered queue.
+///
+/// * Actions run in the engine's order, except as described at send_ahead(). A message is sent only after earlier votes
+///   are durable and its batches are in slabs. An append action completes on submission to the journal, so the leader's
+///   write overlaps its sends.
+/// * Durable appends are reported in order. A suffix is truncated only after all of it is durable and reported. Its
+///   replacement is written after the TRUNCATE block.
+///
+/// Runs on the replicator's thread.
+
+#include <cstdint>
+#include <deque>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "consensus/engine.hpp"
+#include "journal/write/writer.hpp"
+#include "runtime/cluster/catch_up_reader.hpp"
+#include "runtime/cluster/membership/peer_roster.hpp"
+#include "runtime/cluster/repair/repair_responder.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/snapshot/snapshot_transfer.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/core/batch_pool.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+
+namespace lockstep::cluster {
+
+class LogAppender {
+ public:
+  struct Parts {
+    const consensus::Engine& engine;
+    JournalWriter& writer;
+    BatchPool& pool;
+    Sequencer& sequencer;
+    PeerMesh& peers;
+    const std::string& directory;
+    RunState& state;
+    PeerRoster& roster;
+    SnapshotTransfer& snapshots;
+    RepairResponder& repair;
+    CatchUpReader& catch_up;
+  };
+
+  struct DurableAppends {
+    int count = 0;
+    consensus::Ticket newest = 0;
+  };
+
+  /// The batches after `committed`, up to the sequencer's end, must be in slabs.
+  LogAppender(const Parts& parts, const JournalPosition& committed);
+
+  /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
+  [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
+  /// Returns the batches sealed since the last call. The caller must submit them to the engine.
+  [[nodiscard]] std::vector<consensus::Descriptor> take_sealed();
+  /// Records that the engine already has an entry for the sequencer's last batch.
+  void adopt_last_batch();
+  /// Returns the appends that became durable since the last call. The caller must report them to the engine.
+  [[nodiscard]] DurableAppends take_durable();
+
+  /// Drops the entries that do not fit in the pool. The leader resends them.
+  void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches) const;
+  /// Moves the actions in `update` to the queue. `batches` came from the leader and start at index `first_batch`.
+  void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
+  /// Runs queued actions until one blocks. Returns the number completed.
+  int run_actions();
+  /// Copies the batches of pending appends out of the receive buffer before it is reused.
+  void keep_batches();
+
+  /// Returns the last committed index whose batch is in the pool or the journal.
+  [[nodiscard]] consensus::Index committed_here() const;
+  /// Discards the positions before `index`, which can no longer be truncation targets.
+  void note_committed(consensus::Index index);
+
+  /// Sets the time to send the commit index on its own. An append request that carries the index cancels this.
+  void schedule_hint(std::int64_t due_ns) { hint_due_ns_ = due_ns; }
+  void cancel_hint() { hint_due_ns_ = INT64_MAX; }
+  [[nodiscard]] std::int64_t hint_due_ns() const { return hint_due_ns_; }
+
+ private:
+  /// A pending append. Each entry was sealed locally, arrived in a message, or is a barrier that has yet to be sealed.
+  struct AppendAction {
+    consensus::Append append;
+    std::size_t placed = 0;               ///< Entries submitted to the journal.
+    bool conflicts_truncated = false;     ///< Any required truncation has been requested.
+    std::vector<BatchView> batches = {};  ///< One per entry; empty if sealed locally.
+    std::vector<std::byte> kept = {};     ///< Backs `batches` after the message is released.
+  };
+  struct VoteAction {
+    consensus::HardVote vote;
+    bool asked = false;
+  };
+  /// Replaces the journal with a verified snapshot and stops the replicator.
+  struct InstallAction {
+    consensus::Snapshot snapshot;
+  };
+  using Action = std::variant<VoteAction, AppendAction, InstallAction, consensus::Message>;
+
+  /// An append that is submitted to the journal but not yet reported as durable.
+  struct Placed {
+    consensus::Ticket ticket = 0;
+    consensus::Index last_index = 0;
+  };
+
+  int send_ahead();
+  [[nodiscard]] bool run(VoteAction& action);
+  [[nodiscard]] bool run(AppendAction& action);
+  [[nodiscard]] bool run(const InstallAction& action);
+  [[nodiscard]] bool run(consensus::Message& message);
+  [[nodiscard]] bool truncate_conflicts(AppendAction& action);
+  [[nodiscard]] bool place_entry(const AppendAction& action, std::size_t entry);
+  [[nodiscard]] bool place_peer_batch(const BatchView& batch);
+  [[nodiscard]] consensus::Index agreed_end() const;
+  [[nodiscard]] const JournalPosition& position_following(consensus::Index index) const;
+
+  Parts parts_;
+  std::deque<Action> actions_;
+  std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
+  std::deque<Placed> placed_;
+  const consensus::Index committed_before_;  ///< The journal's commit index at startup.
+  consensus::Index submitted_ = 0;           ///< Last sealed batch known to the engine.
+  /// The journal position after each batch, starting at the last committed one.
+  std::deque<JournalPosition> uncommitted_;
+  std::int64_t hint_due_ns_ = INT64_MAX;
+};
+
+}  // namespace lockstep::cluster

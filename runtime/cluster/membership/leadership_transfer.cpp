@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/membership/leadership_transfer.hpp"
+
+#include <fmt/format.h>
+
+namespace lockstep::cluster {
+
+Result<void> LeadershipTransfer::start(std::uint64_t now_ms, consensus::NodeId node, consensus::Update& update) {
+  // Fail early, because each transfer attempt stalls clients.
+  if (node != 0 && !parts_.peers.is_connected(node))
+    return fail(ErrorCode::usage, fmt::format("cannot transfer leadership: node {} is not connected", node));
+  return parts_.engine.transfer(now_ms, node == 0 ? next_target() : node, update);
+}
+
+/// Returns the connected, non-diverged voter with the longest log, or 0 to let the engine choose. A target may silently
+/// decline, so every candidate is tried before any is repeated.
+consensus::NodeId LeadershipTransfer::next_target() {
+  consensus::NodeId target = 0;
+  for (const bool is_new_round : {false, true}) {
+    if (is_new_round) tried_.clear();
+    consensus::Index highest = 0;
+    for (const consensus::Member& member : parts_.engine.membership()) {
+      if (member.role != consensus::MemberRole::voter || tried_.contains(member.id)) continue;
+      if (!parts_.peers.is_connected(member.id) || parts_.agreement.differing().contains(member.id)) continue;
+      const auto progress = parts_.engine.progress(member.id);
+      const consensus::Index matched = progress ? progress->match_index : 0;
+      if (target == 0 || matched > highest) target = member.id, highest = matched;
+    }
+    if (target != 0) break;
+  }
+  tried_.insert(target);
+  return target;
+}
+
+}  // namespace lockstep::cluster

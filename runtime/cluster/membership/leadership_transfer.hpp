@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// LeadershipTransfer records requests to give up leadership and chooses the target. A request stays pending until this
+/// node is the leader. Only request() and is_requested() are thread-safe.
+
+#include <atomic>
+#include <cstdint>
+#include <set>
+
+#include "consensus/engine.hpp"
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+namespace lockstep::cluster {
+
+class LeadershipTransfer {
+ public:
+  struct Parts {
+    consensus::Engine& engine;
+    const PeerMesh& peers;
+    const CheckpointAgreement& agreement;
+  };
+
+  explicit LeadershipTransfer(const Parts& parts) : parts_(parts) {}
+
+  void request() { requested_.store(true, std::memory_order_relaxed); }
+  /// Clears the request. Publish the engine status first, so that other threads see the request or the transfer.
+  void clear_request() { requested_.store(false, std::memory_order_release); }
+  [[nodiscard]] bool is_requested() const { return requested_.load(std::memory_order_acquire); }
+
+  /// Starts a transfer to `node`, or to the best candidate if `node` is 0. Adds engine actions to `update`.
+  [[nodiscard]] Result<void> start(std::uint64_t now_ms, consensus::NodeId node, consensus::Update& update);
+
+ private:
+  [[nodiscard]] consensus::NodeId next_target();
+
+  Parts parts_;
+  std::atomic<bool> requested_{false};  // Release in clear_request(), acquire in is_requested().
+  std::set<consensus::NodeId> tried_;   ///< Targets already tried in this round.
+};
+
+}  // namespace lockstep::cluster

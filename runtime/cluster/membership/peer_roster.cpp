@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/membership/peer_roster.hpp"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/cluster/transport/peer_addresses.hpp"
+
+namespace lockstep::cluster {
+
+namespace {
+
+/// Removal notices are ignored for this long after an append request. Spans many heartbeats.
+constexpr std::uint64_t recent_append_ms = 1000;
+
+}  // namespace
+
+PeerRoster::PeerRoster(const Parts& parts, const consensus::StoredState& stored) : parts_(parts), membership_(stored) {
+  // The first handshake can precede the first update().
+  parts_.peers.set_local_state(
+      {.is_empty = parts_.sequencer.end().index == 0, .is_log_only = parts_.state.is_log_only()});
+}
+
+void PeerRoster::update() {
+  const consensus::Status& status = parts_.engine.status();
+  if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
+  const consensus::NodeId self = parts_.agreement.self();
+  parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
+                                .hears_leader = status.leader != 0 && status.leader != self,
+                                .leads = status.role == consensus::Role::leader,
+                                .is_log_only = parts_.state.is_log_only()});
+  if (!membership_changed_) return;
+  membership_changed_ = false;
+  if (membership_.newest() == nullptr) return;  // Keep the configured peers.
+  const PeerAddresses known = peer_addresses(membership_, self);
+  parts_.peers.set_peers(known.peers, known.removed);
+  if (membership_.committed() == nullptr) return;
+  std::vector<consensus::NodeId> voters;
+  for (const consensus::Member& member : membership_.committed()->membership)
+    if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);
+  parts_.agreement.set_voters(std::move(voters));
+}
+
+/// Handles a removal notice. Ignores it while a leader is replicating to this node, because the sender may be stale.
+/// The local log cannot confirm a removal: a later entry may add this node again.
+void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
+  const consensus::NodeId self = parts_.agreement.self();
+  const MembershipHistory::Change* const newest = membership_.newest();
+  const bool was_member = newest != nullptr && (membership_.was_removed(self) ||
+                                                consensus::find_member(newest->membership, self) != nullptr);
+  const bool has_recent_append = last_append_ms_ != 0 && parts_.state.now_ms() < last_append_ms_ + recent_append_ms;
+  if (!parts_.state.is_working() || !was_member || has_recent_append || newest->index > index) return;
+  parts_.state.fail_with(note_removal(parts_.disk, parts_.directory, self, index, peer));
+}
+
+}  // namespace lockstep::cluster

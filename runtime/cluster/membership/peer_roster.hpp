@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// PeerRoster applies the memberships in the log to the peer mesh and to the checkpoint quorum. It also stops the
+/// replicator when a peer reports that this node was removed. Runs on the replicator's thread.
+
+#include <cstdint>
+#include <string>
+
+#include "consensus/engine.hpp"
+#include "journal/disk/disk.hpp"
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/membership/membership_history.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+
+namespace lockstep::cluster {
+
+class PeerRoster final : public RemovalHandler {
+ public:
+  struct Parts {
+    const consensus::Engine& engine;
+    const Sequencer& sequencer;
+    PeerMesh& peers;
+    Disk& disk;
+    const std::string& directory;
+    CheckpointAgreement& agreement;
+    RunState& state;
+  };
+
+  PeerRoster(const Parts& parts, const consensus::StoredState& stored);
+
+  /// Records the memberships that `append` adds or truncates.
+  void note_entries(const consensus::Append& append) {
+    if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
+  }
+  void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
+  /// Updates the peer set from the newest and committed memberships, and the checkpoint voters from the committed one.
+  void update();
+
+ private:
+  void on_removed(consensus::NodeId peer, consensus::Index index) override;
+
+  Parts parts_;
+  MembershipHistory membership_;
+  bool membership_changed_ = true;    ///< The peer and voter sets need updating.
+  std::uint64_t last_append_ms_ = 0;  ///< Time of the last append request from a leader, or 0.
+};
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// RunState holds the replicator's lifecycle and the time of its current poll iteration.
+///
+///     starting ──▶ working ──▶ ended: failed, or waiting for the node to be reopened
+///
+/// Ending is final and stops the admission of requests. Only failed(), failure() and wants_reopening() are thread-safe.
+
+#include <algorithm>
+#include <atomic>
+#include <cstdint>
+#include <utility>
+
+#include "base/error.hpp"
+#include "runtime/core/agent.hpp"
+#include "runtime/core/leadership.hpp"
+
+namespace lockstep::cluster {
+
+class RunState {
+ public:
+  RunState(Leadership& leadership, bool log_only) : leadership_(leadership), is_log_only_(log_only) {}
+
+  void set_time(const Now& time) {
+    now_ = time;
+    now_ms_ = std::max(now_ms_, static_cast<std::uint64_t>(time.steady_ns / 1'000'000));
+  }
+  [[nodiscard]] const Now& now() const { return now_; }
+  /// Returns the engine's time, which never decreases.
+  [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
+
+  void start() { started_ = true; }
+  /// Records the first error and ignores later ones.
+  void fail_with(Error error) {
+    if (failed_.load(std::memory_order_relaxed)) return;
+    failure_ = std::move(error);
+    failed_.store(true, std::memory_order_release);
+    leadership_.stamping.store(false, std::memory_order_relaxed);
+  }
+  void request_reopening() {
+    wants_reopening_.store(true, std::memory_order_release);
+    leadership_.stamping.store(false, std::memory_order_relaxed);
+  }
+
+  [[nodiscard]] bool is_log_only() const { return is_log_only_; }
+  [[nodiscard]] bool is_working() const { return started_ && !has_ended(); }
+  [[nodiscard]] bool has_ended() const { return failed() || wants_reopening(); }
+  [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
+  [[nodiscard]] bool wants_reopening() const { return wants_reopening_.load(std::memory_order_acquire); }
+  /// Returns the error. Valid once failed() is true.
+  [[nodiscard]] const Error& failure() const { return failure_; }
+
+ private:
+  Leadership& leadership_;
+  const bool is_log_only_;
+  Now now_{};
+  std::uint64_t now_ms_ = 0;
+  bool started_ = false;
+  std::atomic<bool> wants_reopening_{false};  // Release in request_reopening(), acquire in wants_reopening().
+  std::atomic<bool> failed_{false};           // Publishes failure_: release in fail_with(), acquire in failed().
+  Error failure_;
+};
+
+}  // namespace lockstep::cluster

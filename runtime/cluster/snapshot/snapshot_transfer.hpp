@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// SnapshotTransfer serves local snapshots to peers, and downloads and installs the leader's. It also drives
+/// SnapshotRetention, because pruning must wait for downloads by peers. Runs on the replicator's thread.
+
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "consensus/engine.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/write/writer.hpp"
+#include "runtime/cluster/divergence/divergence_monitor.hpp"
+#include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/snapshot/snapshot_fetch.hpp"
+#include "runtime/cluster/snapshot/snapshot_retention.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+namespace lockstep::cluster {
+
+class SnapshotTransfer final : public SnapshotHandler {
+ public:
+  struct Parts {
+    consensus::Engine& engine;
+    JournalWriter& writer;
+    PeerMesh& peers;
+    Disk& disk;
+    const std::string& directory;
+    RunState& state;
+    const DivergenceMonitor& divergence;
+  };
+
+  /// A null `control` disables local snapshots. `newest` is the snapshot the node started from.
+  SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
+
+  /// Stores the next agreed snapshot and prunes the journal. Adds engine actions to `update` and returns the amount of
+  /// work done.
+  [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
+  /// Offers the newest agreed snapshot to `peer`. If there is none, requests a new snapshot.
+  void offer_to(consensus::NodeId peer);
+
+  /// Intercepts a snapshot offer that must be downloaded before the engine sees it. Returns true if it consumed the
+  /// message. The engine handles stale offers itself.
+  [[nodiscard]] bool take_offer(consensus::Message& message);
+  /// Advances the download. Returns the amount of work done.
+  int download();
+  /// Returns the intercepted offer once, after its snapshot is downloaded and verified.
+  [[nodiscard]] std::optional<consensus::Message> take_downloaded() { return fetch_.take(); }
+  /// Persists the decision to install `snapshot` and stops the replicator. The node reopens from the snapshot.
+  void install(const consensus::Snapshot& snapshot);
+
+  [[nodiscard]] std::optional<FetchProgress> progress() const { return fetch_.progress(); }
+  [[nodiscard]] std::int64_t deadline_ns() const { return fetch_.deadline_ns(); }
+
+ private:
+  void on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) override;
+  void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece, std::span<const std::byte> bytes) override;
+  [[nodiscard]] bool has_agreed_snapshot() const;
+
+  Parts parts_;
+  SnapshotControl* control_;
+  SnapshotRetention retention_;
+  SnapshotFetch fetch_;
+  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< Defers pruning while a peer downloads a snapshot.
+  /// The highest (snapshot index, offset) requested by each peer.
+  std::map<consensus::NodeId, std::pair<std::uint64_t, std::uint64_t>> fetched_up_to_;
+};
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// StatusPublisher copies the replicator's state for other threads. The const methods are thread-safe.
+
+#include <atomic>
+#include <cstdint>
+#include <mutex>
+#include <optional>
+
+#include "consensus/engine.hpp"
+#include "journal/write/writer.hpp"
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/member_metrics.hpp"
+#include "runtime/cluster/membership/membership_view.hpp"
+#include "runtime/cluster/snapshot/snapshot_fetch.hpp"
+#include "runtime/cluster/transport/peer_mesh.hpp"
+
+namespace lockstep::cluster {
+
+class StatusPublisher {
+ public:
+  struct Parts {
+    const consensus::Engine& engine;
+    const JournalWriter& writer;
+    const PeerMesh& peers;
+    const CheckpointAgreement& agreement;
+  };
+
+  explicit StatusPublisher(const Parts& parts) : parts_(parts) {}
+
+  void publish(std::uint64_t now_ms, const std::optional<FetchProgress>& download);
+  /// Updates lacks_space() and logs each change.
+  void watch_space();
+
+  [[nodiscard]] consensus::Status status() const;
+  [[nodiscard]] MembershipView members() const;
+  [[nodiscard]] std::optional<FetchProgress> fetching() const;
+  [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
+  [[nodiscard]] const ReplicatorCounters& counters() const { return counters_; }
+
+ private:
+  Parts parts_;
+  consensus::Term led_term_ = 0;       ///< Last term with a known leader.
+  std::uint64_t next_refresh_ms_ = 0;  ///< Next refresh of members_.
+  ReplicatorCounters counters_;
+  std::atomic<bool> lacks_space_{false};  // Relaxed: publishes no other data.
+
+  mutable std::mutex mutex_;  // Guards the members below.
+  consensus::Status status_;
+  MembershipView members_;
+  std::optional<FetchProgress> fetching_;
+};
+
+}  // namespace lockstep::cluster

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/clock.hpp"
+#include "tools/load/load_connection.hpp"
 #include "tools/load/load_worker.hpp"
 
 namespace lockstep {
@@ -31,6 +32,39 @@ Result<void> validate(const LoadOptions& options) {
   if (options.warmup >= options.requests) return fail(ErrorCode::usage, "warmup must be less than requests");
   return {};
 }
+
+/// Sends a Workload's requests over the native protocol.
+class NativeAdapter final : public LoadAdapter {
+ public:
+  NativeAdapter(LoadConnection connection, Workload& workload)
+      : connection_(std::move(connection)), workload_(workload) {}
+  ~NativeAdapter() override { connection_.send_goodbye(); }
+
+  bool can_send() const override { return connection_.can_send(); }
+  void send(std::uint64_t index, std::int64_t planned_ns) override {
+    connection_.send(workload_.make(index), planned_ns);
+  }
+  bool flush() override { return connection_.flush(); }
+  void receive() override { connection_.receive(); }
+  std::optional<LoadReply> next_reply() override {
+    const auto reply = connection_.next_reply();
+    if (!reply) return std::nullopt;
+    if (reply->is_reply) return LoadReply{reply->planned_ns};
+    const bool trapped = reply->error.code == wire::WireError::trapped;
+    return LoadReply{reply->planned_ns, trapped ? LoadReply::Status::trapped : LoadReply::Status::rejected,
+                     reply->text};
+  }
+  std::uint32_t in_flight() const override { return connection_.in_flight(); }
+  int descriptor() const override { return connection_.descriptor(); }
+  std::optional<std::string_view> close_reason() const override {
+    if (!connection_.is_closed()) return std::nullopt;
+    return connection_.reason();
+  }
+
+ private:
+  LoadConnection connection_;
+  Workload& workload_;
+};
 
 /// Calls `progress` a few times a second until stopped.
 class Reporter {
@@ -78,21 +112,35 @@ LoadResult merged(const Workers& workers, std::uint64_t requests) {
     first_ns = std::min(first_ns, worker->measured_from_ns());
     last_ns = std::max(last_ns, worker->last_reply_ns());
   }
-  all.unsent = requests - all.sent;
+  if (!all.ended_by.empty()) all.unsent = requests - all.sent;
   all.elapsed_ns = last_ns - std::min(first_ns, last_ns);
   return all;
 }
 
 }  // namespace
 
-Result<LoadResult> run_load(const LoadOptions& asked, const WorkloadFactory& workload,
+Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& workload,
                             const std::function<void(std::uint64_t replied)>& progress) {
-  LOCKSTEP_TRY(validate(asked));
-  LoadOptions options = asked;
+  LOCKSTEP_TRY(validate(options));
+  std::vector<std::unique_ptr<Workload>> workloads;
+  LoadAdapters connections;
+  for (std::uint32_t i = 0; i != options.connections; ++i) {
+    if (i < options.threads) workloads.push_back(workload(i));
+    auto connection = LOCKSTEP_TRY(LoadConnection::open(options));
+    // Connection i runs on thread i % threads, so no workload is shared between threads.
+    connections.push_back(std::make_unique<NativeAdapter>(std::move(connection), *workloads[i % options.threads]));
+  }
+  return run_load_on(connections, options, progress);
+}
+
+Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions options,
+                               const std::function<void(std::uint64_t replied)>& progress) {
+  options.connections = static_cast<std::uint32_t>(connections.size());
+  LOCKSTEP_TRY(validate(options));
   options.threads = std::min(options.threads, options.connections);
   Workers workers;
   for (std::uint32_t thread = 0; thread != options.threads; ++thread) {
-    auto worker = LOCKSTEP_TRY(LoadWorker::open(options, thread, workload(thread)));
+    auto worker = LOCKSTEP_TRY(LoadWorker::open(options, thread, connections));
     workers.push_back(std::move(worker));
   }
   const std::int64_t start_ns = SystemClock().steady_ns() + head_start_ns;

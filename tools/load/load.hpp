@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Load generator for the native protocol, using plain sockets and its own threads.
+/// Load generator with its own threads. It uses the native protocol, or any other through a LoadAdapter.
 ///
 /// With a rate, it runs an open loop: request n is scheduled at start + n / rate, and latency is measured from that
 /// time. This avoids coordinated omission (https://www.youtube.com/watch?v=lJ8ydIuPFeU).
@@ -19,6 +19,7 @@
 #include "base/histogram.hpp"
 #include "lockstep/address.hpp"
 #include "lockstep/wire.hpp"
+#include "tools/load/load_adapter.hpp"
 
 namespace lockstep {
 
@@ -49,6 +50,7 @@ struct LoadOptions {
   std::uint32_t threads = 1;                       ///< Connections are divided among the threads.
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
+  std::int64_t duration_ns = INT64_MAX;            ///< Requests due after this time are skipped.
 };
 
 struct LoadResult {
@@ -75,5 +77,10 @@ struct LoadResult {
 /// second. Fails if the options are invalid or a connection cannot be opened.
 [[nodiscard]] Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& workload,
                                           const std::function<void(std::uint64_t replied)>& progress = {});
+
+/// Runs the load over open connections, ignoring the host, port, connections and depth options. After a complete run,
+/// the connections can be used again.
+[[nodiscard]] Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions options,
+                                             const std::function<void(std::uint64_t replied)>& progress = {});
 
 }  // namespace lockstep

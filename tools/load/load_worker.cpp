@@ -27,21 +27,20 @@ std::int64_t steady_ns() {
 
 }  // namespace
 
-LoadWorker::LoadWorker(const LoadOptions& options, std::unique_ptr<Workload> workload)
-    : options_(options), workload_(std::move(workload)), interval_ns_(options.rate > 0 ? 1e9 / options.rate : 0) {}
+LoadWorker::LoadWorker(const LoadOptions& options)
+    : options_(options), interval_ns_(options.rate > 0 ? 1e9 / options.rate : 0) {}
 
 LoadWorker::~LoadWorker() {
   if (epoll_ >= 0) ::close(epoll_);
 }
 
 Result<std::unique_ptr<LoadWorker>> LoadWorker::open(const LoadOptions& options, std::uint32_t thread,
-                                                     std::unique_ptr<Workload> workload) {
-  std::unique_ptr<LoadWorker> worker(new LoadWorker(options, std::move(workload)));
+                                                     const LoadAdapters& connections) {
+  std::unique_ptr<LoadWorker> worker(new LoadWorker(options));
   worker->epoll_ = ::epoll_create1(EPOLL_CLOEXEC);
   if (worker->epoll_ < 0) return fail(ErrorCode::io, "epoll_create1: " + std::generic_category().message(errno));
   for (std::uint32_t index = thread; index < options.connections; index += options.threads) {
-    auto connection = LOCKSTEP_TRY(LoadConnection::open(options));
-    worker->members_.push_back({std::move(connection), index});
+    worker->members_.push_back({*connections[index], index});
     epoll_event event{EPOLLIN, {.u64 = worker->members_.size() - 1}};
     if (::epoll_ctl(worker->epoll_, EPOLL_CTL_ADD, worker->members_.back().connection.descriptor(), &event) != 0)
       return fail(ErrorCode::io, "epoll_ctl: " + std::generic_category().message(errno));
@@ -58,9 +57,8 @@ void LoadWorker::run(std::int64_t start_ns) {
       for (Member& member : members_) retire(member);
       break;
     }
-    wait(next_plan_ns);
+    if (!is_done()) wait(next_plan_ns);
   }
-  for (Member& member : members_) member.connection.send_goodbye();
 }
 
 std::int64_t LoadWorker::plan_ns(std::uint64_t index) const {
@@ -74,22 +72,26 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
     int gathered = 0;
     while (member.next_index < options_.requests && member.connection.can_send() && member.is_writable) {
       const std::int64_t planned_ns = plan_ns(member.next_index);
+      const std::int64_t timed_from_ns = interval_ns_ == 0 ? now_ns : planned_ns;
+      if (timed_from_ns - start_ns_ >= options_.duration_ns) {
+        member.next_index = options_.requests;
+        break;
+      }
       if (planned_ns > now_ns) {
         next_plan_ns = std::min(next_plan_ns, planned_ns);
         break;
       }
       // A negated timestamp marks a warm-up request, whose latency is not recorded.
       const bool measured = member.next_index >= options_.warmup;
-      const std::int64_t timed_from_ns = interval_ns_ == 0 ? now_ns : planned_ns;
       if (in_flight() == 0) silent_since_ns_ = now_ns;
       if (measured) measured_from_ns_ = std::min(measured_from_ns_, timed_from_ns);
-      member.connection.send(workload_->make(member.next_index), measured ? timed_from_ns : -timed_from_ns);
+      member.connection.send(member.next_index, measured ? timed_from_ns : -timed_from_ns);
       member.next_index += options_.connections;
       ++result_.sent;
       if (++gathered % sends_per_flush == 0) watch(i, !member.connection.flush());
     }
     if (member.is_writable && gathered % sends_per_flush != 0) watch(i, !member.connection.flush());
-    if (member.connection.is_closed()) retire(member);
+    if (member.connection.close_reason()) retire(member);
   }
   return next_plan_ns;
 }
@@ -111,8 +113,9 @@ void LoadWorker::wait(std::int64_t until_ns) {
   for (int i = 0; i < ready; ++i) {
     const epoll_event& event = events[static_cast<std::size_t>(i)];
     Member& member = members_[event.data.u64];
-    if ((event.events & EPOLLOUT) != 0) watch(event.data.u64, !member.connection.flush());
     receive(member);
+    // Receiving can also produce output, such as the response to a ping.
+    if (member.is_writable || (event.events & EPOLLOUT) != 0) watch(event.data.u64, !member.connection.flush());
   }
 }
 
@@ -120,19 +123,19 @@ void LoadWorker::receive(Member& member) {
   member.connection.receive();
   const std::int64_t now_ns = steady_ns();
   while (const auto reply = member.connection.next_reply()) count(*reply, now_ns);
-  if (member.connection.is_closed()) retire(member);
+  if (member.connection.close_reason()) retire(member);
 }
 
-void LoadWorker::count(const LoadConnection::Reply& reply, std::int64_t now_ns) {
+void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
   last_reply_ns_ = silent_since_ns_ = now_ns;
   replies_.fetch_add(1, std::memory_order_relaxed);
   if (reply.planned_ns >= 0) result_.latency_ns.add(static_cast<std::uint64_t>(now_ns - reply.planned_ns));
-  if (reply.is_reply) {
+  if (reply.status == LoadReply::Status::ok) {
     ++result_.replied;
     return;
   }
-  ++(reply.error.code == wire::WireError::trapped ? result_.trapped : result_.rejected);
-  if (result_.first_error.empty()) result_.first_error = reply.text;
+  ++(reply.status == LoadReply::Status::trapped ? result_.trapped : result_.rejected);
+  if (result_.first_error.empty()) result_.first_error = reply.error;
 }
 
 /// Retires a closed or timed-out connection and counts its in-flight requests as lost.
@@ -141,12 +144,12 @@ void LoadWorker::retire(Member& member) {
   result_.lost += member.connection.in_flight();
   const bool had_all = member.connection.in_flight() == 0 && member.next_index >= options_.requests;
   if (!had_all) {
-    result_.disconnected |= member.connection.is_closed();
+    const auto reason = member.connection.close_reason();
+    result_.disconnected |= reason.has_value();
     if (result_.ended_by.empty())
       result_.ended_by =
-          member.connection.is_closed()
-              ? member.connection.reason()
-              : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
+          reason ? std::string(*reason)
+                 : fmt::format("no reply within {:g} s", static_cast<double>(options_.reply_timeout_ns) / 1e9);
   }
   member.next_index = options_.requests;
   ::epoll_ctl(epoll_, EPOLL_CTL_DEL, member.connection.descriptor(), nullptr);

@@ -11,15 +11,15 @@
 
 #include "base/error.hpp"
 #include "tools/load/load.hpp"
-#include "tools/load/load_connection.hpp"
+#include "tools/load/load_adapter.hpp"
 
 namespace lockstep {
 
 class LoadWorker {
  public:
-  /// Opens connections `thread`, `thread + options.threads`, and so on.
+  /// Creates the worker for connections `thread`, `thread + options.threads`, and so on.
   [[nodiscard]] static Result<std::unique_ptr<LoadWorker>> open(const LoadOptions& options, std::uint32_t thread,
-                                                                std::unique_ptr<Workload> workload);
+                                                                const LoadAdapters& connections);
   ~LoadWorker();
   LoadWorker(const LoadWorker&) = delete;
   LoadWorker& operator=(const LoadWorker&) = delete;
@@ -37,18 +37,18 @@ class LoadWorker {
 
  private:
   struct Member {
-    LoadConnection connection;
+    LoadAdapter& connection;
     std::uint64_t next_index = 0;  ///< Global index of the next request.
     bool is_writable = true;
     bool is_retired = false;  ///< Closed or timed out, with losses already counted.
   };
 
-  LoadWorker(const LoadOptions& options, std::unique_ptr<Workload> workload);
+  explicit LoadWorker(const LoadOptions& options);
   [[nodiscard]] std::int64_t plan_ns(std::uint64_t index) const;
   /// Sends all due requests and returns the next scheduled time.
   std::int64_t send_due(std::int64_t now_ns);
   void receive(Member& member);
-  void count(const LoadConnection::Reply& reply, std::int64_t now_ns);
+  void count(const LoadReply& reply, std::int64_t now_ns);
   void retire(Member& member);
   void watch(std::size_t index, bool for_write);
   void wait(std::int64_t until_ns);
@@ -56,7 +56,6 @@ class LoadWorker {
   [[nodiscard]] std::uint64_t in_flight() const;
 
   LoadOptions options_;
-  std::unique_ptr<Workload> workload_;
   std::vector<Member> members_;
   int epoll_ = -1;
   std::int64_t start_ns_ = 0;

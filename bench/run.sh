@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# ./dev bench: builds the benches optimised, in build/bench, and runs them one after the other.
+# ./dev bench: builds optimized benchmarks in build/bench and runs them sequentially.
 set -euo pipefail
 cd "$(dirname "$(readlink -f "$0")")/.."
 PATH=/usr/bin:/bin:/usr/sbin:/sbin:$PATH
 
 die() { printf 'dev bench: %s\n' "$*" >&2; exit 1; }
 
-# A bench is a program made from bench/NAME/bench_NAME.cpp, or a script bench/NAME/bench_NAME.py that drives the programs
-# its line "# builds: TARGET..." names. Folders have _ where names have -.
+# A benchmark is bench/NAME/bench_NAME.cpp or bench/NAME/bench_NAME.py. A script lists its build targets in a
+# "# builds: TARGET..." line. Underscores in NAME become dashes on the command line.
 known() {
   local source folder
   for source in bench/*/bench_*.cpp bench/*/bench_*.py; do folder=$(basename "$(dirname "$source")"); echo "${folder//_/-}"; done | sort
@@ -19,17 +19,22 @@ usage() {
 usage: ./dev bench [NAME...] [-- OPTION...]
        ./dev bench --list
 
-Builds the benches and runs those named, or all: $(known | paste -sd' '). Options after -- go to each program:
---seconds N bounds its time, --mib N sets the size of the journal (recovery, replay), --help explains. Beside the tables it
-prints, a bench leaves its figures (.csv) in build/bench-results/NAME, with distributions (.hgrm) and plots (.svg) where it
-makes some. They take the place of those of the run before when the bench has ended well.
-On a machine that others use too, have its threads preferred: chrt -f 50 ./dev bench NAME (as root; not for node and
-cluster, whose disk is served by threads that would starve).
+Builds and runs the named benchmarks. The default is all of them:
+  $(known | paste -sd' ')
+
+Options after -- are passed to each benchmark:
+  --seconds N  Time limit
+  --mib N      Journal size (recovery and replay only)
+  --help       Describe the benchmark
+
+A successful run replaces build/bench-results/NAME with its results (.csv), histograms (.hgrm) and plots (.svg).
+On a shared machine, run "chrt -f 50 ./dev bench NAME" as root. Do not use chrt for node or cluster, because it
+starves the kernel threads that complete disk writes.
 TXT
 }
 
-# supervised COMMAND...: runs it, and ends it with this script: a shell that waits for a command in the foreground would
-# leave it running. On Ctrl-C too it gets SIGTERM, because what a script starts with & ignores SIGINT.
+# supervised COMMAND...: runs COMMAND in the background, so that the signal traps can stop it. They always send
+# SIGTERM, because background commands ignore SIGINT.
 child=
 supervised() {
   "$@" &
@@ -58,7 +63,7 @@ while [[ $# -gt 0 ]]; do
     --list) known; exit ;;
     --) shift; break ;;
     -*) die "unknown option $1 (see ./dev bench --help)" ;;
-    *) known | grep -qx -- "$1" || die "no bench is named $1; there are: $(known | paste -sd' ')"; names+=("$1"); shift ;;
+    *) known | grep -qx -- "$1" || die "unknown benchmark $1; choose from: $(known | paste -sd' ')"; names+=("$1"); shift ;;
   esac
 done
 [[ ${#names[@]} -gt 0 ]] || mapfile -t names < <(known)
@@ -77,12 +82,12 @@ for name in "${names[@]}"; do
   fresh=$results.new
   rm -rf "$fresh"
   supervised "${run[@]}" --out "$fresh" "$@"
-  # --help makes nothing.
+  # --help writes no results.
   [[ -n $(ls "$fresh" 2>/dev/null) ]] || continue
   for plot in "$fresh"/*.gp; do
     [[ ! -e $plot ]] || gnuplot "$plot" > "${plot%.gp}.svg"
   done
   rm -rf "$results"
   mv "$fresh" "$results"
-  printf 'figures are in %s\n' "$results"
+  printf 'results are in %s\n' "$results"
 done

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the runtimes of the comparison have in common: one actor that holds accounts, transactions sent to it from
-/// outside, and an answer to each. Every runtime applies the same transactions in the same order, so that it ends with
-/// the same balances.
+/// The interface shared by the compared actor runtimes. One actor holds accounts and replies to each transaction. All
+/// runtimes apply the same transactions in the same order, so their final balances must match.
 ///
-/// Plain C++17: a peer's file may be compiled for an older standard than ours.
+/// This header is C++17, because a third-party runtime may need the older standard.
 
 #include <cstddef>
 #include <cstdint>
@@ -14,22 +13,22 @@
 
 namespace lockstep::bench {
 
-/// Moves `amount` between two accounts, unless the first has less.
+/// Moves `amount` between two accounts if the source has sufficient funds.
 struct Transaction {
-  std::uint64_t number = 0;  ///< counts the transactions of a run, from 0
+  std::uint64_t number = 0;  ///< Position in the run, starting at 0.
   std::uint64_t from = 0;
   std::uint64_t to = 0;
   std::int64_t amount = 0;
 };
 
 inline constexpr std::size_t account_count = 1024;
-/// So little that some transactions are refused, and the order of all of them matters.
-inline constexpr std::int64_t first_balance = 500;
+/// Low enough that some transactions are rejected, which makes the result depend on their order.
+inline constexpr std::int64_t initial_balance = 500;
 
-/// The state of the actor, for runtimes without a state of their own.
+/// Actor state for the runtimes that do not manage state.
 class Accounts {
  public:
-  /// False when the first account has too little.
+  /// Returns false if the source account has insufficient funds.
   bool apply(const Transaction& transaction) {
     std::int64_t& from = balances_[transaction.from];
     if (from < transaction.amount) return false;
@@ -40,10 +39,10 @@ class Accounts {
   const std::vector<std::int64_t>& balances() const { return balances_; }
 
  private:
-  std::vector<std::int64_t> balances_ = std::vector<std::int64_t>(account_count, first_balance);
+  std::vector<std::int64_t> balances_ = std::vector<std::int64_t>(account_count, initial_balance);
 };
 
-/// The transactions of every run: pseudo-random and always the same.
+/// Generates the same pseudo-random transactions in every run.
 class TransactionStream {
  public:
   Transaction next() {
@@ -59,7 +58,7 @@ class TransactionStream {
   std::uint64_t number_ = 0;
 };
 
-/// Who the answers go to. Called by one thread at a time, whichever the runtime delivers on.
+/// Receives replies. Calls may come from any runtime thread but never overlap.
 class Replies {
  public:
   virtual void take(std::uint64_t number, bool accepted) = 0;
@@ -68,7 +67,7 @@ class Replies {
   ~Replies() = default;
 };
 
-/// One runtime with its threads, from its start to its end. send(), turn() and balances() are called by one thread.
+/// A running actor runtime and its threads. Call all methods from one thread.
 class ActorRuntime {
  public:
   ActorRuntime() = default;
@@ -76,15 +75,15 @@ class ActorRuntime {
   ActorRuntime& operator=(const ActorRuntime&) = delete;
   virtual ~ActorRuntime() = default;
 
-  /// False when there is no room now.
+  /// Returns false under backpressure.
   virtual bool send(const Transaction& transaction) = 0;
-  /// What the sending thread does between sends.
-  virtual void turn() = 0;
-  /// Of all accounts; only when every transaction was answered.
+  /// Performs the sending thread's work between sends.
+  virtual void poll_once() = 0;
+  /// Returns all balances. No transaction may be in flight.
   virtual std::vector<std::int64_t> balances() = 0;
 };
 
-/// Each runtime has `threads` threads beside the sending one, and answers to `answers`, which outlives it.
+/// Each runtime starts `threads` worker threads. `replies` must outlive the runtime.
 std::unique_ptr<ActorRuntime> make_mutex_pool(Replies& replies, unsigned threads);
 std::unique_ptr<ActorRuntime> make_tbb_pool(Replies& replies, unsigned threads);
 std::unique_ptr<ActorRuntime> make_caf(Replies& replies, unsigned threads);

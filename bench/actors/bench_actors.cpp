@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Message → actor → reply within one process: what a message costs, how long it takes beside other runtimes as the load
-// rises, and how the rate grows with concurrency. No network, no disk.
+// Measures in-process request handling, without network or disk: the cost per message, latency compared with other
+// actor runtimes, and scalability.
 
 #include <fmt/format.h>
 
@@ -19,7 +19,7 @@ namespace {
 
 int run(const Options& options) {
   if (allowed_cpus().size() < 2) {
-    fmt::print(stderr, "bench_actors: needs two CPUs, and this process may run on {} only\n", allowed_cpus().size());
+    fmt::print(stderr, "bench_actors: two CPUs are required, but only {} is available\n", allowed_cpus().size());
     return 2;
   }
   const Results results(options.out, "actors");
@@ -38,8 +38,7 @@ int run(const Options& options) {
 int main(int argc, char** argv) {
   return lockstep::bench::run(lockstep::bench::parse_options(
       argc, argv,
-      "Message to actor to reply in one process: the cost of a message in one thread; latency in an open loop beside a "
-      "mutex-and-condvar pool, oneTBB and CAF; the universal scalability law. On a busy machine run it as `chrt -f 50 "
-      "bench_actors`.",
+      "Measures in-process request handling: single-threaded throughput, scalability, and open-loop latency compared "
+      "with a mutex-based pool, oneTBB and CAF. On a busy machine, run `chrt -f 50 bench_actors`.",
       90));
 }

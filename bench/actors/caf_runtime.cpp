@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-/// The C++ Actor Framework (0.17, as Debian has it): an event-based actor each for the accounts and for the answers,
-/// on CAF's work-stealing scheduler. Messages are CAF's own tuples.
+/// ActorRuntime on the C++ Actor Framework 0.17 and its work-stealing scheduler. One event-based actor holds the
+/// accounts and another receives the replies.
 
 #include <caf/all.hpp>
 #include <cstdint>
@@ -14,7 +14,7 @@ namespace lockstep::bench {
 namespace {
 
 using Apply = caf::atom_constant<caf::atom("apply")>;
-using Reply = caf::atom_constant<caf::atom("answer")>;
+using Reply = caf::atom_constant<caf::atom("reply")>;
 
 caf::behavior teller(caf::event_based_actor*, Accounts* accounts) {
   return {[accounts](Apply, std::uint64_t number, std::uint64_t from, std::uint64_t to, std::int64_t amount) {
@@ -42,19 +42,19 @@ class CafRuntime final : public ActorRuntime {
     caf::anon_send_exit(receiver_, caf::exit_reason::user_shutdown);
   }
 
-  /// In the receiver's name, so that the answer goes to it.
+  /// Sends on behalf of the receiver actor, so that CAF delivers the reply there.
   bool send(const Transaction& transaction) override {
     caf::send_as(receiver_, teller_, Apply::value, transaction.number, transaction.from, transaction.to,
                  transaction.amount);
     return true;
   }
-  void turn() override { cpu_relax(); }
+  void poll_once() override { cpu_relax(); }
   std::vector<std::int64_t> balances() override { return accounts_.balances(); }
 
  private:
   Accounts accounts_;
   caf::actor_system_config config_;
-  caf::actor_system system_;  // its destructor waits for the actors
+  caf::actor_system system_;  // The destructor waits for the actors to exit.
   caf::actor teller_;
   caf::actor receiver_;
 };

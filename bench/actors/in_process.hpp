@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// InProcess: a node without its outside: pool, sequencer, executor, reply ring. The bank's deposits are stamped by the
-/// sequencer, sealed into batches with chain and digests, run by the executor with state roots on, and replies are
-/// taken off their ring. One thread does all of it, so the figure is the cost of a message, not of a hand-over. With
-/// sessions, it is that of a native client's request, which runs once and whose answer is kept; without, that of a RESP
-/// command.
+/// A node without network or disk. Bank deposits pass through the sequencer, the executor and the reply ring, including
+/// batch and state hashing. One thread runs all stages, so the result excludes cross-thread costs.
+///
+/// With sessions, requests are deduplicated and replies are cached, as for a native client. Without sessions, requests
+/// are handled like RESP commands.
 
 #include <algorithm>
 #include <array>
@@ -43,8 +43,8 @@ class InProcess {
 
   static constexpr std::uint64_t messages_per_sample = 200'000;
 
-  /// Sends deposits to random accounts and takes every reply; nanoseconds a message. A client's work, making the
-  /// message and its check, is done before.
+  /// Sends deposits to random accounts and returns nanoseconds per message. Encoding and checksumming are client work
+  /// and are not timed.
   double sample() {
     for (Prepared& message : prepared_) prepare(message, random() % accounts_);
     const std::int64_t started_ns = SystemClock{}.steady_ns();
@@ -74,7 +74,7 @@ class InProcess {
 
   void prepare(Prepared& message, std::uint64_t account) {
     const auto payload = builder_.encode<bank::Deposit>(account, std::int64_t{1});
-    LOCKSTEP_ASSERT(payload.size() <= message.payload.size(), "a deposit is small");
+    LOCKSTEP_ASSERT(payload.size() <= message.payload.size(), "a deposit must fit the payload buffer");
     std::memcpy(message.payload.data(), payload.data(), payload.size());
     RecordHeader header;
     header.length = static_cast<std::uint32_t>(payload.size());
@@ -111,16 +111,16 @@ class InProcess {
   }
 
   void append(const RecordHeader& header, const void* payload) {
-    std::byte* room = sequencer_.claim(header.length);
-    while (room == nullptr) {
-      turn();
-      room = sequencer_.claim(header.length);
+    std::byte* space = sequencer_.claim(header.length);
+    while (space == nullptr) {
+      poll_once();
+      space = sequencer_.claim(header.length);
     }
-    std::memcpy(room, payload, header.length);
+    std::memcpy(space, payload, header.length);
     sequencer_.commit(header, now_.real_ns += 100);
   }
 
-  void turn() {
+  void poll_once() {
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
     pool.written().publish(pool.sealed());
@@ -136,11 +136,11 @@ class InProcess {
   }
 
   void finish() {
-    while (replied_ < sent_) turn();
-    LOCKSTEP_ASSERT(replied_ == sent_, "every message is answered once");
+    while (replied_ < sent_) poll_once();
+    LOCKSTEP_ASSERT(replied_ == sent_, "every request must get exactly one reply");
   }
 
-  /// As a client that keeps so many requests in flight.
+  /// In-flight requests per simulated client.
   static constexpr std::uint64_t depth = 64;
   struct Session {
     std::uint64_t number = 0;

@@ -21,24 +21,24 @@ namespace {
 
 constexpr std::uint64_t warm_up_transactions = 4'000;
 constexpr std::uint64_t warm_up_window = 64;
-/// Transactions that are due at once go together, so that a runtime which batches may.
+/// Due transactions are sent in groups, so that a runtime can batch them.
 constexpr int sends_per_poll = 64;
-constexpr double longest_wait_s = 20;
-constexpr std::chrono::milliseconds rest{60};
+constexpr double reply_timeout_s = 20;
+constexpr std::chrono::milliseconds cooldown{60};
 
-[[noreturn]] void give_up(const std::string& runtime, const std::string& what) {
+[[noreturn]] void fatal(const std::string& runtime, const std::string& what) {
   fmt::print(stderr, "bench_actors: {}: {}\n", runtime, what);
   std::exit(1);
 }
 
-/// When the transactions of a run were planned, by number; written by the sender, read by whoever takes the answer,
-/// with the runtime's own hand-over between the two.
-class PlannedTimes {
+/// Send times by transaction number. The sender writes an entry and the reply handler reads it. The runtime's message
+/// passing orders the two accesses.
+class SendTimes {
  public:
   std::uint64_t& of(std::uint64_t number) { return ticks_[number % ticks_.size()]; }
 
  private:
-  // More than a runtime that keeps order ever has in flight by a window, and than one that does not is behind.
+  // Must exceed the span of transaction numbers in flight.
   std::array<std::uint64_t, 1U << 16U> ticks_{};
 };
 
@@ -49,30 +49,30 @@ class Load final : public Replies {
 
   void take(std::uint64_t number, bool) override {
     const std::uint64_t now = ticks();
-    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // of this thread, or one that handed over
-    if (contestant_.actors == 1 && number != taken) disordered_ = true;
+    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // The runtime serializes calls.
+    if (contestant_.actors == 1 && number != taken) reordered_ = true;
     numbers_ += number;
     if (number >= warm_up_transactions) {
       const std::uint64_t planned = interval_ticks_ > 0 ? planned_at(number) : sent_at_.of(number);
       result_.latency_ns.add(now > planned ? in_ns(now - planned) : 0);
     }
     last_reply_ = now;
-    replied_.store(taken + 1, std::memory_order_release);  // pairs with answered()
+    replied_.store(taken + 1, std::memory_order_release);  // Pairs with replied().
   }
 
   LoadRun run() {
     {
       const std::unique_ptr<ActorRuntime> runtime = contestant_.make(*this);
-      send_by_window(*runtime, warm_up_transactions, warm_up_window, UINT64_MAX);
+      send_closed_loop(*runtime, warm_up_transactions, warm_up_window, UINT64_MAX);
       await_replies(*runtime);
-      // Only now: threads that the runtime started would have been pinned along.
+      // Pin after the runtime has started its threads, which would otherwise inherit the affinity.
       pin_to_cpu(allowed_cpus().front());
       start_ = ticks();
       if (plan_.rate_per_s > 0) {
         interval_ticks_ = ticks_per_ns_ * 1e9 / plan_.rate_per_s;
-        send_by_plan(*runtime);
+        send_open_loop(*runtime);
       } else {
-        send_by_window(*runtime, UINT64_MAX, plan_.window, start_ + in_ticks(plan_.seconds));
+        send_closed_loop(*runtime, UINT64_MAX, plan_.window, start_ + in_ticks(plan_.seconds));
       }
       await_replies(*runtime);
       check(runtime->balances());
@@ -101,50 +101,50 @@ class Load final : public Replies {
     return true;
   }
 
-  void send_by_plan(ActorRuntime& runtime) {
+  void send_open_loop(ActorRuntime& runtime) {
     const auto count = static_cast<std::uint64_t>(plan_.rate_per_s * plan_.seconds);
     const std::uint64_t end = warm_up_transactions + count;
-    const std::uint64_t give_up_at = start_ + in_ticks(4 * plan_.seconds);
+    const std::uint64_t deadline = start_ + in_ticks(4 * plan_.seconds);
     while (sent_ < end) {
       const std::uint64_t now = ticks();
-      if (now > give_up_at) break;
+      if (now > deadline) break;
       for (int i = 0; i < sends_per_poll && sent_ < end && planned_at(sent_) <= now; ++i) {
         if (!send_next(runtime)) break;
       }
-      runtime.turn();
+      runtime.poll_once();
     }
-    result_.behind = sent_ < end || ticks() - start_ > in_ticks(1.25 * plan_.seconds);
+    result_.overloaded = sent_ < end || ticks() - start_ > in_ticks(1.25 * plan_.seconds);
   }
 
-  void send_by_window(ActorRuntime& runtime, std::uint64_t end, std::uint64_t window, std::uint64_t until) {
+  void send_closed_loop(ActorRuntime& runtime, std::uint64_t end, std::uint64_t window, std::uint64_t until) {
     while (sent_ < end && ticks() < until) {
-      const std::uint64_t room = window - (sent_ - replied());
-      for (std::uint64_t i = 0; i < std::min<std::uint64_t>(room, sends_per_poll) && sent_ < end; ++i) {
+      const std::uint64_t space = window - (sent_ - replied());
+      for (std::uint64_t i = 0; i < std::min<std::uint64_t>(space, sends_per_poll) && sent_ < end; ++i) {
         sent_at_.of(sent_) = ticks();
         if (!send_next(runtime)) break;
       }
-      runtime.turn();
+      runtime.poll_once();
     }
   }
 
   void await_replies(ActorRuntime& runtime) {
-    const std::uint64_t give_up_at = ticks() + in_ticks(longest_wait_s);
+    const std::uint64_t deadline = ticks() + in_ticks(reply_timeout_s);
     while (replied() < sent_) {
-      runtime.turn();
-      if (ticks() > give_up_at)
-        give_up(contestant_.name, fmt::format("{} of {} transactions were answered", replied(), sent_));
+      runtime.poll_once();
+      if (ticks() > deadline)
+        fatal(contestant_.name, fmt::format("only {} of {} transactions got a reply", replied(), sent_));
     }
   }
 
   void check(const std::vector<std::int64_t>& balances) const {
-    if (replied() != sent_ || disordered_ || numbers_ != sent_ * (sent_ - 1) / 2)
-      give_up(contestant_.name, "a transaction was answered twice, never, or out of order");
+    if (replied() != sent_ || reordered_ || numbers_ != sent_ * (sent_ - 1) / 2)
+      fatal(contestant_.name, "a reply was duplicated, lost or reordered");
     std::vector<Accounts> expected(contestant_.actors);
     TransactionStream stream;
     for (std::uint64_t i = 0; i < sent_; ++i) static_cast<void>(expected[i % contestant_.actors].apply(stream.next()));
     std::vector<std::int64_t> all;
     for (const Accounts& each : expected) all.insert(all.end(), each.balances().begin(), each.balances().end());
-    if (all != balances) give_up(contestant_.name, "the final balances are not those of the transactions");
+    if (all != balances) fatal(contestant_.name, "the final balances differ from a sequential run");
   }
 
   const Contestant& contestant_;
@@ -155,10 +155,10 @@ class Load final : public Replies {
   std::uint64_t sent_ = 0;
   std::uint64_t start_ = 0;
   double interval_ticks_ = 0;
-  PlannedTimes sent_at_;
+  SendTimes sent_at_;
 
-  // What take() writes.
-  bool disordered_ = false;
+  // Written by take().
+  bool reordered_ = false;
   std::uint64_t numbers_ = 0;
   std::uint64_t last_reply_ = 0;
   LoadRun result_;
@@ -168,12 +168,12 @@ class Load final : public Replies {
 }  // namespace
 
 LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns) {
-  // Under a real-time scheduler others starve meanwhile, and after a second of that the kernel gives them 50 ms in one
-  // piece, in the middle of a sample. They get theirs before.
-  std::this_thread::sleep_for(rest);
+  // Let other processes run now. After a second of real-time scheduling, the kernel would give them 50 ms in the middle
+  // of a sample.
+  std::this_thread::sleep_for(cooldown);
   const auto load = std::make_unique<Load>(contestant, plan, ticks_per_ns);
   LoadRun result;
-  // A thread of its own, so that pinning ends with the run.
+  // Use a new thread, so that the caller is not pinned.
   std::thread sender([&] { result = load->run(); });
   sender.join();
   return result;

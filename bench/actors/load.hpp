@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// One run of transactions against a runtime of its own. Open loop: transaction n is planned for start + n / rate
-/// whatever became of those before it, and its latency counts from the plan, so that a runtime that falls behind shows
-/// it. Without a rate, as fast as a window of transactions in flight lets, and the latency counts from the send.
+/// Runs transactions against a fresh runtime. In an open loop, transaction n is scheduled at start + n / rate, and
+/// latency is measured from that time. In a closed loop, a fixed number are in flight, each timed from when it is sent.
 ///
-/// The sending thread is pinned to the first allowed CPU. The end of a run is checked: each transaction was answered
-/// once, and the balances are those that the same transactions come to one after the other; else the program ends.
+/// The sender is pinned to the first allowed CPU. The program exits unless every transaction gets exactly one reply and
+/// the final balances match a sequential run.
 
 #include <cstdint>
 #include <functional>
@@ -21,19 +20,19 @@ namespace lockstep::bench {
 struct Contestant {
   std::string name;
   std::function<std::unique_ptr<ActorRuntime>(Replies&)> make;
-  unsigned actors = 1;  ///< a transaction is for the actor of its number modulo this
+  unsigned actors = 1;  ///< Transaction n goes to actor n % actors.
 };
 
 struct LoadPlan {
-  double rate_per_s = 0;     ///< 0: by the window
-  std::uint64_t window = 0;  ///< in flight at most, where there is no rate
-  double seconds = 0;        ///< of sending
+  double rate_per_s = 0;     ///< 0 selects a closed loop.
+  std::uint64_t window = 0;  ///< In-flight limit of the closed loop.
+  double seconds = 0;        ///< Time spent sending.
 };
 
 struct LoadRun {
   Histogram latency_ns;
-  double replies_per_s = 0;  ///< from the start to the last answer
-  bool behind = false;       ///< the sender could not keep to the plan: what it was to send took it a quarter longer
+  double replies_per_s = 0;  ///< From the start to the last reply.
+  bool overloaded = false;   ///< Sending took at least 25% longer than scheduled.
 };
 
 [[nodiscard]] LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns);

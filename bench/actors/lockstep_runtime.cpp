@@ -19,7 +19,7 @@
 namespace lockstep::bench {
 namespace {
 
-/// The accounts as an actor with hashed state; its messages are the bank's.
+/// Holds the accounts in hashed state. Reuses the bank example's messages.
 struct Teller {
   static constexpr auto name = "teller";
   using Receives = lockstep::Receives<bank::Transfer, bank::GetBalance>;
@@ -29,7 +29,7 @@ struct Teller {
 
   void start(Context&) {
     balances.resize(account_count);
-    for (std::int64_t& balance : balances) balance = first_balance;
+    for (std::int64_t& balance : balances) balance = initial_balance;
   }
   void on(const bank::Transfer& m, Context& cx) {
     if (balances.peek(m.from()) < m.amount())
@@ -76,9 +76,9 @@ class LockstepRuntime final : public ActorRuntime {
 
   bool send(const Transaction& transaction) override {
     const auto payload = builder_.encode<bank::Transfer>(transaction.from, transaction.to, transaction.amount);
-    std::byte* const room = sequencer_.claim(payload.size());
-    if (room == nullptr) return false;
-    std::memcpy(room, payload.data(), payload.size());
+    std::byte* const space = sequencer_.claim(payload.size());
+    if (space == nullptr) return false;
+    std::memcpy(space, payload.data(), payload.size());
     RecordHeader header;
     header.length = static_cast<std::uint32_t>(payload.size());
     header.actor_type = name_id(Teller::name);
@@ -91,7 +91,7 @@ class LockstepRuntime final : public ActorRuntime {
     return true;
   }
 
-  void turn() override {
+  void poll_once() override {
     now_ = {clock_.real_ns(), clock_.steady_ns()};
     sequencer_.do_work(now_);
     BatchPool& pool = execution_.pool();
@@ -105,7 +105,7 @@ class LockstepRuntime final : public ActorRuntime {
   std::vector<std::int64_t> balances() override {
     std::vector<std::int64_t> all;
     for (std::uint64_t actor = 0; actor < shape_.actors; ++actor) {
-      for (std::uint64_t account = 0; account < account_count; ++account) all.push_back(ask_balance(actor, account));
+      for (std::uint64_t account = 0; account < account_count; ++account) all.push_back(query_balance(actor, account));
     }
     return all;
   }
@@ -118,14 +118,14 @@ class LockstepRuntime final : public ActorRuntime {
     ByteRing& replies = execution_.replies(executor, 0);
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       const auto& reply = *reinterpret_cast<const ReplyFrame*>(frame.data());
-      LOCKSTEP_ASSERT(reply.outcome == Outcome::reply, "every transaction is answered");
+      LOCKSTEP_ASSERT(reply.outcome == Outcome::reply, "every transaction must get a reply");
       replies_.take(reply.request, reply.message_type == message_id<bank::Transferred>);
       replies.release();
     }
     replies.flush();
   }
 
-  std::int64_t ask_balance(std::uint64_t actor, std::uint64_t account) {
+  std::int64_t query_balance(std::uint64_t actor, std::uint64_t account) {
     const std::uint32_t owner = execution_.owner(ref<Teller>(actor).address());
     const auto payload = builder_.encode<bank::GetBalance>(account);
     const QueryFrame query{.route = session,
@@ -135,10 +135,10 @@ class LockstepRuntime final : public ActorRuntime {
                            .message_type = message_id<bank::GetBalance>,
                            .length = static_cast<std::uint32_t>(payload.size())};
     ByteRing& queries = execution_.queries(owner, 0);
-    const std::span<std::byte> room = queries.claim(sizeof query + payload.size());
-    LOCKSTEP_ASSERT(!room.empty(), "one query is under way at a time");
-    std::memcpy(room.data(), &query, sizeof query);
-    std::memcpy(room.data() + sizeof query, payload.data(), payload.size());
+    const std::span<std::byte> space = queries.claim(sizeof query + payload.size());
+    LOCKSTEP_ASSERT(!space.empty(), "the query ring must have space for one query");
+    std::memcpy(space.data(), &query, sizeof query);
+    std::memcpy(space.data() + sizeof query, payload.data(), payload.size());
     queries.publish();
     ByteRing& replies = execution_.replies(owner, 0);
     auto frame = replies.peek();
@@ -156,7 +156,7 @@ class LockstepRuntime final : public ActorRuntime {
   Sequencer sequencer_;
   MessageBuilder builder_;
   Now now_;
-  std::vector<std::unique_ptr<Runner>> runners_;  // the last: their threads end first
+  std::vector<std::unique_ptr<Runner>> runners_;  // Declared last, so the threads stop first.
 };
 
 }  // namespace

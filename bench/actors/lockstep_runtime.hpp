@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// lockstep as one of the runtimes of the comparison: a node without its outside. The sending thread is the sequencer:
-/// it stamps, seals batches with chain and digests, and takes replies off their rings; each executor runs handlers,
-/// with state roots on, on a pinned thread of its own. The history is in memory.
+/// ActorRuntime on lockstep, without network or disk. The sending thread runs the sequencer and reads the reply rings.
+/// Each executor runs on its own pinned thread, with state hashing enabled.
 
 #include <memory>
 
@@ -13,8 +12,8 @@ namespace lockstep::bench {
 
 struct LockstepShape {
   unsigned executors = 1;
-  /// A transaction is for the actor of its number modulo this; each has accounts of its own. With more than one,
-  /// answers come in the order of the numbers only per executor.
+  /// Transaction n goes to actor n % actors. Each actor has its own accounts. Replies are ordered only within an
+  /// executor.
   unsigned actors = 1;
 };
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# CAF 0.17 is code of its time: it is compiled by itself, where its warnings are no errors.
+# CAF 0.17 causes warnings in C++23, so it is compiled separately without -Werror.
 caf_runtime = static_library('caf_runtime', 'caf_runtime.cpp', include_directories: ['../..', '../../base/include'],
   dependencies: cpp.find_library('caf_core'), override_options: 'werror=false')
 executable('bench_actors', 'bench_actors.cpp', 'latency.cpp', 'load.cpp', 'lockstep_runtime.cpp', 'mutex_pool.cpp',

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-/// The runtime that one writes first: actors with a mailbox under a mutex, and threads that wait on a condition
-/// variable for actors that have mail.
+/// A textbook actor runtime: each mailbox has a mutex, and worker threads wait for runnable actors on a condition
+/// variable.
 
 #include <condition_variable>
 #include <deque>
@@ -16,7 +16,7 @@ namespace {
 
 struct Message {
   Transaction transaction;
-  bool accepted = false;  ///< of an answer
+  bool accepted = false;  ///< Set in replies.
 };
 
 class Actor {
@@ -30,8 +30,8 @@ class Actor {
  private:
   friend class Pool;
   std::mutex mutex_;
-  std::deque<Message> mail_;
-  bool has_thread_ = false;  // or waits for one
+  std::deque<Message> mailbox_;
+  bool is_scheduled_ = false;  // Running or in the ready queue.
 };
 
 class Pool {
@@ -53,15 +53,15 @@ class Pool {
   void post(Actor& actor, const Message& message) {
     {
       const std::scoped_lock lock(actor.mutex_);
-      actor.mail_.push_back(message);
-      if (actor.has_thread_) return;
-      actor.has_thread_ = true;
+      actor.mailbox_.push_back(message);
+      if (actor.is_scheduled_) return;
+      actor.is_scheduled_ = true;
     }
     make_ready(actor);
   }
 
  private:
-  /// Messages of one actor before another gets the thread.
+  /// Messages handled before the thread moves to another actor.
   static constexpr int messages_per_poll = 64;
 
   void make_ready(Actor& actor) {
@@ -80,22 +80,22 @@ class Pool {
       Actor& actor = *ready_.front();
       ready_.pop_front();
       lock.unlock();
-      if (take_turn(actor)) make_ready(actor);
+      if (run_actor(actor)) make_ready(actor);
     }
   }
 
-  /// True when the actor has mail left.
-  static bool take_turn(Actor& actor) {
+  /// Returns true if the actor must be scheduled again.
+  static bool run_actor(Actor& actor) {
     for (int i = 0; i < messages_per_poll; ++i) {
       Message message;
       {
         const std::scoped_lock lock(actor.mutex_);
-        if (actor.mail_.empty()) {
-          actor.has_thread_ = false;
+        if (actor.mailbox_.empty()) {
+          actor.is_scheduled_ = false;
           return false;
         }
-        message = actor.mail_.front();
-        actor.mail_.pop_front();
+        message = actor.mailbox_.front();
+        actor.mailbox_.pop_front();
       }
       actor.on(message);
     }
@@ -139,13 +139,13 @@ class MutexPool final : public ActorRuntime {
     pool_.post(teller_, {transaction, false});
     return true;
   }
-  void turn() override { cpu_relax(); }
+  void poll_once() override { cpu_relax(); }
   std::vector<std::int64_t> balances() override { return teller_.accounts().balances(); }
 
  private:
   Receiver receiver_;
   Teller teller_;
-  Pool pool_;  // the last: its threads end before the actors do
+  Pool pool_;  // Declared last, so the threads stop before the actors are destroyed.
 };
 
 }  // namespace

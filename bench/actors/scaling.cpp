@@ -18,11 +18,11 @@ namespace lockstep::bench {
 namespace {
 
 constexpr double sample_seconds = 0.1;
-/// Of a run over executors: enough for all, and no shard has much more than another.
+/// Enough actors to load all executors evenly.
 constexpr unsigned scaled_actors = 256;
 constexpr std::uint64_t window_per_executor = 1024;
 
-/// One degree of concurrency and the rates it showed.
+/// The rates measured at one degree of concurrency.
 struct Degree {
   unsigned n = 1;
   Contestant contestant;
@@ -38,11 +38,11 @@ std::vector<Degree> in_flight_degrees() {
   return degrees;
 }
 
-/// As many as have a CPU of their own beside the sender's; one where there is no second.
+/// Returns one degree per executor count, up to the number of CPUs not used by the sender.
 std::vector<Degree> executor_degrees() {
   std::vector<Degree> degrees;
-  const auto most = static_cast<unsigned>(std::max<std::size_t>(allowed_cpus().size(), 2) - 1);
-  for (unsigned executors = 1; executors <= most; ++executors) {
+  const auto max_executors = static_cast<unsigned>(std::max<std::size_t>(allowed_cpus().size(), 2) - 1);
+  for (unsigned executors = 1; executors <= max_executors; ++executors) {
     degrees.push_back({executors,
                        {"lockstep",
                         [executors](Replies& replies) {
@@ -59,7 +59,7 @@ double median_of(std::vector<double> values) {
   return values[values.size() / 2];
 }
 
-/// Everything in turn, round after round.
+/// Samples all degrees in interleaved rounds.
 void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) {
   const auto start = std::chrono::steady_clock::now();
   do {
@@ -89,9 +89,9 @@ void show(const std::vector<Degree>& degrees, const std::string& over, const Res
                      fmt::format("{}", degree.rates_per_s.size()), "0"});
   }
   fmt::print("\n{}{}", table.text(), describe_usl(fit, points));
-  if (points.size() == 1) return;  // nothing to draw
+  if (points.size() == 1) return;
   results.plot(fmt::format("usl {}", over), usl_plot(fmt::format("lockstep's rate by {}", over), over,
-                                                     "million transactions a second", points, fit));
+                                                     "million transactions per second", points, fit));
 }
 
 }  // namespace
@@ -102,7 +102,7 @@ void measure_scaling(double seconds, const Results& results, Table& figures) {
   std::vector<Degree> by_executors = executor_degrees();
   measure(by_window, seconds * 0.7, ticks_per_ns);
   measure(by_executors, seconds * 0.3, ticks_per_ns);
-  fmt::print("\nlockstep's rate as concurrency grows\n");
+  fmt::print("\nlockstep throughput by concurrency\n");
   show(by_window, "in flight", results, figures);
   show(by_executors, "executors", results, figures);
 }

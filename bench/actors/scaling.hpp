@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How lockstep's rate grows: with the transactions in flight, and with executors; each with the universal scalability
-/// law fitted and plotted.
+/// Measures throughput by in-flight transactions and by executor count, and fits the Universal Scalability Law to each.
 
 #include "bench/support/results.hpp"
 #include "bench/support/table.hpp"
 
 namespace lockstep::bench {
 
-/// Columns as figures_table() of report.hpp.
+/// Prints the results and adds them to `figures`, which must come from figures_table().
 void measure_scaling(double seconds, const Results& results, Table& figures);
 
 }  // namespace lockstep::bench

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-/// Actors on oneTBB's work-stealing threads: a mailbox is TBB's concurrent queue, and an actor that gets its first
-/// message is enqueued as a task.
+/// ActorRuntime on oneTBB's work-stealing threads. A mailbox is a concurrent queue. An actor is enqueued as a task when
+/// its mailbox becomes non-empty.
 
 #include <oneapi/tbb/concurrent_queue.h>
 #include <oneapi/tbb/global_control.h>
@@ -18,7 +18,7 @@ namespace {
 
 struct Message {
   Transaction transaction;
-  bool accepted = false;  ///< of an answer
+  bool accepted = false;  ///< Set in replies.
 };
 
 /// Runs `handler` for each message, on one thread at a time.
@@ -26,21 +26,21 @@ template <class Handler>
 class Actor {
  public:
   Actor(tbb::task_arena& arena, Handler handler) : arena_(arena), handler_(std::move(handler)) {}
-  /// The answer to the last message may be out before its task has counted down; after that it touches nothing here.
+  /// Waits for the last task, which may still be running after it has sent its reply.
   ~Actor() {
-    while (waiting_.load(std::memory_order_acquire) != 0) cpu_relax();  // pairs with work()
+    while (waiting_.load(std::memory_order_acquire) != 0) cpu_relax();  // Pairs with work().
   }
   Actor(const Actor&) = delete;
   Actor& operator=(const Actor&) = delete;
 
   void post(const Message& message) {
-    mail_.push(message);
-    // Release: the message is in before it is counted. Acquire: the task that counted down to 0 has done its last one.
+    mailbox_.push(message);
+    // Release publishes the message. Acquire observes the writes of the task that last decremented the count to 0.
     if (waiting_.fetch_add(1, std::memory_order_acq_rel) == 0) start();
   }
 
  private:
-  /// Messages of one task, so that other actors get the thread.
+  /// Messages handled before the thread moves to another actor.
   static constexpr int messages_per_task = 64;
 
   void start() {
@@ -50,16 +50,16 @@ class Actor {
   void work() {
     for (int i = 0; i < messages_per_task; ++i) {
       Message message;
-      while (!mail_.try_pop(message)) cpu_relax();  // it is counted: its push has ended or is about to
+      while (!mailbox_.try_pop(message)) cpu_relax();  // The count guarantees that a message will appear.
       handler_(message);
-      if (waiting_.fetch_sub(1, std::memory_order_acq_rel) == 1) return;  // pairs with post() and the destructor
+      if (waiting_.fetch_sub(1, std::memory_order_acq_rel) == 1) return;  // Pairs with post() and the destructor.
     }
     start();
   }
 
   tbb::task_arena& arena_;
   Handler handler_;
-  tbb::concurrent_queue<Message> mail_;
+  tbb::concurrent_queue<Message> mailbox_;
   std::atomic<int> waiting_{0};
 };
 
@@ -75,7 +75,7 @@ class TbbPool final : public ActorRuntime {
     teller_.post({transaction, false});
     return true;
   }
-  void turn() override { cpu_relax(); }
+  void poll_once() override { cpu_relax(); }
   std::vector<std::int64_t> balances() override { return accounts_.balances(); }
 
  private:

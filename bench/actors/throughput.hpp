@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Message → actor → reply without a network and without a disk, in one thread: what a message costs. Prints the table
-/// and the goal.
+/// Measures single-threaded request throughput, without network or disk.
 
 #include "bench/support/table.hpp"
 
 namespace lockstep::bench {
 
-/// Columns as figures_table() of report.hpp.
+/// Prints the results and adds them to `figures`, which must come from figures_table().
 void measure_throughput(double seconds, Table& figures);
 
 }  // namespace lockstep::bench

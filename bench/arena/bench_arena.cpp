@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What does an allocation from the tick arena cost, beside a bare store, a std::pmr buffer, and malloc as glibc,
-// jemalloc and mimalloc have it? One thread takes blocks of 64 bytes, stores one word in each, and gives all back after
-// each tick; ns per block, giving back included.
+// Compares TickArena with a bare store, std::pmr, glibc malloc, jemalloc and mimalloc. One thread allocates 64-byte
+// blocks, writes a word to each and frees them all after each tick. Times are per block and include freeing.
 
 #include <fmt/format.h>
 #include <sys/resource.h>
@@ -31,7 +30,7 @@ namespace {
 constexpr std::uint32_t block_bytes = 64;
 constexpr std::uint32_t blocks_per_sample = 1U << 20;
 
-/// One buffer, touched, for as many blocks as a tick takes.
+/// Prefaulted memory for the blocks of one tick.
 class Buffer {
  public:
   explicit Buffer(std::uint32_t blocks) : blocks_(blocks) {}
@@ -44,9 +43,9 @@ class Buffer {
   std::vector<Block> blocks_;
 };
 
-// Each source of blocks: take() gives the next one, end_tick() has all of them back.
+// In each allocator below, take() returns a block and end_tick() frees all blocks.
 
-/// The floor: no allocator at all, the next place is known.
+/// The lower bound: an unchecked pointer increment.
 class BareStore {
  public:
   explicit BareStore(std::uint32_t blocks) : buffer_(blocks), next_(buffer_.span().data()) {}
@@ -73,7 +72,7 @@ class Tick {
   TickArena arena_;
 };
 
-/// A fixed buffer and no fall-back to the heap; called by its own type, so that the compiler may see through it.
+/// A fixed buffer without heap fallback. Calls use the concrete type, so the compiler can devirtualize them.
 class Monotonic {
  public:
   explicit Monotonic(std::uint32_t blocks)
@@ -86,7 +85,7 @@ class Monotonic {
   std::pmr::monotonic_buffer_resource resource_;
 };
 
-/// The same as std::pmr's containers see it: behind a pointer whose type the compiler does not know.
+/// Calls through an opaque base pointer, as std::pmr containers do.
 class VirtualMonotonic : public Monotonic {
  public:
   explicit VirtualMonotonic(std::uint32_t blocks) : Monotonic(blocks), hidden_(&resource_) {
@@ -98,7 +97,7 @@ class VirtualMonotonic : public Monotonic {
   std::pmr::memory_resource* hidden_;
 };
 
-/// An allocator that wants every block back.
+/// A general-purpose allocator, which frees blocks one by one.
 class Heap {
  public:
   Heap(std::uint32_t blocks, const HeapFunctions& functions) : functions_(functions), taken_(blocks) {}
@@ -114,12 +113,12 @@ class Heap {
   std::size_t count_ = 0;
 };
 
-/// The store that every case pays; volatile so that the compiler leaves it in.
+/// Writes to a block. The store is volatile, so the compiler cannot remove it.
 void store(void* block, std::uint64_t value) {
   *static_cast<volatile std::uint64_t*>(block) = value;
 }
 
-/// Ends the program when two blocks of a tick overlap or lose what was stored.
+/// Exits if blocks of one tick overlap or lose their contents.
 template <class Source>
 void check(Source& source, std::uint32_t blocks_per_tick) {
   std::vector<std::uint64_t*> taken;
@@ -135,11 +134,11 @@ void check(Source& source, std::uint32_t blocks_per_tick) {
       std::set(taken.begin(), taken.end()).size() == blocks_per_tick) {
     return;
   }
-  std::fprintf(stderr, "bench_arena: an allocator gave a block twice or none\n");
+  std::fprintf(stderr, "bench_arena: an allocator returned a duplicate or null block\n");
   std::exit(1);
 }
 
-/// A function of its own, so that each source gets the same loop whatever surrounds it.
+/// Not inlined, so that all allocators are measured in the same loop.
 template <class Source>
 [[gnu::noinline]] void run_ticks(Source& source, std::uint32_t blocks_per_tick) {
   for (std::uint32_t taken = 0; taken < blocks_per_sample; taken += blocks_per_tick) {
@@ -179,7 +178,7 @@ std::vector<Case> cases(std::uint32_t blocks_per_tick) {
   return all;
 }
 
-std::string judge(const Series& series) {
+std::string check_goal(const Series& series) {
   constexpr double goal = 1.6;
   const auto ours = series.of("lockstep tick arena").median(Regime::one_cpu);
   const auto floor = series.of("bare store").median(Regime::one_cpu);
@@ -189,7 +188,7 @@ std::string judge(const Series& series) {
                      ratio <= goal ? "reached" : "NOT reached");
 }
 
-/// A point to each case's line.
+/// Adds one point to each case's line.
 void add_points(Plot& plot, const Series& series, std::uint32_t blocks_per_tick) {
   for (std::size_t i = 0; i < series.outcomes.size(); ++i) {
     const Outcome& outcome = series.outcomes[i];
@@ -204,8 +203,8 @@ int run(const Options& options) {
   if (!allowed_cpus().empty()) pin_to_cpu(allowed_cpus().front());
   Table figures = figures_table();
   constexpr std::array ticks{64U, 512U, 4096U};
-  Plot by_tick{.title = "allocation of 64 B, giving back included",
-               .x_label = "blocks a tick",
+  Plot by_tick{.title = "allocating and freeing 64 B",
+               .x_label = "blocks per tick",
                .y_label = "ns",
                .logarithmic_x = true,
                .logarithmic_y = true,
@@ -213,8 +212,8 @@ int run(const Options& options) {
   for (const std::uint32_t blocks_per_tick : ticks) {
     const std::vector<Case> all = cases(blocks_per_tick);
     const Series series = run_plain_rounds(all, options.seconds / ticks.size());
-    const std::string title = fmt::format("allocation of {} B, {} a tick", block_bytes, blocks_per_tick);
-    fmt::print("\n{} (ns)\n{}{}", title, table_of(series, Better::lower).text(), judge(series));
+    const std::string title = fmt::format("allocation of {} B, {} per tick", block_bytes, blocks_per_tick);
+    fmt::print("\n{} (ns)\n{}{}", title, table_of(series, Better::lower).text(), check_goal(series));
     add_figures(figures, series, Better::lower, title, "ns");
     add_points(by_tick, series, blocks_per_tick);
   }
@@ -230,8 +229,7 @@ int run(const Options& options) {
 int main(int argc, char** argv) {
   return lockstep::bench::run(
       lockstep::bench::parse_options(argc, argv,
-                                     "The tick arena beside a bare store, std::pmr::monotonic_buffer_resource on a "
-                                     "fixed buffer, and malloc and free of "
-                                     "glibc, jemalloc and mimalloc.",
+                                     "Compares the tick arena with a bare store, std::pmr::monotonic_buffer_resource, "
+                                     "glibc malloc, jemalloc and mimalloc.",
                                      12));
 }

@@ -19,7 +19,7 @@ void check_malloc() {
       std::string_view(where.dli_fname).find("/libc.so") != std::string_view::npos) {
     return;
   }
-  fmt::print(stderr, "bench_arena: malloc is that of {}, not glibc's; run it without LD_PRELOAD\n",
+  fmt::print(stderr, "bench_arena: malloc comes from {} instead of glibc; unset LD_PRELOAD\n",
              where.dli_fname == nullptr ? "unknown" : where.dli_fname);
   std::exit(1);
 }

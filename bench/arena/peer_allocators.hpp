@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The peers among allocators, in one process with glibc's: they are linked behind it, so that malloc stays glibc's,
-/// and are called by the names that only they have.
+/// Three allocators in one process. jemalloc and mimalloc are linked after glibc, so they do not replace malloc, and
+/// are called through their own APIs.
 
 #include <cstddef>
 
@@ -13,7 +13,7 @@ struct HeapFunctions {
   void (*free)(void* block);
 };
 
-/// These end the program when malloc is not glibc's after all, as with LD_PRELOAD.
+/// These functions exit if malloc has been replaced, for example by LD_PRELOAD.
 [[nodiscard]] HeapFunctions glibc_malloc();
 [[nodiscard]] HeapFunctions jemalloc();
 [[nodiscard]] HeapFunctions mimalloc();

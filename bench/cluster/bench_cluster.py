@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/bank_clients/failover_probe bench/cluster/cluster_load bench/cluster/floor_probe bench/cluster/follower_lag
-"""Three nodes on loopback beside etcd and NATS JetStream, three each: how many messages of 128 bytes a second, how long
-one takes at a planned rate, how long nobody leads when the leader is killed, and how far behind an idle follower is.
+# builds: examples/kv/kv examples/bank/bank tools/lockstep tests/end_to_end/bank_clients/failover_probe bench/load/put_load bench/cluster/floor_probe bench/cluster/follower_lag
+"""Compares three-node clusters of lockstep, etcd and NATS JetStream on loopback. Measures throughput and latency for
+128-byte messages, failover time, and the lag of an idle lockstep follower.
 
 usage: bench_cluster.py BUILD [--seconds N] [--out DIR]
 
-All nine processes run throughout, those that are not measured idle. Cases take turns, round after round, each beside a
-probe of the machine: a round trip over loopback and a synced write. Each client is one thread on epoll that speaks the
-server's own protocol (etcd gRPC, NATS its text), connected to who leads. CPU is of the three servers, user and system.
+All nine servers run throughout. Cases are interleaved in rounds, each preceded by a probe of the loopback round trip and
+the disk sync time. A single-threaded client (bench/load/put_load) connects to the leader using the server's native
+protocol. CPU time is user plus system time, summed over the three servers.
 """
 
 import argparse
@@ -21,23 +21,23 @@ import sys
 import tempfile
 import time
 
-from clusters import Etcd, Lockstep, Nats, cpu_seconds, give_up, run, wait_until
+from clusters import Etcd, Lockstep, Nats, cpu_seconds, run, wait_until
 
 KILLS = {"lockstep": 20, "etcd": 5, "NATS": 3}
-SAMPLE_S = 1.5  # of one case at a planned rate
+SAMPLE_S = 1.5  # Duration of an open-loop sample.
 LAG_DEPOSITS = 200
 LAG_RUNS = 3
 
 
 def measure(build, cluster, case, work):
-    """A sample: figures in us, CPU in seconds per million."""
+    """Takes one sample. Latencies and CPU time per request are in microseconds."""
     planned = isinstance(case, int)
-    connections = 1 if case == "alone" else cluster.connections
-    depth = 1 if case == "alone" else cluster.depth
-    requests = int(case * SAMPLE_S) if planned else 2000 if case == "alone" else cluster.per_sample
-    wait_until(cluster.level, f"{cluster.name} before a sample")
+    connections = 1 if case == "serial" else cluster.connections
+    depth = 1 if case == "serial" else cluster.depth
+    requests = int(case * SAMPLE_S) if planned else 2000 if case == "serial" else cluster.per_sample
+    wait_until(cluster.converged, f"{cluster.name} to converge")
     cpu, own = cpu_seconds(cluster.pids()), resource.getrusage(resource.RUSAGE_CHILDREN)
-    figures = json.loads(run(f"{build}/bench/cluster/cluster_load", cluster.name.lower(), "--port",
+    figures = json.loads(run(f"{build}/bench/load/put_load", cluster.name.lower(), "--port",
                              str(cluster.port(cluster.leader())), "--requests", str(requests), "--connections",
                              str(connections), "--depth", str(depth), "--rate", str(case if planned else 0),
                              "--hgrm", f"{work}/load.hgrm"))
@@ -49,9 +49,9 @@ def measure(build, cluster, case, work):
             "client": (client.ru_utime + client.ru_stime - own.ru_utime - own.ru_stime) * 1e6 / requests}
 
 
-def take_rounds(build, clusters, deadline, work):
+def run_rounds(build, clusters, deadline, work):
     samples, floors, rounds = {}, [], 0
-    cases = ["alone", "full", 100, 1000, 5000, 20_000]
+    cases = ["serial", "saturated", 100, 1000, 5000, 20_000]
     while rounds == 0 or time.monotonic() < deadline:
         for case in cases:
             floors.append(json.loads(run(f"{build}/bench/cluster/floor_probe", work)))
@@ -62,36 +62,36 @@ def take_rounds(build, clusters, deadline, work):
     return samples, floors, rounds
 
 
-def fail_overs(cluster, kills):
-    """ms, from each kill of the leader to the first acknowledgement of something that was asked for after it."""
+def failovers(cluster, kills):
+    """Returns the milliseconds from each leader kill to the first acknowledgement of a request sent after it."""
     probe, killed = cluster.probe(), []
     try:
         for _ in range(kills):
-            wait_until(lambda: cluster.level(slack=200), f"{cluster.name} between two kills")
+            wait_until(lambda: cluster.converged(slack=200), f"{cluster.name} to converge")
             time.sleep(0.3)
             leader = cluster.leader()
             killed.append(cluster.kill(leader))
-            wait_until(lambda: any(sent > killed[-1] for sent, _ in probe.answers[-200:]), f"{cluster.name} after a kill")
+            wait_until(lambda: any(sent > killed[-1] for sent, _ in probe.replies[-200:]), f"{cluster.name} to fail over")
             cluster.start(leader)
         probe.end()
     except BaseException:
         getattr(probe, "kill", probe.end)()
         raise
-    return sorted((next(acked for sent, acked in probe.answers if sent > at) - at) / 1e6 for at in killed)
+    return sorted((next(acked for sent, acked in probe.replies if sent > at) - at) / 1e6 for at in killed)
 
 
 def follower_lag(build, bank):
-    """us, of one follower of an idle cluster, the best run first."""
-    wait_until(lambda: bank.rests() and bank.level(), "an idle cluster")
+    """Returns the lag of an idle follower in microseconds, best run first."""
+    wait_until(lambda: bank.is_idle() and bank.converged(), "an idle cluster")
     leader = bank.leader()
-    # For some seconds after much was written, segments made ahead, each sync of this disk may take milliseconds.
+    # Repeat, because syncs can stay slow for several seconds after segment preallocation.
     runs = [json.loads(run(f"{build}/bench/cluster/follower_lag", str(bank.port(leader)),
                            str(bank.port((leader + 1) % 3)), str(LAG_DEPOSITS))) for _ in range(LAG_RUNS)]
     return sorted(runs, key=lambda each: each["p50"])
 
 
 def idle_cpu(clusters):
-    """Percent of one CPU that three idle servers take."""
+    """Returns the idle CPU use of each cluster, in percent of one CPU."""
     before = [cpu_seconds(cluster.pids()) for cluster in clusters]
     time.sleep(3)
     return [(cpu_seconds(cluster.pids()) - was) / 3 * 100 for cluster, was in zip(clusters, before)]
@@ -102,11 +102,11 @@ def median(samples, field):
 
 
 def report_loads(samples, clusters):
-    titles = {"alone": "one client, one message at a time", "full": "as fast as they come"}
+    titles = {"serial": "one client, one message at a time", "saturated": "closed loop"}
     rows = []
     for case in dict.fromkeys(case for case, _ in samples):
-        print(f"\n{titles.get(case, f'{case} a second, planned'):36}{'a second':>10}{'best':>10}{'p50 us':>10}{'p99 us':>10}"
-              f"{'max us':>10}{'CPU us each':>13}{'client':>8}{'n':>4}")
+        print(f"\n{titles.get(case, f'open loop, {case}/s'):36}{'req/s':>10}{'best':>10}{'p50 us':>10}{'p99 us':>10}"
+              f"{'max us':>10}{'CPU us/req':>13}{'client':>8}{'n':>4}")
         for cluster in clusters:
             taken = samples.get((case, cluster.name))
             if not taken:
@@ -126,40 +126,39 @@ def goal(text, value, bound, reached):
 def report_goals(samples, floors, gaps, lag):
     trip, sync = (statistics.median(floor[field] for floor in floors) for field in ("round_trip", "sync"))
     regimes = sorted({floor["regime"] for floor in floors})
-    print(f"\nprobes of the machine, {len(floors)}: round trip {trip:.0f} us, write and sync {sync:.0f} us; CPUs apart: "
+    print(f"\n{len(floors)} machine probes: round trip {trip:.0f} us, write and sync {sync:.0f} us; CPU regime: "
           f"{', '.join(regimes)}, {statistics.median(floor['regime_ns'] for floor in floors):.0f} ns\n")
-    # Other work makes the probe's syncs dear and, since a majority suffices, not the cluster's: quiet beside quiet.
+    # Compare best rounds. Background load slows the probe more than the cluster, which waits only for a quorum.
     floor = min(each["round_trip"] + each["sync"] for each in floors)
-    p50 = min(each["p50"] for each in samples[("alone", "lockstep")])
+    p50 = min(each["p50"] for each in samples[("serial", "lockstep")])
     goal(f"lockstep, one message at a time, p50 / (round trip + sync), best rounds: {p50:.0f} / {floor:.0f}",
          f"{p50 / floor:.2f}", "at most 1.5", p50 <= 1.5 * floor)
-    ratio = median(samples[("full", "lockstep")], "rate") / median(samples[("full", "etcd")], "rate")
-    goal("lockstep / etcd, as fast as they come", f"{ratio:.1f}", "at least 10", ratio >= 10)
+    ratio = median(samples[("saturated", "lockstep")], "rate") / median(samples[("saturated", "etcd")], "rate")
+    goal("lockstep / etcd, closed loop", f"{ratio:.1f}", "at least 10", ratio >= 10)
     for name, taken in gaps.items():
         if not taken:
             continue
-        print(f"{name}: {len(taken)} kills of the leader, ms until it went on: median {statistics.median(taken):.0f}, "
+        print(f"{name}: {len(taken)} leader kills, failover ms: median {statistics.median(taken):.0f}, "
               f"longest {taken[-1]:.0f}: {' '.join(f'{each:.0f}' for each in taken)}")
     ours = gaps["lockstep"]
-    goal("lockstep, fail-over, median ms", f"{statistics.median(ours):.0f}", "at most 300", statistics.median(ours) <= 300)
-    goal(f"lockstep, fail-over, p99 ms: the longest of {len(ours)}", f"{ours[-1]:.0f}", "at most 500", ours[-1] <= 500)
-    goal("an idle follower behind the acknowledgement, p50 us, the question included, best run", f"{lag[0]['p50']:.0f}",
+    goal("lockstep, failover, median ms", f"{statistics.median(ours):.0f}", "at most 300", statistics.median(ours) <= 300)
+    goal(f"lockstep, failover, p99 ms: the longest of {len(ours)}", f"{ours[-1]:.0f}", "at most 500", ours[-1] <= 500)
+    goal("idle follower lag, p50 us including the query, best run", f"{lag[0]['p50']:.0f}",
          "at most 1000", lag[0]["p50"] <= 1000)
     for each in lag:
-        print(f"  p50 {each['p50']:.0f}, p99 {each['p99']:.0f}, longest {each['max']:.0f}; a question alone "
-              f"{each['question']:.0f}, the message itself {each['deposit']:.0f}: where that takes milliseconds, so do "
-              "syncs, the follower's too")
+        print(f"  p50 {each['p50']:.0f}, p99 {each['p99']:.0f}, longest {each['max']:.0f}; query "
+              f"{each['query']:.0f}, deposit {each['deposit']:.0f} (slow deposits indicate slow syncs)")
 
 
 def write_csv(directory, rows, floors, gaps, lag):
     os.makedirs(directory, exist_ok=True)
     with open(f"{directory}/cluster.csv", "w", newline="") as file:
         writer = csv.writer(file)
-        writer.writerow(["case", "cluster", "median_per_s", "best_per_s", "p50_us", "p99_us", "max_us", "cpu_us_each",
-                         "client_cpu_us_each", "samples"])
+        writer.writerow(["case", "cluster", "median_per_s", "best_per_s", "p50_us", "p99_us", "max_us", "cpu_us_per_request",
+                         "client_cpu_us_per_request", "samples"])
         writer.writerows(rows)
     with open(f"{directory}/cluster.details.json", "w") as file:
-        json.dump({"floors": floors, "fail_over_ms": gaps, "follower_lag_us": lag}, file, indent=1)
+        json.dump({"floors": floors, "failover_ms": gaps, "follower_lag_us": lag}, file, indent=1)
 
 
 def describe(build, work, clusters):
@@ -167,12 +166,12 @@ def describe(build, work, clusters):
     print("disk: " + run("findmnt", "-n", "-o", "SOURCE,FSTYPE,OPTIONS", "-T", work).strip())
     print(f"load before the run: {os.getloadavg()[0]:.1f}")
     for cluster, percent in zip(clusters, idle_cpu(clusters)):
-        print(f"{cluster.name}: syncs: {cluster.syncs}; idle, its three servers take {percent:.1f} % of a CPU")
+        print(f"{cluster.name}: syncs: {cluster.syncs}; idle servers use {percent:.1f} % of a CPU")
     print(flush=True)
 
 
-def leave(number, _frame):
-    """Ends the bench by an exception, so that its servers and their data go with it."""
+def exit_on_signal(number, _frame):
+    """Raises SystemExit, so that the servers are stopped and their data is removed."""
     for each in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, signal.SIG_IGN)
     sys.exit(128 + number)
@@ -185,21 +184,21 @@ def bench(build, seconds, out, work, clusters):
     clusters.append(Nats(f"{work}/nats"))
     describe(build, work, clusters)
     kill_share = 0.4 * seconds
-    samples, floors, rounds = take_rounds(build, clusters, began + seconds - kill_share, work)
-    print(f"{rounds} rounds of {SAMPLE_S} s a planned sample; medians; "
+    samples, floors, rounds = run_rounds(build, clusters, began + seconds - kill_share, work)
+    print(f"{rounds} rounds of {SAMPLE_S} s per open-loop sample; medians; "
           f"{', '.join(f'{each.name} {each.connections} x {each.depth} in flight' for each in clusters)}")
     rows = report_loads(samples, clusters)
     for cluster in clusters:
         cluster.check()
-    # With the load gone, kills: each cluster by itself.
+    # Measure failover without load, one cluster at a time.
     clusters[0].end()
     bank = Lockstep(build, "bank", f"{work}/bank")
     clusters.append(bank)
-    gaps = {"lockstep": fail_overs(bank, KILLS["lockstep"])}
+    gaps = {"lockstep": failovers(bank, KILLS["lockstep"])}
     lag = follower_lag(build, bank)
     bank.check()
     for cluster in clusters[1:3]:
-        gaps[cluster.name] = fail_overs(cluster, KILLS[cluster.name]) if time.monotonic() < began + seconds else []
+        gaps[cluster.name] = failovers(cluster, KILLS[cluster.name]) if time.monotonic() < began + seconds else []
     report_goals(samples, floors, gaps, lag)
     if out:
         write_csv(out, rows, floors, gaps, lag)
@@ -208,17 +207,16 @@ def bench(build, seconds, out, work, clusters):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("build", help="build directory with the programs")
-    parser.add_argument("--seconds", type=float, default=300, help="bound on the whole run, beyond a round of everything")
-    parser.add_argument("--out", metavar="DIR", help="write figures into this directory")
+    parser.add_argument("--seconds", type=float, default=300, help="time limit; at least one round always runs")
+    parser.add_argument("--out", metavar="DIR", help="write results to this directory")
     options = parser.parse_args()
     if not options.seconds > 0:
-        parser.error(f"--seconds: must be a number above 0, not {options.seconds:g}")
+        parser.error(f"--seconds: must be a positive number, not {options.seconds:g}")
     if os.sched_getscheduler(0) in (os.SCHED_FIFO, os.SCHED_RR):
-        print("under a real-time scheduler the kernel's own threads starve, and with them every durable write, for up to 1 s:\n"
-              "run this bench without chrt")
+        print("warning: real-time scheduling can stall disk writes for up to 1 s; run this benchmark without chrt")
     for each in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(each, leave)
-    # Beside the build, not in /tmp, which may be memory: a sync is to reach a disk.
+        signal.signal(each, exit_on_signal)
+    # Use the build directory, because /tmp may be a tmpfs, where syncs cost nothing.
     clusters = []
     with tempfile.TemporaryDirectory(dir=options.build, prefix="cluster-") as work:
         tempfile.tempdir = work

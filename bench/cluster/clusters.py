@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The clusters of the comparison: three processes each on loopback, with their data below a directory of their own.
+"""Runs the compared clusters, each as three processes on loopback. Every cluster provides:
 
-`leader()` is the index of who leads, `port(i)` where clients of member i connect, `kill(i)` is kill -9 and tells when,
-`start(i)` brings a member back, `level(slack)` is whether all three have all there is but `slack` entries, `probe()` a Probe of it,
-`acknowledged` what was asked of it and granted, and `check()` ends the bench when the cluster does not hold that.
+    leader()           Returns the index of the leader.
+    port(i)            Returns the client port of member i.
+    kill(i), start(i)  Kill or restart a member. kill returns the time of the signal.
+    converged(slack)   Returns True if no member lags by more than `slack` entries.
+    probe()            Starts a client that detects failover.
+    check()            Exits if the cluster stores fewer than `acknowledged` writes.
 """
 
 import json
@@ -18,13 +21,14 @@ import urllib.error
 import urllib.request
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tests/end_to_end"))
-from cluster import Cluster, free_ports  # noqa: E402
+from cluster import Cluster  # noqa: E402
+from node import free_ports  # noqa: E402
 
 TICKS = os.sysconf("SC_CLK_TCK")
 START_S = 60
 
 
-def give_up(message):
+def fatal(message):
     raise SystemExit(f"bench_cluster: {message}")
 
 
@@ -32,17 +36,17 @@ def run(*command, timeout=200):
     try:
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=timeout)
     except subprocess.TimeoutExpired:
-        give_up(f"{' '.join(command)} did not end within {timeout} s")
+        fatal(f"{' '.join(command)} timed out after {timeout} s")
     if done.returncode != 0:
-        give_up(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
+        fatal(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
     return done.stdout
 
 
-def wait_until(condition, what, patience_s=START_S):
-    deadline = time.monotonic() + patience_s
+def wait_until(condition, what, timeout_s=START_S):
+    deadline = time.monotonic() + timeout_s
     while not condition():
         if time.monotonic() > deadline:
-            give_up(f"{what}: not within {patience_s} s")
+            fatal(f"timed out after {timeout_s} s waiting for {what}")
         time.sleep(0.02)
 
 
@@ -56,39 +60,38 @@ def cpu_seconds(pids):
 
 
 class Probe:
-    """Asks for one small thing at a time, of whichever member answers; `answers` has when each was sent and when it was
-    acknowledged, in ns of CLOCK_MONOTONIC. What is not acknowledged within 100 ms is asked again: over the same
-    connection where the protocol can and there is one, else of the next member."""
+    """Sends one small write at a time. `replies` holds the send and acknowledgement times in CLOCK_MONOTONIC ns.
+    A write is retried after 100 ms: on the same connection if `reuse_connection` is set, otherwise on the next member."""
 
-    def __init__(self, ports, greeting, ask, stays):
-        self.ports, self.greeting, self.ask, self.stays = ports, greeting, ask, stays
-        self.answers, self.over, self.at, self.connection = [], False, 0, None
+    def __init__(self, ports, handshake, ask, reuse_connection):
+        self.ports, self.handshake, self.ask, self.reuse_connection = ports, handshake, ask, reuse_connection
+        self.replies, self.stopped, self.member, self.connection = [], False, 0, None
         self.thread = threading.Thread(target=self.run)
         self.thread.start()
 
     def run(self):
-        while not self.over:
+        while not self.stopped:
             sent = time.monotonic_ns()
             try:
                 if self.connection is None:
                     self.connect()
                 if self.ask(self.connection):
-                    self.answers.append((sent, time.monotonic_ns()))
+                    self.replies.append((sent, time.monotonic_ns()))
                     continue
             except TimeoutError:
-                if self.stays and self.connection is not None:
+                if self.reuse_connection and self.connection is not None:
                     continue
             except OSError:
                 pass
             self.close()
-            self.at = (self.at + 1) % len(self.ports)
+            self.member = (self.member + 1) % len(self.ports)
             time.sleep(0.002)
         self.close()
 
     def connect(self):
-        self.connection = socket.create_connection(("127.0.0.1", self.ports[self.at]), timeout=0.1)
+        self.connection = socket.create_connection(("127.0.0.1", self.ports[self.member]), timeout=0.1)
         self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.connection.sendall(self.greeting)
+        self.connection.sendall(self.handshake)
 
     def close(self):
         if self.connection is not None:
@@ -96,21 +99,21 @@ class Probe:
         self.connection = None
 
     def end(self):
-        self.over = True
+        self.stopped = True
         self.thread.join()
 
 
-class Witness:
-    """A Probe of lockstep by its client library."""
+class LockstepProbe:
+    """A Probe that uses lockstep's client library."""
 
     def __init__(self, program, ports, work):
-        with open(f"{work}/witness", "w") as output:
+        with open(f"{work}/probe", "w") as output:
             self.process = subprocess.Popen([program, ",".join(str(port) for port in ports)], stdin=subprocess.PIPE,
                                             stdout=output, stderr=subprocess.PIPE, text=True)
-        self.file, self.rest, self.read = open(f"{work}/witness"), "", []
+        self.file, self.rest, self.read = open(f"{work}/probe"), "", []
 
     @property
-    def answers(self):
+    def replies(self):
         *lines, self.rest = (self.rest + self.file.read()).split("\n")
         self.read += [tuple(int(word) for word in line.split()) for line in lines]
         return self.read
@@ -118,7 +121,7 @@ class Witness:
     def end(self):
         _, errors = self.process.communicate(timeout=70)
         if self.process.returncode != 0:
-            give_up(f"the client that watched the kills: {errors}")
+            fatal(f"the failover probe failed: {errors}")
 
     def kill(self):
         self.process.kill()
@@ -126,7 +129,7 @@ class Witness:
 
 
 class Lockstep:
-    """Any program of lockstep's; the load goes to the key-value store, kills and lag are watched on the bank."""
+    """Runs an example: kv for throughput and latency, or bank for failover and follower lag."""
 
     name = "lockstep"
     per_sample = 150_000
@@ -139,8 +142,7 @@ class Lockstep:
         self.cluster = Cluster(f"{build}/examples/{program}/{program}", work)
         self.start, self.kill, self.leader, self.end = (self.cluster.start, self.cluster.kill, self.cluster.leader,
                                                         self.cluster.end)
-        with urllib.request.urlopen(f"http://{self.cluster.admin(0)}/status", timeout=10) as answer:
-            self.syncs = f"durability {json.load(answer)['durability']}: each member, before it says that it has a batch"
+        self.syncs = f"durability {self.cluster.nodes[0].status()['durability']}, on each member before acknowledging"
 
     def pids(self):
         return [node.process.pid for node in self.cluster.nodes]
@@ -148,34 +150,34 @@ class Lockstep:
     def port(self, i):
         return self.cluster.ports[i]
 
-    def level(self, slack=0):
+    def converged(self, slack=0):
         committed = [self.cluster.status(i)["committed_batch"] for i in range(3)]
         return max(committed) - min(committed) <= slack
 
-    def rests(self):
-        """No member makes segments ahead, as each does for some seconds when it has started: syncs wait for that."""
+    def is_idle(self):
+        """Returns True if no member is preallocating segments, which slows syncs for a few seconds after startup."""
         before = [set(os.listdir(self.cluster.data(i))) for i in range(3)]
         time.sleep(0.5)
         after = [set(os.listdir(self.cluster.data(i))) for i in range(3)]
         return before == after and not any(name.endswith(".tmp") for names in after for name in names)
 
     def probe(self):
-        return Witness(f"{self.build}/tests/end_to_end/bank_clients/failover_probe", self.cluster.ports, self.work)
+        return LockstepProbe(f"{self.build}/tests/end_to_end/bank_clients/failover_probe", self.cluster.ports, self.work)
 
     def check(self):
-        """All that was answered is in the journals, and what the three came to is equal."""
+        """Verifies that the state hashes match and that the journal covers all acknowledged writes."""
         self.cluster.wait_converged()
         self.cluster.stop()
         tool = f"{self.build}/tools/lockstep"
         run(tool, "hash", "compare", *[self.cluster.data(i) for i in range(3)])
         info = json.loads(run(tool, "journal", "info", "--json", self.cluster.data(0)))
         if info["last_seq"] < self.acknowledged:
-            give_up(f"lockstep acknowledged {self.acknowledged} messages and has {info['last_seq']}")
+            fatal(f"lockstep acknowledged {self.acknowledged} messages but stores {info['last_seq']}")
         self.cluster.nodes = [None] * 3
 
 
 class Processes:
-    """What the peers have in common."""
+    """Process management shared by etcd and NATS."""
 
     def __init__(self, work):
         os.mkdir(work)
@@ -185,22 +187,22 @@ class Processes:
         try:
             for i in range(3):
                 self.start(i)
-            wait_until(lambda: self.alive_and_well() and self.answers(), f"the start of {self.name}")
+            wait_until(lambda: self.check_running() and self.responds(), f"the start of {self.name}")
             self.prepare()
-            wait_until(lambda: self.leader_now() is not None and self.level(), f"three members of {self.name}")
+            wait_until(lambda: self.leader_now() is not None and self.converged(), f"three members of {self.name}")
         except BaseException:
             self.end()
             raise
 
     def prepare(self):
-        """What is done once, when it answers."""
+        """Performs one-time setup after the cluster starts responding."""
 
     def start(self, i):
         with open(f"{self.work}/{i}.log", "ab") as log:
             try:
                 self.processes[i] = subprocess.Popen(self.command(i), stdout=log, stderr=log)
             except FileNotFoundError:
-                give_up(f"{self.command(i)[0]} is not installed; ./dev bench cluster installs it")
+                fatal(f"{self.command(i)[0]} is not installed; ./dev bench cluster installs it")
 
     def kill(self, i):
         at = time.monotonic_ns()
@@ -212,11 +214,11 @@ class Processes:
     def pids(self):
         return [process.pid for process in self.processes]
 
-    def alive_and_well(self):
+    def check_running(self):
         for i in self.alive():
             if self.processes[i].poll() is not None:
                 with open(f"{self.work}/{i}.log") as log:
-                    give_up(f"{self.command(i)[0]} ended by itself: {log.read()[-1000:]}")
+                    fatal(f"{self.command(i)[0]} exited unexpectedly: {log.read()[-1000:]}")
         return True
 
     def alive(self):
@@ -230,7 +232,7 @@ class Processes:
         return self.leader_now()
 
     def probe(self):
-        return Probe(self.ports, self.greeting, self.ask, self.stays)
+        return Probe(self.ports, self.handshake, self.ask, self.reuse_connection)
 
     def end(self):
         for process in self.processes:
@@ -244,13 +246,13 @@ class Etcd(Processes):
     per_sample = 6000
     connections, depth = 16, 32
     rates = (100, 1000)
-    greeting, stays = b"", False
+    handshake, reuse_connection = b"", False
 
     def __init__(self, work):
         super().__init__(work)
         self.ports, self.peers = free_ports(3), free_ports(3)
         self.start_all()
-        self.syncs = "fsync of its write-ahead log before a member says that it has an entry (it has no other way)"
+        self.syncs = "WAL fsync on each member before acknowledging (not configurable)"
 
     def command(self, i):
         client, peer = f"http://127.0.0.1:{self.ports[i]}", f"http://127.0.0.1:{self.peers[i]}"
@@ -261,8 +263,8 @@ class Etcd(Processes):
 
     def post(self, i, path, body):
         request = urllib.request.Request(f"http://127.0.0.1:{self.ports[i]}{path}", json.dumps(body).encode())
-        with urllib.request.urlopen(request, timeout=2) as answer:
-            return json.load(answer)
+        with urllib.request.urlopen(request, timeout=2) as reply:
+            return json.load(reply)
 
     def statuses(self):
         try:
@@ -270,7 +272,7 @@ class Etcd(Processes):
         except OSError:
             return {}
 
-    def answers(self):
+    def responds(self):
         return self.leader_now() is not None
 
     def leader_now(self):
@@ -279,7 +281,7 @@ class Etcd(Processes):
                 return i
         return None
 
-    def level(self, slack=0):
+    def converged(self, slack=0):
         applied = [int(status.get("raftAppliedIndex", 0)) for status in self.statuses().values()]
         return len(applied) == 3 and max(applied) - min(applied) <= slack
 
@@ -287,24 +289,24 @@ class Etcd(Processes):
     def ask(connection):
         body = b'{"key":"cHJvYmU=","value":"djQ="}'
         connection.sendall(b"POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-        answer = b""
-        while b"\r\n\r\n" not in answer:
+        reply = b""
+        while b"\r\n\r\n" not in reply:
             got = connection.recv(65536)
             if not got:
                 return False
-            answer += got
-        head, body = answer.split(b"\r\n\r\n", 1)
+            reply += got
+        head, body = reply.split(b"\r\n\r\n", 1)
         length = int(re.search(rb"Content-Length: (\d+)", head).group(1))
         while len(body) < length:
             body += connection.recv(65536)
         return head.startswith(b"HTTP/1.1 200")
 
     def check(self):
-        """Each put is a revision."""
+        """Each put increments the revision."""
         found = self.post(self.leader(), "/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True})
         revision = int(found["header"]["revision"])
         if revision - 1 < self.acknowledged:
-            give_up(f"etcd acknowledged {self.acknowledged} puts and is at revision {revision}")
+            fatal(f"etcd acknowledged {self.acknowledged} puts and is at revision {revision}")
 
 
 class Nats(Processes):
@@ -312,22 +314,21 @@ class Nats(Processes):
     per_sample = 30_000
     connections, depth = 16, 64
     rates = (100, 1000, 5000)
-    greeting, stays = b'CONNECT {"verbose":false,"pedantic":false}\r\nSUB _INBOX.probe 1\r\n', True
+    handshake, reuse_connection = b'CONNECT {"verbose":false,"pedantic":false}\r\nSUB _INBOX.probe 1\r\n', True
 
     def __init__(self, work):
         super().__init__(work)
         self.ports, self.peers = free_ports(3), free_ports(3)
         self.interval = ", sync_interval: always"
         self.write_configs()
-        refused = subprocess.run([*self.command(0), "-t"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        if refused.returncode != 0 and "sync_interval" in refused.stdout:
+        rejected = subprocess.run([*self.command(0), "-t"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        if rejected.returncode != 0 and "sync_interval" in rejected.stdout:
             self.interval = ""
             self.write_configs()
-        self.syncs = self.interval.strip(", ") or ("NONE before it acknowledges: this version has no setting for it and syncs every two "
-                                       "minutes")
+        self.syncs = self.interval.strip(", ") or "every two minutes, NOT before acknowledging (not configurable)"
         self.start_all()
 
-    def answers(self):
+    def responds(self):
         return self.request("$JS.API.INFO") is not None
 
     def prepare(self):
@@ -346,7 +347,7 @@ class Nats(Processes):
         return ["nats-server", "-c", f"{self.work}/{i}.conf"]
 
     def request(self, subject, payload=b""):
-        """The answer, of whichever server gives one; None if none does."""
+        """Returns the reply of the first reachable server, or None."""
         for i in self.alive():
             try:
                 with socket.create_connection(("127.0.0.1", self.ports[i]), timeout=2) as connection:
@@ -363,41 +364,41 @@ class Nats(Processes):
     def api(self, what, body):
         deadline = time.monotonic() + START_S
         while True:
-            answer = self.request(f"$JS.API.{what}", json.dumps(body).encode())
-            if answer is not None and "error" not in answer:
-                return answer
+            reply = self.request(f"$JS.API.{what}", json.dumps(body).encode())
+            if reply is not None and "error" not in reply:
+                return reply
             if time.monotonic() > deadline:
-                give_up(f"nats-server refused {what}: {answer}")
+                fatal(f"nats-server rejected {what}: {reply}")
             time.sleep(0.2)
 
     def stream(self):
-        answer = self.request("$JS.API.STREAM.INFO.BENCH")
-        return answer if answer is not None and "error" not in answer else None
+        reply = self.request("$JS.API.STREAM.INFO.BENCH")
+        return reply if reply is not None and "error" not in reply else None
 
     def leader_now(self):
         stream = self.stream()
         name = stream["cluster"].get("leader") if stream is not None else None
-        leads = int(name[1:]) if name else None
-        return leads if leads in self.alive() else None
+        leader = int(name[1:]) if name else None
+        return leader if leader in self.alive() else None
 
-    def level(self, slack=0):
+    def converged(self, slack=0):
         stream = self.stream()
         replicas = stream["cluster"].get("replicas", []) if stream is not None else []
         return len(replicas) == 2 and all(replica["current"] and replica.get("lag", 0) <= slack for replica in replicas)
 
     @staticmethod
     def ask(connection):
-        """What comes late is an acknowledgement all the same."""
+        """A late acknowledgement of an earlier publish also counts."""
         connection.sendall(b"PUB bench.probe _INBOX.probe 1\r\nx\r\n")
-        answer = b""
-        while b'"seq":' not in answer:
+        reply = b""
+        while b'"seq":' not in reply:
             got = connection.recv(65536)
             if not got:
                 return False
-            answer += got
+            reply += got
         return True
 
     def check(self):
         messages = self.stream()["state"]["messages"]
         if messages < self.acknowledged:
-            give_up(f"nats-server acknowledged {self.acknowledged} messages and holds {messages}")
+            fatal(f"nats-server acknowledged {self.acknowledged} messages but stores {messages}")

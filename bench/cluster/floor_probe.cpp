@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// What no cluster on this machine can be quicker than, one thing at a time: 128 bytes to another process and back over
-// TCP on loopback, and 4 KiB written and synced (O_DIRECT, fdatasync) in a zero-filled file, as a journal's block is.
-// Prints JSON, in us; with --machine, what machine this is instead.
+// Measures the lower bound for commit latency on this machine: a 128-byte TCP round trip to another process on
+// loopback, and a synced 4 KiB write (O_DIRECT, fdatasync) to a zero-filled file. Prints JSON in microseconds. With
+// --machine, describes the machine instead.
 //
 // usage: floor_probe --machine | floor_probe DIRECTORY
 
@@ -23,7 +23,7 @@
 #include "base/clock.hpp"
 #include "base/descriptor.hpp"
 #include "base/histogram.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "bench/support/regime.hpp"
 #include "bench/support/report.hpp"
 #include "journal/disk/posix_disk.hpp"
@@ -38,28 +38,28 @@ constexpr int syncs = 1000;
 
 using Message = std::array<char, message_bytes>;
 
-void need_call(bool fine, const char* operation) {
-  if (!fine) give_up(fmt::format("{}: {}", operation, std::strerror(errno)));
+void check_call(bool ok, const char* operation) {
+  if (!ok) fatal(fmt::format("{}: {}", operation, std::strerror(errno)));
 }
 
 void set_no_delay(const Descriptor& socket) {
   const int on = 1;
-  need_call(::setsockopt(socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) == 0, "TCP_NODELAY");
+  check_call(::setsockopt(socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) == 0, "TCP_NODELAY");
 }
 
-/// False at the end of the stream.
+/// Returns false at the end of the stream.
 bool receive_whole(const Descriptor& socket, Message& message) {
   const ssize_t got = ::recv(socket.get(), message.data(), message.size(), MSG_WAITALL);
-  need_call(got >= 0, "recv");
+  check_call(got >= 0, "recv");
   return got == static_cast<ssize_t>(message.size());
 }
 
 [[noreturn]] void echo(const Descriptor& listener) {
   const Descriptor peer(::accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC));
-  need_call(peer.is_open(), "accept");
+  check_call(peer.is_open(), "accept");
   set_no_delay(peer);
   for (Message message{}; receive_whole(peer, message);)
-    need_call(::send(peer.get(), message.data(), message.size(), MSG_NOSIGNAL) == message_bytes, "send");
+    check_call(::send(peer.get(), message.data(), message.size(), MSG_NOSIGNAL) == message_bytes, "send");
   std::_Exit(0);
 }
 
@@ -70,36 +70,36 @@ Histogram measure_round_trips() {
   socklen_t length = sizeof address;
   auto* const at = reinterpret_cast<sockaddr*>(&address);
   const Descriptor listener(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  need_call(listener.is_open() && ::bind(listener.get(), at, length) == 0 && ::listen(listener.get(), 1) == 0 &&
-                ::getsockname(listener.get(), at, &length) == 0,
-            "listen");
+  check_call(listener.is_open() && ::bind(listener.get(), at, length) == 0 && ::listen(listener.get(), 1) == 0 &&
+                 ::getsockname(listener.get(), at, &length) == 0,
+             "listen");
   const pid_t child = ::fork();
-  need_call(child >= 0, "fork");
+  check_call(child >= 0, "fork");
   if (child == 0) echo(listener);
   Histogram times_ns;
   {
     const Descriptor socket(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-    need_call(socket.is_open() && ::connect(socket.get(), at, length) == 0, "connect");
+    check_call(socket.is_open() && ::connect(socket.get(), at, length) == 0, "connect");
     set_no_delay(socket);
     SystemClock clock;
     Message message{};
     for (int i = 0; i < pings; ++i) {
       const std::int64_t began_ns = clock.steady_ns();
-      need_call(::send(socket.get(), message.data(), message.size(), MSG_NOSIGNAL) == message_bytes, "send");
-      if (!receive_whole(socket, message)) give_up("the echo ended early");
+      check_call(::send(socket.get(), message.data(), message.size(), MSG_NOSIGNAL) == message_bytes, "send");
+      if (!receive_whole(socket, message)) fatal("the echo process closed the connection");
       times_ns.add(static_cast<std::uint64_t>(clock.steady_ns() - began_ns));
     }
   }
-  need_call(::waitpid(child, nullptr, 0) == child, "waitpid");
+  check_call(::waitpid(child, nullptr, 0) == child, "waitpid");
   return times_ns;
 }
 
 Histogram measure_syncs(const std::string& directory) {
   const std::string path = fmt::format("{}/floor", directory);
   PosixDisk disk;
-  const auto file = need(disk.open(path, OpenMode::create_direct));
-  need(disk.zero_fill(file, std::uint64_t{syncs} * block_bytes));
-  need(disk.sync(file));
+  const auto file = or_exit(disk.open(path, OpenMode::create_direct));
+  or_exit(disk.zero_fill(file, std::uint64_t{syncs} * block_bytes));
+  or_exit(disk.sync(file));
   alignas(block_bytes) static std::array<char, block_bytes> block;
   block.fill('x');
   SystemClock clock;
@@ -107,10 +107,10 @@ Histogram measure_syncs(const std::string& directory) {
   for (int i = 0; i < syncs; ++i) {
     const std::int64_t began_ns = clock.steady_ns();
     const int fd = static_cast<int>(file);
-    need_call(::pwrite(fd, block.data(), block.size(), static_cast<off_t>(i) * static_cast<off_t>(block_bytes)) ==
-                  static_cast<ssize_t>(block_bytes),
-              "pwrite");
-    need_call(::fdatasync(fd) == 0, "fdatasync");
+    check_call(::pwrite(fd, block.data(), block.size(), static_cast<off_t>(i) * static_cast<off_t>(block_bytes)) ==
+                   static_cast<ssize_t>(block_bytes),
+               "pwrite");
+    check_call(::fdatasync(fd) == 0, "fdatasync");
     times_ns.add(static_cast<std::uint64_t>(clock.steady_ns() - began_ns));
   }
   std::filesystem::remove(path);
@@ -135,7 +135,7 @@ void probe(const std::string& directory) {
 }  // namespace lockstep::bench
 
 int main(int argc, char** argv) {
-  if (argc != 2) lockstep::bench::give_up("usage: floor_probe --machine | floor_probe DIRECTORY");
+  if (argc != 2) lockstep::bench::fatal("usage: floor_probe --machine | floor_probe DIRECTORY");
   if (std::string_view(argv[1]) == "--machine")
     fmt::print("{}", lockstep::bench::describe_machine());
   else

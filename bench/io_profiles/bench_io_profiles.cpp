@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What do the ways of doing network input and output cost? One small service behind epoll and behind io_uring set up in
-// different ways, under the same loads; the profiles are those of an article on SINGLE_ISSUER and DEFER_TASKRUN, and
-// two more. Every reply is compared with what was asked.
+// Compares network I/O strategies by running one small service on epoll and on several io_uring configurations, under
+// the same loads. Every reply is verified.
 
 #include <fmt/format.h>
 
@@ -31,14 +30,14 @@ const std::vector<Load> loads{
     {.connections = 32, .depth = 8, .work_ns = 1000, .rate = 100'000},
 };
 
-/// SQPOLL's thread spins: without a CPU of its own it takes one from the workers or the client.
+/// Omits SQPOLL unless its spinning kernel thread can have a dedicated CPU.
 std::vector<Profile> profiles_for(const Placement& placement, bool force_sqpoll) {
   std::vector<Profile> profiles(all_profiles.begin(), all_profiles.end());
   if (placement.submitter || force_sqpoll) return profiles;
   std::erase(profiles, Profile::sqpoll);
   fmt::print(
-      "{} is left out: its thread spins, and of {} CPUs none is to spare beside {} workers and the client; "
-      "--force-sqpoll measures it all the same\n",
+      "skipping {}: its polling thread needs a dedicated CPU ({} CPUs, {} workers, 1 client); use --force-sqpoll to "
+      "override\n",
       profile_name(Profile::sqpoll), allowed_cpus().size(), placement.workers.size());
   return profiles;
 }
@@ -46,7 +45,7 @@ std::vector<Profile> profiles_for(const Placement& placement, bool force_sqpoll)
 std::string describe(const Placement& placement) {
   std::string text = "workers on CPUs";
   for (const int cpu : placement.workers) text += fmt::format(" {}", cpu);
-  text += placement.client ? fmt::format(", client on {}", *placement.client) : ", client wherever there is room";
+  text += placement.client ? fmt::format(", client on {}", *placement.client) : ", client not pinned";
   if (placement.submitter) text += fmt::format(", SQPOLL on {}", *placement.submitter);
   return text + '\n';
 }
@@ -83,7 +82,7 @@ int run(const Options& options, bool force_sqpoll) {
   const Results results(options.out, "io-profiles");
   for (const LoadSamples& each : all) {
     if (std::ranges::all_of(each.profiles, [](const Samples& samples) { return samples.rounds.empty(); })) {
-      fmt::print("\n{}: not reached in {} s\n", load_name(each.load), options.seconds);
+      fmt::print("\n{}: not measured within {} s\n", load_name(each.load), options.seconds);
       continue;
     }
     fmt::print("\n{}\n{}{}", speed_table(each).text(), cost_table(each).text(), describe_conditions(each));
@@ -95,8 +94,8 @@ int run(const Options& options, bool force_sqpoll) {
     results.plot(load_name(each.load), latency_plot(each));
   }
   fmt::print(
-      "\na load: connections x requests under way on each; flat out the latency counts from the sending, at a "
-      "rate from the planned time\n");
+      "\nLoads are connections x in-flight requests. Latency starts at the send (closed loop) or the scheduled "
+      "time.\n");
   results.figures(figures_of(all));
   return 0;
 }
@@ -108,10 +107,10 @@ int main(int argc, char** argv) {
   using namespace lockstep::bench;
   if (argc == 3 && std::string_view(argv[1]) == serve_option) return serve(std::atoi(argv[2]));
   bool force_sqpoll = false;
-  const Options options = parse_options(
-      argc, argv,
-      "A request/response service by epoll, by a shared io_uring, and by a ring a thread with SINGLE_ISSUER, "
-      "DEFER_TASKRUN, SEND_ZC and SQPOLL: throughput, latency, interrupts, switches, system calls.",
-      60, {{"--force-sqpoll", "Measure SQPOLL without a CPU to spare for its thread", &force_sqpoll}});
+  const Options options =
+      parse_options(argc, argv,
+                    "Compares epoll, a shared io_uring, and per-thread rings with SINGLE_ISSUER, DEFER_TASKRUN, "
+                    "SEND_ZC and SQPOLL. Reports throughput, latency, interrupts, context switches and system calls.",
+                    60, {{"--force-sqpoll", "Measure SQPOLL even without a dedicated CPU", &force_sqpoll}});
   return run(options, force_sqpoll);
 }

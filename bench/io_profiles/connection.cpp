@@ -8,14 +8,14 @@ namespace lockstep::bench {
 
 std::uint64_t calibrate_work(std::uint64_t nanoseconds) {
   constexpr std::uint64_t rounds = 10'000;
-  double least_ns = 1e18;  // of many: whatever interrupts it only adds
+  double min_ns = 1e18;  // Use the minimum, because interruptions only add time.
   for (int i = 0; i < 200; ++i) {
     const auto start = std::chrono::steady_clock::now();
     work(rounds);
     const std::chrono::duration<double, std::nano> took = std::chrono::steady_clock::now() - start;
-    least_ns = std::min(least_ns, took.count());
+    min_ns = std::min(min_ns, took.count());
   }
-  return static_cast<std::uint64_t>(static_cast<double>(nanoseconds) * rounds / least_ns);
+  return static_cast<std::uint64_t>(static_cast<double>(nanoseconds) * rounds / min_ns);
 }
 
 std::size_t Connection::received(std::size_t bytes, std::uint64_t work_rounds) {
@@ -24,17 +24,17 @@ std::size_t Connection::received(std::size_t bytes, std::uint64_t work_rounds) {
   for (; filled_ - replied_ >= message_bytes; replied_ += message_bytes, ++replies) {
     Message message;
     std::memcpy(&message, filling() + replied_, sizeof message);
-    LOCKSTEP_ASSERT(is_well_formed(message, MessageKind::request), "the service got something that is no request");
+    LOCKSTEP_ASSERT(is_well_formed(message, MessageKind::request), "the service must receive well-formed requests");
     work(work_rounds);
     message.kind = MessageKind::reply;
-    message.response = reply_to(message);
+    message.digest = digest_of(message);
     std::memcpy(filling() + replied_, &message, sizeof message);
   }
   return replies;
 }
 
 std::span<const std::byte> Connection::start_send() {
-  LOCKSTEP_ASSERT(can_send(), "one send of a connection at a time");
+  LOCKSTEP_ASSERT(can_send(), "a connection may have only one send in flight");
   const std::span<const std::byte> replies{filling(), replied_};
   const std::size_t rest = filled_ - replied_;
   current_ = (current_ + 1) % buffers;

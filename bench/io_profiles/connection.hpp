@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Connection: the server's end of one, the same for all profiles. Bytes are received into one of some buffers, where
-/// each whole request is made its reply; the replies are then sent out of it while the next buffer fills. At most one
-/// send is under way, so that replies cannot overtake each other. A buffer that was sent is held until the kernel is
-/// done with its memory: at once, but with SEND_ZC only when the peer has acknowledged it. One thread at a time.
+/// The server side of a connection, used by all profiles. Requests are converted to replies in place, and one buffer is
+/// sent while the next one fills. At most one send is in flight, which keeps replies in order. A sent buffer is held
+/// until the kernel releases it; with SEND_ZC, that requires the peer's TCP acknowledgement. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -16,15 +15,14 @@
 
 namespace lockstep::bench {
 
-/// What the service does for a message besides answering it: some rounds of arithmetic that cannot be left out, the
-/// same number for every profile. `work_rounds` is what calibrate_work() gave.
+/// Simulates request processing with arithmetic that the compiler cannot remove.
 inline void work(std::uint64_t work_rounds) {
   std::uint64_t value = work_rounds;
   for (std::uint64_t i = 0; i < work_rounds; ++i) value = mix(value);
   asm volatile("" : : "r"(value));
 }
 
-/// Rounds of work() that take so long on this CPU when nothing disturbs it.
+/// Returns the number of work() rounds that take `nanoseconds` on an idle CPU.
 [[nodiscard]] std::uint64_t calibrate_work(std::uint64_t nanoseconds);
 
 class Connection {
@@ -33,30 +31,30 @@ class Connection {
   static constexpr std::size_t buffers = 8;
   static constexpr std::size_t memory_bytes = buffers * buffer_bytes;
 
-  /// `memory` is memory_bytes long and outlives the connection.
+  /// `memory` must hold memory_bytes and outlive the connection.
   Connection(int fd, std::byte* memory) : fd_(fd), memory_(memory) {}
 
   [[nodiscard]] int fd() const { return fd_; }
 
-  /// Where received bytes go next.
-  [[nodiscard]] std::span<std::byte> room() { return {filling() + filled_, buffer_bytes - filled_}; }
-  /// So many came in. Returns how many requests became replies.
+  /// Returns the space for the next receive.
+  [[nodiscard]] std::span<std::byte> free_space() { return {filling() + filled_, buffer_bytes - filled_}; }
+  /// Processes `bytes` received into free_space(). Returns the number of replies produced.
   std::size_t received(std::size_t bytes, std::uint64_t work_rounds);
-  /// The same for bytes that were received elsewhere.
+  /// Like received(), but first copies the bytes from another buffer.
   std::size_t take(std::span<const std::byte> bytes, std::uint64_t work_rounds) {
-    LOCKSTEP_ASSERT(bytes.size() <= room().size(), "a client asked for more than the depth it promised");
-    std::memcpy(room().data(), bytes.data(), bytes.size());
+    LOCKSTEP_ASSERT(bytes.size() <= free_space().size(), "a client must not exceed its pipeline depth");
+    std::memcpy(free_space().data(), bytes.data(), bytes.size());
     return received(bytes.size(), work_rounds);
   }
 
-  /// There are replies, none is being sent, and another buffer is free to fill meanwhile.
+  /// Returns true if replies are pending, no send is in flight and another buffer is free.
   [[nodiscard]] bool can_send() const { return replied_ > 0 && !sending_ && held_ + 1 < buffers; }
   [[nodiscard]] bool is_sending() const { return sending_; }
-  /// Takes all replies for one send; they stay in place until released(). Only when can_send().
+  /// Returns all pending replies, which stay valid until released(). Requires can_send().
   [[nodiscard]] std::span<const std::byte> start_send();
-  /// The next send may follow.
+  /// Marks the current send as complete.
   void sent() { sending_ = false; }
-  /// The kernel is done with the memory of the oldest send. Exactly once for each.
+  /// Frees the buffer of the oldest send. Call exactly once per send.
   void released() { --held_; }
 
  private:
@@ -64,10 +62,10 @@ class Connection {
 
   int fd_;
   std::byte* memory_;
-  std::size_t current_ = 0;  // the buffer that fills
-  std::size_t filled_ = 0;   // bytes in it
-  std::size_t replied_ = 0;  // of these, whole replies
-  std::size_t held_ = 0;     // buffers before the current one that are not released
+  std::size_t current_ = 0;  // Index of the buffer being filled.
+  std::size_t filled_ = 0;   // Bytes in the current buffer.
+  std::size_t replied_ = 0;  // Bytes already converted to replies.
+  std::size_t held_ = 0;     // Sent buffers not yet released.
   bool sending_ = false;
 };
 

@@ -24,10 +24,10 @@ void mount_tracefs_privately() {
   std::error_code ignored;
   if (std::filesystem::exists(fmt::format("{}/events", tracefs), ignored)) return;
   if (::unshare(CLONE_NEWNS) != 0 || ::mount(nullptr, "/", nullptr, MS_REC | MS_PRIVATE, nullptr) != 0) return;
-  static_cast<void>(::mount("tracefs", tracefs, "tracefs", 0, nullptr));  // without it the events are not found
+  static_cast<void>(::mount("tracefs", tracefs, "tracefs", 0, nullptr));  // On failure, tracepoints are unavailable.
 }
 
-/// perf's number of a tracepoint; nothing when there is no such, or tracefs cannot be read.
+/// Returns a tracepoint's perf id, or nullopt if it is missing or unreadable.
 std::optional<std::uint64_t> tracepoint(const char* name) {
   std::ifstream file(fmt::format("{}/events/{}/id", tracefs, name));
   std::uint64_t id = 0;
@@ -35,7 +35,7 @@ std::optional<std::uint64_t> tracepoint(const char* name) {
   return id;
 }
 
-/// Disabled, with the threads that `task` starts later. Closed when the kernel refuses.
+/// Opens a disabled event that new threads of `task` inherit. Returns a closed descriptor on failure.
 Descriptor open_event(std::uint32_t type, std::uint64_t config, const std::string& filter, pid_t task) {
   perf_event_attr attributes{};
   attributes.size = sizeof attributes;
@@ -72,7 +72,7 @@ EventCounters::EventCounters() {
   };
   system_calls_.event = usable(PERF_TYPE_TRACEPOINT, tracepoint("raw_syscalls/sys_enter"), "");
   ipis_.event = usable(PERF_TYPE_TRACEPOINT, tracepoint("ipi/ipi_send_cpu"), "");
-  // A completion is handed to its thread by task_work_add(), which interrupts the CPU that the thread runs on.
+  // io_uring delivers completions with task_work_add(), which interrupts the target thread's CPU.
   io_uring_ipis_.event =
       usable(PERF_TYPE_TRACEPOINT, tracepoint("ipi/ipi_send_cpu"), "callsite.function == task_work_add");
   l1d_misses_.event = usable(PERF_TYPE_HW_CACHE, l1d_load_misses, "");
@@ -80,15 +80,14 @@ EventCounters::EventCounters() {
 
 std::string EventCounters::describe() const {
   return fmt::format(
-      "system calls: {}\nIPIs: {}\nRES, CAL: /proc/interrupts, of the whole machine\nL1d misses: {}\n",
+      "system calls: {}\nIPIs: {}\nRES, CAL: /proc/interrupts, system-wide\nL1d misses: {}\n",
       system_calls_.event ? "raw_syscalls:sys_enter, the server's threads"
-                          : "as the server counts them (no tracepoints for this user)",
-      !ipis_.event ? "n/a (no tracepoint ipi:ipi_send_cpu for this user: run it as root, on Linux 6.4 or newer)"
-      : io_uring_ipis_.event ? "ipi:ipi_send_cpu out of the server's and the client's threads; io_uring's are those "
-                               "that task_work_add sends"
-                             : "ipi:ipi_send_cpu out of the server's and the client's threads (this kernel does not "
-                               "tell io_uring's apart)",
-      l1d_misses_.event ? "the CPU's counter, the server's threads" : "n/a (no counters here)");
+                          : "counted by the server (tracepoints are unavailable)",
+      !ipis_.event ? "n/a (ipi:ipi_send_cpu requires root and Linux 6.4 or newer)"
+      : io_uring_ipis_.event
+          ? "ipi:ipi_send_cpu from server and client threads; IPIs from task_work_add are attributed to io_uring"
+          : "ipi:ipi_send_cpu from server and client threads (this kernel cannot attribute IPIs to io_uring)",
+      l1d_misses_.event ? "hardware counter, the server's threads" : "n/a (no hardware counters)");
 }
 
 void EventCounters::start(std::span<const pid_t> server, std::span<const pid_t> client) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the kernel and the CPU count while the service runs: perf events of chosen threads, and the machine's totals of
-/// interrupts and CPU time. perf's tracepoints cost something at each event, so a stretch they count in is not timed.
+/// Per-thread perf events, and system-wide totals of interrupts and CPU time. Tracepoints add overhead, so events are
+/// counted in a separate, untimed phase.
 
 #include <sys/types.h>
 
@@ -16,28 +16,27 @@
 
 namespace lockstep::bench {
 
-/// All threads that a process has now.
+/// Returns the current thread ids of a process.
 [[nodiscard]] std::vector<pid_t> threads_of(pid_t process);
 
-/// Nothing in a field: this host does not count it, or not for this user.
+/// A field is empty if its event is unsupported or not permitted.
 struct EventCounts {
-  std::optional<std::uint64_t> system_calls;   ///< of the server
-  std::optional<std::uint64_t> ipis;           ///< sent by server or client to one CPU (ipi:ipi_send_cpu)
-  std::optional<std::uint64_t> io_uring_ipis;  ///< of these, the ones that call a thread to its completions
-  std::optional<std::uint64_t> l1d_misses;     ///< of the server, loads
+  std::optional<std::uint64_t> system_calls;   ///< Made by the server.
+  std::optional<std::uint64_t> ipis;           ///< Sent by server or client (ipi:ipi_send_cpu).
+  std::optional<std::uint64_t> io_uring_ipis;  ///< The subset that delivers io_uring completions.
+  std::optional<std::uint64_t> l1d_misses;     ///< Load misses in the server.
 };
 
-/// One thread; one stretch at a time.
+/// Counts events between start() and stop(). Not thread-safe.
 class EventCounters {
  public:
-  /// Looks for tracepoints. Where tracefs is not mounted and this process may, it mounts it for itself alone, in a
-  /// mount namespace of its own.
+  /// Detects the available events. Tries to mount tracefs in a private mount namespace if it is not mounted.
   EventCounters();
 
-  /// Where each figure comes from, or why it is missing: a line each.
+  /// Returns one line per counter, with its source or the reason it is unavailable.
   [[nodiscard]] std::string describe() const;
 
-  /// Counts what these threads do from now on.
+  /// Starts counting for the given threads.
   void start(std::span<const pid_t> server, std::span<const pid_t> client);
   [[nodiscard]] EventCounts stop();
 
@@ -45,13 +44,13 @@ class EventCounters {
   struct Event {
     std::uint32_t type = 0;
     std::uint64_t config = 0;
-    std::string filter;  ///< of a tracepoint's fields; empty for all
+    std::string filter;  ///< Optional tracepoint filter.
   };
   /// An event counted in several threads.
   struct Counter {
-    std::optional<Event> event;  ///< nothing: this host does not have it
+    std::optional<Event> event;  ///< Empty if unavailable.
     std::vector<Descriptor> threads;
-    bool complete = false;  ///< all threads are counted
+    bool complete = false;  ///< True if every thread is counted.
 
     void open(std::span<const pid_t> tasks);
     [[nodiscard]] std::optional<std::uint64_t> close();
@@ -63,13 +62,13 @@ class EventCounters {
   Counter l1d_misses_;
 };
 
-/// Of the whole machine, since it started.
+/// System-wide totals since boot.
 struct MachineTotals {
-  std::uint64_t reschedule_interrupts = 0;  ///< RES of /proc/interrupts
-  std::uint64_t call_interrupts = 0;        ///< CAL
-  double busy_seconds = 0;                  ///< of all CPUs, by any program
-  double stolen_seconds = 0;                ///< by the hypervisor
-  double all_seconds = 0;                   ///< busy, stolen or idle
+  std::uint64_t reschedule_interrupts = 0;  ///< RES in /proc/interrupts.
+  std::uint64_t call_interrupts = 0;        ///< CAL in /proc/interrupts.
+  double busy_seconds = 0;                  ///< Summed over all CPUs.
+  double stolen_seconds = 0;                ///< Taken by the hypervisor.
+  double all_seconds = 0;                   ///< Busy, stolen and idle.
 };
 [[nodiscard]] MachineTotals read_machine_totals();
 

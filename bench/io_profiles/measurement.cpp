@@ -22,10 +22,10 @@ constexpr double counted_seconds = 0.1;
 ServerPlan plan_of(Profile profile, const Load& load, const Conditions& conditions) {
   ServerPlan plan;
   plan.profile = profile;
-  plan.connections = static_cast<std::uint32_t>(load.connections);
+  plan.connections = load.connections;
   plan.work_rounds = conditions.work_rounds_per_us * load.work_ns / 1000;
   const auto& cpus = conditions.placement.workers;
-  plan.workers = static_cast<std::uint32_t>(std::min<std::size_t>(cpus.size(), ServerPlan::most_workers));
+  plan.workers = static_cast<std::uint32_t>(std::min<std::size_t>(cpus.size(), ServerPlan::max_workers));
   std::copy_n(cpus.begin(), plan.workers, plan.worker_cpus.begin());
   plan.submitter_cpu = conditions.placement.submitter.value_or(-1);
   return plan;
@@ -50,23 +50,23 @@ Snapshot take_snapshot(ServerProcess& server) {
   return {server.usage(), read_machine_totals(), own_cpu_seconds()};
 }
 
-/// The server must have answered exactly what the client asked.
-void check_requests(Profile profile, const Window& window, std::uint64_t served) {
-  if (served == window.requests && served > 0) return;
+/// Exits unless the client and the server counted the same number of requests.
+void check_requests(Profile profile, const LoadResult& phase, std::uint64_t served) {
+  if (served == phase.replied && served > 0) return;
   fmt::print(stderr, "bench_io_profiles: {}: {} requests got a reply, but the server served {}\n",
-             profile_name(profile), window.requests, served);
+             profile_name(profile), phase.replied, served);
   std::exit(1);
 }
 
-void fill_timed(Measurement& result, const Window& window, const Snapshot& before, const Snapshot& after) {
-  const auto requests = static_cast<double>(window.requests);
+void fill_timed(Measurement& result, const LoadResult& phase, const Snapshot& before, const Snapshot& after) {
+  const auto requests = static_cast<double>(phase.replied);
   const auto per_1000 = [requests](auto from, auto to) { return static_cast<double>(to - from) * 1000 / requests; };
-  const auto us = [&](double percent) { return static_cast<double>(window.latencies_ns.percentile(percent)) / 1000; };
-  result.requests_per_s = requests / window.seconds;
+  const auto us = [&](double percent) { return static_cast<double>(phase.latency_ns.percentile(percent)) / 1000; };
+  result.requests_per_s = phase.rate();
   result.p50_us = us(50);
   result.p99_us = us(99);
   result.p999_us = us(99.9);
-  result.latencies_ns = window.latencies_ns;
+  result.latencies_ns = phase.latency_ns;
   result.voluntary_per_1000 = per_1000(before.server.voluntary_switches, after.server.voluntary_switches);
   result.involuntary_per_1000 = per_1000(before.server.involuntary_switches, after.server.involuntary_switches);
   result.res_per_1000 = per_1000(before.machine.reschedule_interrupts, after.machine.reschedule_interrupts);
@@ -75,13 +75,13 @@ void fill_timed(Measurement& result, const Window& window, const Snapshot& befor
   result.server_cpu_us = server_seconds * 1e6 / requests;
   const double ours = server_seconds + after.client_cpu_seconds - before.client_cpu_seconds;
   const double all = std::max(0.01, after.machine.all_seconds - before.machine.all_seconds);
-  // The machine's figures move in steps of 10 ms, ours do not.
+  // The difference can be negative, because system-wide times have a resolution of 10 ms.
   result.foreign_share = std::max(0.0, after.machine.busy_seconds - before.machine.busy_seconds - ours) / all;
   result.stolen_share = (after.machine.stolen_seconds - before.machine.stolen_seconds) / all;
 }
 
-void fill_counted(Measurement& result, const Window& window, const EventCounts& events, std::uint64_t own_count) {
-  const auto requests = static_cast<double>(window.requests);
+void fill_counted(Measurement& result, const LoadResult& phase, const EventCounts& events, std::uint64_t own_count) {
+  const auto requests = static_cast<double>(phase.replied);
   const auto per_request = [requests](std::optional<std::uint64_t> count, double scale) {
     return count ? std::optional(static_cast<double>(*count) * scale / requests) : std::nullopt;
   };
@@ -102,14 +102,14 @@ Measurement measure(Profile profile, const Load& load, const Conditions& conditi
   static_cast<void>(client.run(warm_up_seconds));
 
   const Snapshot before = take_snapshot(server);
-  const Window timed = client.run(timed_seconds);
+  const LoadResult timed = client.run(timed_seconds);
   const Snapshot after = take_snapshot(server);
   check_requests(profile, timed, after.server.requests - before.server.requests);
   fill_timed(result, timed, before, after);
 
   const std::array clients{::getpid()};
   conditions.counters->start(threads_of(server.pid()), clients);
-  const Window counted = client.run(counted_seconds);
+  const LoadResult counted = client.run(counted_seconds);
   const EventCounts events = conditions.counters->stop();
   const ServerUsage end = server.usage();
   check_requests(profile, counted, end.requests - after.server.requests);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// One sample: a server is started, warmed up, timed, then run a little more while perf counts, and killed. Between the
-/// stretches nothing is under way, so what is counted belongs to the requests of that stretch.
+/// Takes one sample from a fresh server in three phases: warm-up, timing and perf event counting. No request is in
+/// flight between phases, so each count belongs to one phase.
 
 #include <optional>
 #include <string_view>
@@ -15,28 +15,28 @@
 
 namespace lockstep::bench {
 
-/// Of the timed stretch, except where it says otherwise. Shares are of all CPUs together, 0 to 1.
+/// Values come from the timing phase unless noted. Shares are fractions of all CPUs.
 struct Measurement {
   Regime regime = Regime::one_cpu;
   double requests_per_s = 0;
   double p50_us = 0;
   double p99_us = 0;
   double p999_us = 0;
-  double voluntary_per_1000 = 0;  ///< context switches of the server
+  double voluntary_per_1000 = 0;  ///< Server context switches.
   double involuntary_per_1000 = 0;
-  double server_cpu_us = 0;  ///< a request
-  double res_per_1000 = 0;   ///< interrupts of the whole machine
+  double server_cpu_us = 0;  ///< Per request.
+  double res_per_1000 = 0;   ///< System-wide interrupts.
   double cal_per_1000 = 0;
-  std::optional<double> ipis_per_1000;           ///< while perf counts
-  std::optional<double> io_uring_ipis_per_1000;  ///< while perf counts
-  std::optional<double> l1d_misses;              ///< a request, while perf counts
-  double system_calls = 0;                       ///< a request, while perf counts; or as the server counts them
-  double foreign_share = 0;                      ///< CPU time that neither server nor client used
+  std::optional<double> ipis_per_1000;           ///< Counting phase.
+  std::optional<double> io_uring_ipis_per_1000;  ///< Counting phase.
+  std::optional<double> l1d_misses;              ///< Per request, counting phase.
+  double system_calls = 0;                       ///< Per request, counting phase.
+  double foreign_share = 0;                      ///< CPU time used by other processes.
   double stolen_share = 0;
   Histogram latencies_ns;
 };
 
-/// What holds for all samples of a run.
+/// Settings shared by all samples.
 struct Conditions {
   Placement placement;
   std::uint64_t work_rounds_per_us = 0;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What goes over the wire: messages of 64 bytes, a length and 60 bytes behind it. A reply is its request with the kind
-/// changed and `answer` computed from what was asked, so that whoever asked can tell a reply to something else.
+/// The 64-byte message of the benchmark service. A reply echoes its request and adds a digest of it, so the client can
+/// detect a mismatched reply.
 ///
 ///     0        4       8        16       24            64
 ///     +--------+-------+--------+--------+-------------+
-///     | length | kind  | number | answer | payload     |
+///     | length | kind  | number | digest | payload     |
 ///     +--------+-------+--------+--------+-------------+
 ///
-/// Both ends run on one machine: integers are in its byte order.
+/// Integers use host byte order.
 
 #include <array>
 #include <cstddef>
@@ -20,15 +20,15 @@ namespace lockstep::bench {
 enum class MessageKind : std::uint32_t { request = 1, reply = 2 };
 
 struct Message {
-  std::uint32_t length;  ///< bytes behind this field: 60
+  std::uint32_t length;  ///< Bytes after this field: 60.
   MessageKind kind;
-  std::uint64_t number;    ///< of the request; counts up on each connection, in steps of its own
-  std::uint64_t response;  ///< 0 in a request
+  std::uint64_t number;  ///< Identifies the request.
+  std::uint64_t digest;  ///< 0 in a request.
   std::array<std::uint64_t, 5> payload;
 };
 inline constexpr std::size_t message_bytes = 64;
 static_assert(sizeof(Message) == message_bytes);
-static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && offsetof(Message, response) == 16 &&
+static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && offsetof(Message, digest) == 16 &&
               offsetof(Message, payload) == 24);
 
 /// The finalizer of SplitMix64 (Steele, Lea, Flood 2014).
@@ -44,11 +44,11 @@ static_assert(offsetof(Message, kind) == 4 && offsetof(Message, number) == 8 && 
   return message;
 }
 
-/// What the reply to `request` holds as its answer.
-[[nodiscard]] inline std::uint64_t reply_to(const Message& request) {
-  std::uint64_t response = request.number;
-  for (const std::uint64_t word : request.payload) response = mix(response ^ word);
-  return response;
+/// Returns the digest that the reply to `request` must contain.
+[[nodiscard]] inline std::uint64_t digest_of(const Message& request) {
+  std::uint64_t digest = request.number;
+  for (const std::uint64_t word : request.payload) digest = mix(digest ^ word);
+  return digest;
 }
 
 [[nodiscard]] inline bool is_well_formed(const Message& message, MessageKind kind) {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The ways of doing the service's input and output that are compared, and on which CPUs each part runs.
+/// The compared I/O strategies and their CPU placement.
 
 #include <array>
 #include <optional>
@@ -12,26 +12,26 @@
 namespace lockstep::bench {
 
 enum class Profile {
-  epoll_pool,   ///< workers wait on one epoll descriptor, ONESHOT | ET
-  shared_ring,  ///< workers share one io_uring: a lock to submit, a lock to wait and take completions
-  own_ring,     ///< each worker, pinned, has a ring with SINGLE_ISSUER
-  deferred,     ///< own_ring and DEFER_TASKRUN
-  send_zc,      ///< deferred, and replies are sent with SEND_ZC out of registered buffers
-  sqpoll,       ///< own_ring, and a kernel thread submits for all rings (SQPOLL; excludes DEFER_TASKRUN)
+  epoll_pool,   ///< Workers share one epoll descriptor (ONESHOT | ET).
+  shared_ring,  ///< Workers share one io_uring, with a lock for each of its queues.
+  own_ring,     ///< Each pinned worker has a SINGLE_ISSUER ring.
+  deferred,     ///< own_ring with DEFER_TASKRUN.
+  send_zc,      ///< deferred with SEND_ZC from registered buffers.
+  sqpoll,       ///< own_ring with one shared SQPOLL thread, which rules out DEFER_TASKRUN.
 };
 inline constexpr std::array all_profiles{Profile::epoll_pool, Profile::shared_ring, Profile::own_ring,
                                          Profile::deferred,   Profile::send_zc,     Profile::sqpoll};
 
 [[nodiscard]] std::string_view profile_name(Profile profile);
 
-/// CPUs by role. Every profile has the same workers on the same CPUs, so that only input and output differ.
+/// CPUs by role. All profiles use the same placement, so only their I/O differs.
 struct Placement {
-  std::vector<int> workers;      ///< one thread on each
-  std::optional<int> client;     ///< the load's thread; none: wherever there is room
-  std::optional<int> submitter;  ///< the kernel thread of SQPOLL; none: there is no CPU to spare
+  std::vector<int> workers;      ///< One thread per entry.
+  std::optional<int> client;     ///< Empty if the client is not pinned.
+  std::optional<int> submitter;  ///< The SQPOLL thread. Empty if no CPU is left.
 };
 
-/// Half of the CPUs, but two at least, for workers; then one for the client, and one for SQPOLL if there are as many.
+/// Places workers on half of the CPUs (at least two workers). The client and SQPOLL each get a remaining CPU, if any.
 [[nodiscard]] Placement place(const std::vector<int>& cpus);
 
 }  // namespace lockstep::bench

@@ -17,8 +17,8 @@ constexpr double quiet_share = 0.2;
 using Value = std::function<std::optional<double>(const Measurement&)>;
 
 struct Figure {
-  const char* heading;  ///< in the tables
-  const char* name;     ///< in the file
+  const char* heading;  ///< Used in printed tables.
+  const char* name;     ///< Used in the CSV file.
   const char* unit;
   int decimals;
   bool higher_is_better;
@@ -38,7 +38,7 @@ const std::vector<Figure>& speed_figures() {
 const std::vector<Figure>& cost_figures() {
   static const std::vector<Figure> figures{
       {"IPIs", "IPIs", "per 1000", 1, false, [](const Measurement& m) { return m.ipis_per_1000; }},
-      {"io_uring's", "IPIs by io_uring", "per 1000", 1, false,
+      {"io_uring", "IPIs by io_uring", "per 1000", 1, false,
        [](const Measurement& m) { return m.io_uring_ipis_per_1000; }},
       {"RES", "RES", "per 1000", 1, false, [](const Measurement& m) { return m.res_per_1000; }},
       {"CAL", "CAL", "per 1000", 1, false, [](const Measurement& m) { return m.cal_per_1000; }},
@@ -48,7 +48,7 @@ const std::vector<Figure>& cost_figures() {
       {"calls/req", "system calls", "per request", 2, false, [](const Measurement& m) { return m.system_calls; }},
       {"L1d/req", "L1d misses", "per request", 0, false, [](const Measurement& m) { return m.l1d_misses; }},
       {"CPU us/req", "server CPU", "us per request", 2, false, [](const Measurement& m) { return m.server_cpu_us; }},
-      {"foreign %", "foreign CPU", "%", 0, false, [](const Measurement& m) { return 100 * m.foreign_share; }},
+      {"other %", "CPU of other processes", "%", 0, false, [](const Measurement& m) { return 100 * m.foreign_share; }},
       {"steal %", "steal", "%", 1, false, [](const Measurement& m) { return 100 * m.stolen_share; }},
   };
   return figures;
@@ -59,7 +59,7 @@ bool is_quiet(const Measurement& sample) {
 }
 
 bool is_kept(const Samples& samples, const Measurement& sample) {
-  return !samples.flat_out || is_quiet(sample) || std::ranges::none_of(samples.rounds, is_quiet);
+  return !samples.closed_loop || is_quiet(sample) || std::ranges::none_of(samples.rounds, is_quiet);
 }
 
 std::vector<double> values_of(const Samples& samples, const Value& value) {
@@ -87,7 +87,7 @@ std::string cell(std::optional<double> value, int decimals) {
   return value ? fmt::format("{:.{}f}", *value, decimals) : "n/a";
 }
 
-/// Of requests a second, to the first profile in the same round.
+/// Returns the median throughput ratio to the first profile, pairing samples by round.
 std::optional<double> paired_ratio(const Samples& samples, const Samples& first) {
   std::vector<double> ratios;
   for (std::size_t i = 0; i < std::min(samples.rounds.size(), first.rounds.size()); ++i) {
@@ -161,9 +161,8 @@ std::string describe_conditions(const LoadSamples& samples) {
   text += '\n';
   if (samples.load.rate == 0 && !foreign.empty() && *median_of(foreign) > quiet_share) {
     text +=
-        "too busy to tell much: run it on a quiet machine, or as `chrt -f 50 PROGRAM` (as root; its threads then do "
-        "not "
-        "preempt each other, and SQPOLL's, forced, would never yield: for that one `nice -n -20 PROGRAM`)\n";
+        "the machine is too busy for reliable results; use an idle one, or run `chrt -f 50 PROGRAM` as root (with "
+        "--force-sqpoll use `nice -n -20 PROGRAM`, because a real-time polling thread never yields)\n";
   }
   return text;
 }
@@ -186,7 +185,7 @@ Plot latency_plot(const LoadSamples& samples) {
 }
 
 Table figures_of(const std::vector<LoadSamples>& all) {
-  Table table({"load", "profile", "figure", "unit", "median", "best", "samples", "left_out"});
+  Table table({"load", "profile", "figure", "unit", "median", "best", "samples", "dropped"});
   const auto add = [&table](const Load& load, const Samples& samples, const Figure& figure) {
     const auto values = values_of(samples, figure.value);
     if (values.empty()) return;

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the samples say: two tables a load (how fast, and at what cost), a line about the conditions, and the same for
-/// programs. Samples flat out during which other programs used more than a fifth of the CPUs are left out where quieter
-/// ones were taken; at a rate others may use what is left over, and nothing is left out.
+/// Formats the samples as tables and plots. A closed-loop sample is dropped if other processes used over 20% of the
+/// CPUs and a quieter sample exists. Open-loop samples are always kept, because they leave CPU time unused.
 
 #include <string>
 #include <vector>
@@ -16,10 +15,10 @@
 
 namespace lockstep::bench {
 
-/// The samples of one profile under one load, a round each; a round that did not get so far has none.
+/// The samples of one profile under one load, one per round.
 struct Samples {
   Profile profile = Profile::epoll_pool;
-  bool flat_out = true;
+  bool closed_loop = true;
   std::vector<Measurement> rounds;
 };
 
@@ -28,16 +27,16 @@ struct LoadSamples {
   std::vector<Samples> profiles;
 };
 
-/// Requests a second and latency; the ratio is to the first profile in the same round, the median of rounds.
+/// Tabulates throughput and latency, and throughput relative to the first profile.
 [[nodiscard]] Table speed_table(const LoadSamples& samples);
-/// Interrupts, switches, system calls, CPU time: medians.
+/// Tabulates median interrupts, context switches, system calls and CPU time.
 [[nodiscard]] Table cost_table(const LoadSamples& samples);
-/// Regimes met, and what others took of the CPUs; with what to do when that was too much.
+/// Describes the observed regimes and the CPU use of other processes.
 [[nodiscard]] std::string describe_conditions(const LoadSamples& samples);
-/// All latencies of all kept samples.
+/// Merges the latencies of the retained samples.
 [[nodiscard]] Histogram latencies_of(const Samples& samples);
 [[nodiscard]] Plot latency_plot(const LoadSamples& samples);
-/// A row a load, profile and figure. Columns: load, profile, figure, unit, median, best, samples, left_out.
+/// Returns the CSV table, with one row per load, profile and metric.
 [[nodiscard]] Table figures_of(const std::vector<LoadSamples>& all);
 
 }  // namespace lockstep::bench

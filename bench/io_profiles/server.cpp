@@ -20,6 +20,7 @@
 #include "base/system_error.hpp"
 #include "bench/io_profiles/service.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/fatal.hpp"
 
 namespace lockstep::bench {
 namespace {
@@ -29,7 +30,8 @@ bool read_all(int fd, void* to, std::size_t bytes) {
 }
 
 void write_all(int fd, const void* from, std::size_t bytes) {
-  if (::send(fd, from, bytes, MSG_NOSIGNAL) != static_cast<ssize_t>(bytes)) server_failed("answer the bench", errno);
+  if (::send(fd, from, bytes, MSG_NOSIGNAL) != static_cast<ssize_t>(bytes))
+    server_failed("write to the control socket", errno);
 }
 
 std::uint16_t listen_on_loopback(const Descriptor& listener) {
@@ -50,7 +52,7 @@ std::byte* map_memory(std::size_t bytes) {
   return static_cast<std::byte*>(memory);
 }
 
-/// The process ends without closing them.
+/// Accepts all connections. They stay open until the process exits.
 void accept_all(const Descriptor& listener, ServiceState& state) {
   for (std::uint32_t i = 0; i < state.plan.connections; ++i) {
     const int fd = ::accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC);
@@ -73,12 +75,12 @@ std::unique_ptr<Service> make_service(ServiceState& state) {
 }
 
 void start_worker(Service& service, const ServerPlan& plan, std::size_t worker) {
-  std::binary_semaphore serves(0);
-  std::thread([&service, &serves, worker, cpu = plan.worker_cpus[worker]] {
+  std::binary_semaphore started(0);
+  std::thread([&service, &started, worker, cpu = plan.worker_cpus[worker]] {
     if (!pin_to_cpu(cpu)) server_failed("pin a worker", errno);
-    service.run(worker, [&serves] { serves.release(); });
+    service.run(worker, [&started] { started.release(); });
   }).detach();
-  serves.acquire();
+  started.acquire();
 }
 
 std::int64_t nanoseconds(const timeval& time) {
@@ -97,11 +99,6 @@ ServerUsage usage_of(const ServiceState& state) {
   usage.involuntary_switches = used.ru_nivcsw;
   usage.cpu_ns = nanoseconds(used.ru_utime) + nanoseconds(used.ru_stime);
   return usage;
-}
-
-[[noreturn]] void give_up(const std::string& why) {
-  fmt::print(stderr, "bench_io_profiles: {}\n", why);
-  std::exit(1);
 }
 
 }  // namespace
@@ -123,23 +120,23 @@ int serve(int control) {
   accept_all(listener, state);
   const std::unique_ptr<Service> service = make_service(state);
   for (std::uint32_t i = 0; i < state.plan.workers; ++i) start_worker(*service, state.plan, i);
-  for (char question = 0; read_all(control, &question, sizeof question);) {
+  for (char command = 0; read_all(control, &command, sizeof command);) {
     const ServerUsage usage = usage_of(state);
     write_all(control, &usage, sizeof usage);
   }
-  std::_Exit(0);  // the workers never end by themselves
+  std::_Exit(0);  // The workers never return.
 }
 
 ServerProcess::ServerProcess(const ServerPlan& plan) {
   int pair[2];
   if (::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) != 0)
-    give_up(fmt::format("socketpair: {}", errno_text(errno)));
+    fatal(fmt::format("socketpair: {}", errno_text(errno)));
   control_.reset(pair[0]);
   const Descriptor servers_end(pair[1]);
-  const Descriptor inherited(::dup(servers_end.get()));  // without CLOEXEC: it survives exec
+  const Descriptor inherited(::dup(servers_end.get()));  // dup() clears CLOEXEC.
   const std::string number = fmt::format("{}", inherited.get());
   pid_ = ::fork();
-  if (pid_ < 0) give_up(fmt::format("fork: {}", errno_text(errno)));
+  if (pid_ < 0) fatal(fmt::format("fork: {}", errno_text(errno)));
   if (pid_ == 0) {
     ::execl("/proc/self/exe", "bench_io_profiles", serve_option, number.c_str(), nullptr);
     ::_exit(127);
@@ -149,19 +146,19 @@ ServerProcess::ServerProcess(const ServerPlan& plan) {
 }
 
 void ServerProcess::wait_until_ready() {
-  static_cast<void>(usage());  // it answers once all workers serve
+  static_cast<void>(usage());  // The server replies only after all workers have started.
 }
 
 ServerUsage ServerProcess::usage() {
-  const char question = '?';
-  write_all(control_.get(), &question, sizeof question);
+  const char command = '?';
+  write_all(control_.get(), &command, sizeof command);
   ServerUsage reply;
   receive(&reply, sizeof reply);
   return reply;
 }
 
 void ServerProcess::receive(void* to, std::size_t bytes) {
-  if (!read_all(control_.get(), to, bytes)) give_up("the server ended before its time; see what it said above");
+  if (!read_all(control_.get(), to, bytes)) fatal("the server exited unexpectedly; see its output above");
 }
 
 void ServerProcess::stop() {

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The server as a process of its own: a child of the bench that runs the same program, so that what the kernel
-/// accounts to it (CPU time, switches, events) is the service's alone. Bench and server talk over a socket pair; the
-/// server listens on loopback, on a port the kernel chooses. It dies with the bench, or by stop().
+/// Runs the server in a child process, so that the kernel accounts for its CPU time and events separately. The parent
+/// controls it over a socket pair. The server listens on an ephemeral loopback port and is killed when the parent
+/// exits.
 
 #include <sys/types.h>
 
@@ -15,27 +15,27 @@
 
 namespace lockstep::bench {
 
-/// What the bench tells the server first. Both run the same program, so it goes over as it lies in memory.
+/// The first control message. It is sent as raw bytes, because both processes run the same binary.
 struct ServerPlan {
-  static constexpr std::uint32_t most_workers = 64;
+  static constexpr std::uint32_t max_workers = 64;
   Profile profile = Profile::epoll_pool;
   std::uint32_t connections = 0;
-  std::uint64_t work_rounds = 0;  ///< a message, see work()
+  std::uint64_t work_rounds = 0;  ///< Per message; see work().
   std::uint32_t workers = 0;
-  std::array<int, most_workers> worker_cpus{};
+  std::array<int, max_workers> worker_cpus{};
   int submitter_cpu = -1;
 };
 
-/// What the server has used and done since it started.
+/// Totals since the server started.
 struct ServerUsage {
   std::uint64_t requests = 0;
-  std::uint64_t system_calls = 0;  ///< as its workers count them
+  std::uint64_t system_calls = 0;  ///< Counted by the workers.
   std::int64_t voluntary_switches = 0;
   std::int64_t involuntary_switches = 0;
   std::int64_t cpu_ns = 0;
 };
 
-/// The bench's end. What fails ends the bench with status 1.
+/// The parent's handle to the server. Any failure exits with status 1.
 class ServerProcess {
  public:
   explicit ServerProcess(const ServerPlan& plan);
@@ -45,10 +45,10 @@ class ServerProcess {
 
   [[nodiscard]] pid_t pid() const { return pid_; }
   [[nodiscard]] std::uint16_t port() const { return port_; }
-  /// Returns when as many clients as planned are connected and all workers serve.
+  /// Blocks until all connections are accepted and all workers are running.
   void wait_until_ready();
   [[nodiscard]] ServerUsage usage();
-  /// Kills it and waits for its end.
+  /// Kills the server and waits for it to exit.
   void stop();
 
  private:
@@ -59,10 +59,10 @@ class ServerProcess {
   std::uint16_t port_ = 0;
 };
 
-/// The command line's first word that makes the program a server; the descriptor of its end of the pair follows.
+/// The argument that selects server mode. The control socket's descriptor follows it.
 inline constexpr const char* serve_option = "--serve";
 
-/// The server's end: its whole life. `control` is its end of the pair.
+/// Runs the server until the `control` socket closes.
 int serve(int control);
 
 }  // namespace lockstep::bench

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The inside of the server: its connections, what its workers count, and the three ways of serving. A process serves
-/// one load in one way and is then killed, so nothing here stops or frees. What fails ends the process.
+/// The server's state and its three implementations. A server process handles one sample and is then killed, so there
+/// is no cleanup. Any failure exits the process.
 
 #include <atomic>
 #include <cstddef>
@@ -18,7 +18,7 @@
 
 namespace lockstep::bench {
 
-/// Written by one worker, read by the thread that answers the bench; each value stands for itself, so relaxed.
+/// Written by one worker and read by the control thread. Relaxed, because the counts publish no other data.
 struct alignas(64) WorkerCounts {
   std::atomic<std::uint64_t> requests{0};
   std::atomic<std::uint64_t> system_calls{0};
@@ -35,7 +35,7 @@ struct alignas(64) WorkerCounts {
 struct ServiceState {
   ServerPlan plan;
   std::vector<Connection> connections;
-  std::byte* memory = nullptr;  ///< of all connections' buffers, one after the other
+  std::byte* memory = nullptr;  ///< The contiguous buffers of all connections.
   std::unique_ptr<WorkerCounts[]> counts;
 
   [[nodiscard]] std::size_t memory_bytes() const { return connections.size() * Connection::memory_bytes; }
@@ -48,17 +48,17 @@ class Service {
   Service(const Service&) = delete;
   Service& operator=(const Service&) = delete;
 
-  /// The life of a worker, on its own thread; calls `ready` when it is about to serve. Workers are started one after
-  /// the other, each when the one before is ready.
+  /// Runs a worker on the calling thread and never returns. Calls `ready` after setup; the next worker starts only
+  /// then.
   virtual void run(std::size_t worker, const std::function<void()>& ready) = 0;
 };
 
 [[nodiscard]] std::unique_ptr<Service> make_epoll_pool(ServiceState& state);
 [[nodiscard]] std::unique_ptr<Service> make_shared_ring(ServiceState& state);
-/// Profiles own_ring, deferred, send_zc and sqpoll.
+/// Implements the profiles own_ring, deferred, send_zc and sqpoll.
 [[nodiscard]] std::unique_ptr<Service> make_own_rings(ServiceState& state);
 
-/// Ends the process with status 1 and says why: `error` is an errno.
+/// Reports the errno value `error` and exits with status 1.
 [[noreturn]] void server_failed(std::string_view operation, int error);
 
 }  // namespace lockstep::bench

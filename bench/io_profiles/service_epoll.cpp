@@ -14,8 +14,8 @@ namespace {
 constexpr int events_per_wait = 16;
 constexpr std::uint32_t interest = EPOLLIN | EPOLLONESHOT | EPOLLET;
 
-/// Whichever worker is free takes what is ready. ONESHOT keeps a connection with the worker that got it until that one
-/// arms it again, which also reports bytes that came meanwhile: one receive per event is enough.
+/// Any idle worker handles any ready connection. EPOLLONESHOT gives it exclusive access until it rearms the connection.
+/// Rearming reports pending data again, so one receive per event is enough.
 class EpollPool final : public Service {
  public:
   explicit EpollPool(ServiceState& state) : state_(state), epoll_(::epoll_create1(EPOLL_CLOEXEC)) {
@@ -44,10 +44,10 @@ class EpollPool final : public Service {
   }
 
   void serve(Connection& connection, WorkerCounts& counts) {
-    const auto room = connection.room();
-    const ssize_t received = ::recv(connection.fd(), room.data(), room.size(), MSG_DONTWAIT);
+    const auto free_space = connection.free_space();
+    const ssize_t received = ::recv(connection.fd(), free_space.data(), free_space.size(), MSG_DONTWAIT);
     counts.add_system_calls(1);
-    if (received == 0 || (received < 0 && errno == ECONNRESET)) return;  // the client is done: never armed again
+    if (received == 0 || (received < 0 && errno == ECONNRESET)) return;  // The client closed; do not rearm.
     if (received < 0 && errno != EAGAIN) server_failed("recv", errno);
     if (received > 0) {
       counts.add_requests(connection.received(static_cast<std::size_t>(received), state_.plan.work_rounds));
@@ -62,7 +62,7 @@ class EpollPool final : public Service {
     while (!left.empty()) {
       const ssize_t sent = ::send(connection.fd(), left.data(), left.size(), MSG_NOSIGNAL);
       counts.add_system_calls(1);
-      if (sent < 0) return;  // the client is gone
+      if (sent < 0) return;  // The client disconnected.
       left = left.subspan(static_cast<std::size_t>(sent));
     }
     connection.sent();

@@ -14,10 +14,9 @@ namespace {
 constexpr unsigned submissions = 1024;
 constexpr unsigned completions = 8192;
 constexpr unsigned submitter_idle_ms = 1000;
-constexpr std::uint64_t send_mark = 1;  // user_data: twice the connection's index, and this for a send
+constexpr std::uint64_t send_mark = 1;  // user_data is 2 * connection index, plus this bit for a send.
 
-/// Buffers the kernel chooses from for what it receives (a provided buffer ring), given back one by one and published
-/// together.
+/// An io_uring provided buffer ring. Buffers are recycled one by one and published in batches.
 class ProvidedBuffers {
  public:
   static constexpr unsigned count = 512;
@@ -36,29 +35,29 @@ class ProvidedBuffers {
     if (const int result = io_uring_register_buf_ring(&ring, &registration, 0); result != 0)
       server_failed("io_uring_register_buf_ring", -result);
     io_uring_buf_ring_init(entries_);
-    for (unsigned i = 0; i < count; ++i) give_back(i);
+    for (unsigned i = 0; i < count; ++i) recycle(i);
     publish();
   }
 
   [[nodiscard]] std::span<const std::byte> buffer(unsigned index, std::size_t length) const {
     return {data_ + index * bytes, length};
   }
-  void give_back(unsigned index) {
+  void recycle(unsigned index) {
     io_uring_buf_ring_add(entries_, data_ + index * bytes, static_cast<unsigned>(bytes),
-                          static_cast<unsigned short>(index), io_uring_buf_ring_mask(count), given_back_++);
+                          static_cast<unsigned short>(index), io_uring_buf_ring_mask(count), recycled_++);
   }
   void publish() {
-    io_uring_buf_ring_advance(entries_, given_back_);
-    given_back_ = 0;
+    io_uring_buf_ring_advance(entries_, recycled_);
+    recycled_ = 0;
   }
 
  private:
   io_uring_buf_ring* entries_ = nullptr;
   std::byte* data_ = nullptr;
-  int given_back_ = 0;
+  int recycled_ = 0;
 };
 
-/// A worker's ring: multishot receives into provided buffers, one send of a connection at a time.
+/// A worker's ring. Uses multishot receives into provided buffers, and one send at a time per connection.
 class WorkerRing {
  public:
   WorkerRing(ServiceState& state, WorkerCounts& counts)
@@ -67,7 +66,7 @@ class WorkerRing {
         zero_copy_(state.plan.profile == Profile::send_zc),
         polled_(state.plan.profile == Profile::sqpoll) {}
 
-  /// `shared_submitter` is the descriptor of the ring whose SQPOLL thread this one uses too, or -1.
+  /// `shared_submitter` is the descriptor of a ring whose SQPOLL thread is shared, or -1.
   void open(unsigned flags, int shared_submitter) {
     io_uring_params params{};
     params.flags = flags | IORING_SETUP_CQSIZE | IORING_SETUP_SUBMIT_ALL;
@@ -85,7 +84,7 @@ class WorkerRing {
     }
     if (const int result = io_uring_queue_init_params(submissions, &ring_, &params); result != 0)
       server_failed("io_uring_setup", -result);
-    static_cast<void>(io_uring_register_ring_fd(&ring_));  // spares a look-up a call; nothing depends on it
+    static_cast<void>(io_uring_register_ring_fd(&ring_));  // Optional; saves a descriptor lookup per call.
     buffers_.open(ring_);
     if (!zero_copy_) return;
     const iovec memory{state_.memory, state_.memory_bytes()};
@@ -102,7 +101,7 @@ class WorkerRing {
     entry->user_data = 2 * index;
   }
 
-  void turn() {
+  void poll_once() {
     submit_and_wait();
     unsigned head = 0;
     unsigned count = 0;
@@ -126,7 +125,7 @@ class WorkerRing {
       result = io_uring_submit_and_wait(&ring_, 1);
       counts_.add_system_calls(1);
     } else {
-      // The kernel's thread sees what is queued; it is called only when it has gone to sleep.
+      // Submitting needs a system call only if the SQPOLL thread is asleep.
       const unsigned flags = __atomic_load_n(ring_.sq.kflags, __ATOMIC_ACQUIRE);
       if ((flags & IORING_SQ_NEED_WAKEUP) != 0) counts_.add_system_calls(1);
       result = io_uring_submit(&ring_);
@@ -145,20 +144,20 @@ class WorkerRing {
       const unsigned buffer = entry.flags >> IORING_CQE_BUFFER_SHIFT;
       counts_.add_requests(
           connection.take(buffers_.buffer(buffer, static_cast<std::size_t>(entry.res)), state_.plan.work_rounds));
-      buffers_.give_back(buffer);
+      buffers_.recycle(buffer);
       if (connection.can_send()) send(index);
     }
-    // It ends when buffers run out or the completion queue is full, too, whatever its result.
-    const bool goes_on = (entry.flags & IORING_CQE_F_MORE) != 0;
-    if (!goes_on && (entry.res > 0 || entry.res == -ENOBUFS)) arm(index);
+    // A multishot receive also stops when buffers run out or the completion queue is full.
+    const bool still_armed = (entry.flags & IORING_CQE_F_MORE) != 0;
+    if (!still_armed && (entry.res > 0 || entry.res == -ENOBUFS)) arm(index);
   }
 
-  /// SEND_ZC completes twice: when the bytes are queued, and, with the notification, when their memory is ours again.
+  /// SEND_ZC completes twice: when the data is queued, and with a notification when the buffer can be reused.
   void on_sent(std::size_t index, const io_uring_cqe& entry) {
     Connection& connection = state_.connections[index];
     const bool notification = (entry.flags & IORING_CQE_F_NOTIF) != 0;
     const bool another_follows = (entry.flags & IORING_CQE_F_MORE) != 0;
-    if (!notification && entry.res <= 0) return;  // the client is gone
+    if (!notification && entry.res <= 0) return;  // The client disconnected.
     if (!notification) connection.sent();
     if (!another_follows) connection.released();
     if (connection.can_send()) send(index);
@@ -178,7 +177,7 @@ class WorkerRing {
 
   io_uring_sqe* next_entry() {
     io_uring_sqe* entry = io_uring_get_sqe(&ring_);
-    // With SQPOLL the kernel's thread may not have taken yet what was submitted.
+    // With SQPOLL, the kernel may not have consumed the submitted entries yet.
     while (entry == nullptr) {
       if (const int result = polled_ ? io_uring_sqring_wait(&ring_) : io_uring_submit(&ring_); result < 0)
         server_failed("io_uring_submit", -result);
@@ -207,7 +206,7 @@ unsigned setup_flags(Profile profile) {
   }
 }
 
-/// Every n-th connection belongs to the same worker, from the first to the last byte.
+/// Assigns each connection permanently to one worker, round-robin.
 class OwnRings final : public Service {
  public:
   explicit OwnRings(ServiceState& state) : state_(state) {}
@@ -218,12 +217,12 @@ class OwnRings final : public Service {
     if (worker == 0) first_ring_ = ring.descriptor();
     for (std::size_t i = worker; i < state_.connections.size(); i += state_.plan.workers) ring.arm(i);
     ready();
-    for (;;) ring.turn();
+    for (;;) ring.poll_once();
   }
 
  private:
   ServiceState& state_;
-  int first_ring_ = -1;  // written before the second worker starts
+  int first_ring_ = -1;  // Written before the second worker starts.
 };
 
 }  // namespace

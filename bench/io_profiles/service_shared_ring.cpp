@@ -15,9 +15,9 @@ namespace {
 constexpr unsigned submissions = 1024;
 constexpr unsigned completions = 8192;
 
-/// A ring that all workers use: one lock to prepare and submit, one to wait and take completions. A connection has one
-/// receive at a time, linked behind the send of the replies before it, so only one worker has to do with it at a time
-/// and the work on its requests is done without a lock.
+/// One ring shared by all workers, with one lock for submissions and one for completions. A connection's only receive
+/// is linked after its previous send. Only one worker can therefore hold a connection, and request processing needs no
+/// lock.
 class SharedRing final : public Service {
  public:
   explicit SharedRing(ServiceState& state) : state_(state) {
@@ -43,7 +43,7 @@ class SharedRing final : public Service {
       }
       if (count == 0) continue;
       const std::lock_guard lock(submitting_);
-      for (const std::size_t connection : std::span(served).first(count)) go_on(connection);
+      for (const std::size_t connection : std::span(served).first(count)) queue_next(connection);
       submit();
       counts.add_system_calls(1);
     }
@@ -71,11 +71,11 @@ class SharedRing final : public Service {
     return count;
   }
 
-  /// False when the connection is over: closed, or its send failed, which leaves the linked receive cancelled.
+  /// Returns false if the connection closed or its send failed, which cancels the linked receive.
   bool serve(const Completion& completion, WorkerCounts& counts) {
     if (completion.result <= 0) return false;
     Connection& connection = state_.connections[completion.connection];
-    if (connection.is_sending()) {  // the link: this receive began when that send was done
+    if (connection.is_sending()) {  // The linked send completed before this receive started.
       connection.sent();
       connection.released();
     }
@@ -83,7 +83,7 @@ class SharedRing final : public Service {
     return true;
   }
 
-  void go_on(std::size_t index) {
+  void queue_next(std::size_t index) {
     Connection& connection = state_.connections[index];
     if (connection.can_send()) {
       const auto replies = connection.start_send();
@@ -98,13 +98,13 @@ class SharedRing final : public Service {
   void queue_receive(std::size_t index) {
     Connection& connection = state_.connections[index];
     io_uring_sqe* entry = next_entry();
-    io_uring_prep_recv(entry, connection.fd(), connection.room().data(), connection.room().size(), 0);
+    io_uring_prep_recv(entry, connection.fd(), connection.free_space().data(), connection.free_space().size(), 0);
     entry->user_data = index;
   }
 
   io_uring_sqe* next_entry() {
     io_uring_sqe* entry = io_uring_get_sqe(&ring_);
-    LOCKSTEP_ASSERT(entry != nullptr, "more is submitted at once than the queue holds");
+    LOCKSTEP_ASSERT(entry != nullptr, "the submission queue must have a free entry");
     return entry;
   }
 

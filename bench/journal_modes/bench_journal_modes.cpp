@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// What does it cost a matching engine's thread to leave 200,000 execution reports of 128 bytes behind, made by the
-/// book of examples/matching_engine out of its order flow? A write(2) each, a record log with each of its
-/// writers, and the journal; back to back, and one a microsecond. Then what durability costs beside the disk itself.
+/// Measures the cost to a matching engine's thread of logging 200,000 execution reports of 128 bytes. Compares
+/// write(2), RecordLog with each writer, and the journal, both unpaced and at one report per microsecond. Then compares
+/// durable journal writes with the raw disk.
 
 #include <fmt/format.h>
 
@@ -31,129 +31,130 @@ using WhenFull = RecordLogOptions::WhenFull;
 
 constexpr std::size_t reports_per_run = 200'000;
 constexpr std::uint64_t flow_seed = 42;
-constexpr std::size_t writes_without_core = 500;     // of SQPOLL on a shared CPU: each may take milliseconds
-constexpr std::size_t large_ring_bytes = 32 << 20;   // all reports of a run, with 16 bytes each for the ring's header
-constexpr std::size_t small_ring_bytes = 128 << 10;  // some 900 of them
+constexpr std::size_t shared_cpu_writes = 500;       // With SQPOLL on a shared CPU, a write can take milliseconds.
+constexpr std::size_t large_ring_bytes = 32 << 20;   // Holds a whole run, including 16-byte frame headers.
+constexpr std::size_t small_ring_bytes = 128 << 10;  // Holds about 900 reports.
 
-/// One way to log, and what all of its runs came to.
-struct Way {
+/// A logging mode and its results.
+struct Mode {
   std::string name;
   std::function<HotRun(const Load&)> run;
   std::size_t reports = reports_per_run;
   std::vector<HotRun> runs = {};
 };
 
-/// For a kernel thread that polls, beside the hot thread's and the writer's.
-bool spare_core() {
+/// Returns true if a CPU is left for SQPOLL after the hot thread and the writer.
+bool has_sqpoll_cpu() {
   return allowed_cpus().size() > 2;
 }
 
 std::string ring_name(Writer writer, bool polled) {
   if (writer == Writer::blocking) return "ring + blocking";
   if (!polled) return "ring + io_uring";
-  return spare_core() ? "ring + io_uring + SQPOLL" : "ring + io_uring + SQPOLL without a core";
+  return has_sqpoll_cpu() ? "ring + io_uring + SQPOLL" : "ring + io_uring + SQPOLL on a shared CPU";
 }
 
-std::vector<Way> ways_to_log(const std::string& directory) {
-  std::vector<Way> ways;
-  ways.push_back({"naive write(2)", [=](const Load& load) { return run_naive_write(load, directory); }});
+std::vector<Mode> logging_modes(const std::string& directory) {
+  std::vector<Mode> modes;
+  modes.push_back({"naive write(2)", [=](const Load& load) { return run_naive_write(load, directory); }});
   const auto add = [&](const std::string& name, const RecordLogOptions& options) {
-    ways.push_back({name, [=](const Load& load) { return run_record_log(load, directory, options); }});
+    modes.push_back({name, [=](const Load& load) { return run_record_log(load, directory, options); }});
   };
   for (const std::uint32_t batch : {1U, 4U, 16U, 64U, 256U}) {
     RecordLogOptions options{.ring_bytes = large_ring_bytes, .batch_records = batch};
     add(fmt::format("{}, batch {}", ring_name(Writer::blocking, false), batch), options);
     options.writer = Writer::uring;
     add(fmt::format("{}, batch {}", ring_name(Writer::uring, false), batch), options);
-    options.sqpoll_cpu = spare_core() ? allowed_cpus()[1] : allowed_cpus().back();
+    options.sqpoll_cpu = has_sqpoll_cpu() ? allowed_cpus()[1] : allowed_cpus().back();
     options.sqpoll_forced = true;
     const std::string polled = fmt::format("{}, batch {}", ring_name(Writer::uring, true), batch);
-    const std::size_t reports = spare_core() ? reports_per_run : batch * writes_without_core;
-    ways.push_back(
+    const std::size_t reports = has_sqpoll_cpu() ? reports_per_run : batch * shared_cpu_writes;
+    modes.push_back(
         {polled, [=](const Load& load) { return run_record_log(load.first(reports), directory, options); }, reports});
   }
   for (const Writer writer : {Writer::blocking, Writer::uring})
     for (const WhenFull when_full : {WhenFull::block, WhenFull::drop})
       add(fmt::format("{}, small ring, {}", ring_name(writer, false), when_full == WhenFull::block ? "block" : "drop"),
           {.ring_bytes = small_ring_bytes, .when_full = when_full, .writer = writer});
-  ways.push_back({"the journal, fsync", [=](const Load& load) { return run_journal(load, directory); }});
-  return ways;
+  modes.push_back({"journal, fsync", [=](const Load& load) { return run_journal(load, directory); }});
+  return modes;
 }
 
 template <class Of>
-std::vector<double> sorted(const Way& way, Of of) {
+std::vector<double> sorted(const Mode& mode, Of of) {
   std::vector<double> values;
-  for (const HotRun& run : way.runs) values.push_back(static_cast<double>(of(run)));
+  for (const HotRun& run : mode.runs) values.push_back(static_cast<double>(of(run)));
   std::ranges::sort(values);
   return values;
 }
 
-/// Median and best of a figure over a way's runs.
+/// Formats the median and best value of a metric over a mode's runs.
 template <class Of>
-std::string both(const Way& way, Of of) {
-  const std::vector<double> values = sorted(way, of);
+std::string median_and_best(const Mode& mode, Of of) {
+  const std::vector<double> values = sorted(mode, of);
   if (values.empty()) return "-";
   return fmt::format("{:.0f} ({:.0f})", values[values.size() / 2], values.front());
 }
 
 template <class Of>
-double median(const Way& way, Of of) {
-  const std::vector<double> values = sorted(way, of);
+double median(const Mode& mode, Of of) {
+  const std::vector<double> values = sorted(mode, of);
   return values.empty() ? 0 : values[values.size() / 2];
 }
 
 template <class Of>
-std::string cell(const Way& way, Of of) {
-  return way.runs.empty() ? "-" : fmt::format("{:.0f}", median(way, of));
+std::string cell(const Mode& mode, Of of) {
+  return mode.runs.empty() ? "-" : fmt::format("{:.0f}", median(mode, of));
 }
 
 constexpr auto percentile(double percent) {
   return [percent](const HotRun& run) { return run.append_ns.percentile(percent); };
 }
 
-Table table_of_ways(const std::vector<Way>& ways) {
-  Table table({"append, ns: median (best)", "reports", "runs", "p50", "p99", "p99.9", "max", "written after ms",
-               "stalls", "longest stall us", "dropped"});
-  for (const Way& way : ways) {
-    table.add_row({way.name, fmt::format("{}", way.reports), fmt::format("{}", way.runs.size()),
-                   both(way, percentile(50)), both(way, percentile(99)), both(way, percentile(99.9)),
-                   both(way, [](const HotRun& run) { return run.append_ns.max(); }),
-                   both(way, [](const HotRun& run) { return run.drained_ms; }),
-                   cell(way, [](const HotRun& run) { return run.stalls; }),
-                   both(way, [](const HotRun& run) { return run.longest_stall_ns / 1000; }),
-                   cell(way, [](const HotRun& run) { return run.dropped; })});
+Table mode_table(const std::vector<Mode>& modes) {
+  Table table({"append, ns: median (best)", "reports", "runs", "p50", "p99", "p99.9", "max", "drain ms", "stalls",
+               "longest stall us", "dropped"});
+  for (const Mode& mode : modes) {
+    table.add_row({mode.name, fmt::format("{}", mode.reports), fmt::format("{}", mode.runs.size()),
+                   median_and_best(mode, percentile(50)), median_and_best(mode, percentile(99)),
+                   median_and_best(mode, percentile(99.9)),
+                   median_and_best(mode, [](const HotRun& run) { return run.append_ns.max(); }),
+                   median_and_best(mode, [](const HotRun& run) { return run.drained_ms; }),
+                   cell(mode, [](const HotRun& run) { return run.stalls; }),
+                   median_and_best(mode, [](const HotRun& run) { return run.longest_stall_ns / 1000; }),
+                   cell(mode, [](const HotRun& run) { return run.dropped; })});
   }
   return table;
 }
 
-void add_way_figures(Table& figures, const std::vector<Way>& ways, const std::string& load) {
-  const auto add = [&](const Way& way, const char* figure, const char* unit, const auto& of) {
-    const std::vector<double> values = sorted(way, of);
+void add_mode_figures(Table& figures, const std::vector<Mode>& modes, const std::string& load) {
+  const auto add = [&](const Mode& mode, const char* figure, const char* unit, const auto& of) {
+    const std::vector<double> values = sorted(mode, of);
     if (values.empty()) return;
-    figures.add_row({load, way.name, fmt::format("{}", way.reports), figure, unit,
+    figures.add_row({load, mode.name, fmt::format("{}", mode.reports), figure, unit,
                      fmt::format("{:.1f}", values[values.size() / 2]), fmt::format("{:.1f}", values.front()),
                      fmt::format("{}", values.size())});
   };
-  for (const Way& way : ways) {
-    add(way, "p50", "ns", percentile(50));
-    add(way, "p99", "ns", percentile(99));
-    add(way, "p99.9", "ns", percentile(99.9));
-    add(way, "max", "ns", [](const HotRun& run) { return run.append_ns.max(); });
-    add(way, "drained", "ms", [](const HotRun& run) { return run.drained_ms; });
-    add(way, "stalls", "", [](const HotRun& run) { return run.stalls; });
-    add(way, "longest stall", "ns", [](const HotRun& run) { return run.longest_stall_ns; });
-    add(way, "dropped", "", [](const HotRun& run) { return run.dropped; });
+  for (const Mode& mode : modes) {
+    add(mode, "p50", "ns", percentile(50));
+    add(mode, "p99", "ns", percentile(99));
+    add(mode, "p99.9", "ns", percentile(99.9));
+    add(mode, "max", "ns", [](const HotRun& run) { return run.append_ns.max(); });
+    add(mode, "drained", "ms", [](const HotRun& run) { return run.drained_ms; });
+    add(mode, "stalls", "", [](const HotRun& run) { return run.stalls; });
+    add(mode, "longest stall", "ns", [](const HotRun& run) { return run.longest_stall_ns; });
+    add(mode, "dropped", "", [](const HotRun& run) { return run.dropped; });
   }
 }
 
-void keep_distributions(const Results& results, const std::vector<Way>& ways, const std::string& load) {
+void write_distributions(const Results& results, const std::vector<Mode>& modes, const std::string& load) {
   Plot plot = percentile_plot(fmt::format("appending an execution report, {}", load));
-  for (const Way& way : ways) {
+  for (const Mode& mode : modes) {
     Histogram all;
-    for (const HotRun& run : way.runs) all.merge(run.append_ns);
-    results.distribution(fmt::format("{} {}", load, way.name), all);
-    const bool shown = !way.name.contains("batch") || way.name.ends_with("batch 64");
-    if (shown && all.count() != 0) plot.lines.push_back(percentile_line(way.name, all));
+    for (const HotRun& run : mode.runs) all.merge(run.append_ns);
+    results.distribution(fmt::format("{} {}", load, mode.name), all);
+    const bool shown = !mode.name.contains("batch") || mode.name.ends_with("batch 64");
+    if (shown && all.count() != 0) plot.lines.push_back(percentile_line(mode.name, all));
   }
   results.plot(load, plot);
 }
@@ -162,31 +163,32 @@ void measure_hot_thread(const std::vector<ExecutionReport>& reports, double peri
                         const Results& results, Table& figures) {
   const ScratchDirectory directory;
   const Load load{reports, period_ns, calibrate_ticks()};
-  const std::string name = period_ns == 0 ? "back to back" : "one a microsecond";
-  std::vector<Way> ways = ways_to_log(directory.path());
+  const std::string name = period_ns == 0 ? "back to back" : "one per microsecond";
+  std::vector<Mode> modes = logging_modes(directory.path());
   std::vector<Case> cases;
-  for (Way& way : ways) {
-    cases.push_back({way.name, [&way, &load] {
-                       way.runs.push_back(way.run(load));
-                       return Sample{static_cast<double>(way.runs.back().append_ns.percentile(99)), false};
+  for (Mode& mode : modes) {
+    cases.push_back({mode.name, [&mode, &load] {
+                       mode.runs.push_back(mode.run(load));
+                       return Sample{static_cast<double>(mode.runs.back().append_ns.percentile(99)), false};
                      }});
   }
   const Series series =
       allowed_cpus().size() > 1 ? run_probed_rounds(cases, seconds) : run_plain_rounds(cases, seconds);
-  fmt::print("\nexecution reports, {}; measuring nothing reads {:.0f} ns\n{}{}", name, load.clock.empty_section_ns,
-             describe_regimes(series), table_of_ways(ways).text());
-  const Way& naive = ways.front();
-  const Way& ring = *std::ranges::find(ways, "ring + blocking, batch 64", &Way::name);
+  fmt::print("\nexecution reports, {}; timer overhead {:.0f} ns\n{}{}", name, load.clock.overhead_ns,
+             describe_regimes(series), mode_table(modes).text());
+  const Mode& naive = modes.front();
+  const Mode& ring = *std::ranges::find(modes, "ring + blocking, batch 64", &Mode::name);
   if (!naive.runs.empty() && !ring.runs.empty())
-    fmt::print("the ring, whoever writes, in times of a write(2): p50 {:.0f}x, p99 {:.0f}x, p99.9 {:.0f}x less\n",
+    fmt::print("speedup of the ring over write(2): p50 {:.0f}x, p99 {:.0f}x, p99.9 {:.0f}x\n",
                median(naive, percentile(50)) / median(ring, percentile(50)),
                median(naive, percentile(99)) / median(ring, percentile(99)),
                median(naive, percentile(99.9)) / median(ring, percentile(99.9)));
-  add_way_figures(figures, ways, name);
-  keep_distributions(results, ways, name);
+  add_mode_figures(figures, modes, name);
+  write_distributions(results, modes, name);
 }
 
-std::string judge(const Series& series, const std::string& ours, const std::string& floor, double goal, bool at_least) {
+std::string check_goal(const Series& series, const std::string& ours, const std::string& floor, double goal,
+                       bool at_least) {
   const auto one = series.of(ours).median(Regime::one_cpu);
   const auto other = series.of(floor).median(Regime::one_cpu);
   if (!one || !other) return fmt::format("{}: too few samples\n", ours);
@@ -224,7 +226,7 @@ void measure_group_commit(double seconds, Table& figures) {
   const Series series = run_plain_rounds(cases, seconds);
   fmt::print("\ndurable group commit, 8 blocks in flight (MB/s)\n{}", table_of(series, Better::higher).text());
   for (const std::string& size : sizes)
-    fmt::print("{}", judge(series, "journal, " + size, "raw disk, " + size, 0.9, true));
+    fmt::print("{}", check_goal(series, "journal, " + size, "raw disk, " + size, 0.9, true));
   add_durable_figures(figures, series, Better::higher, "group commit", "rate", "MB/s");
 }
 
@@ -242,7 +244,7 @@ void measure_latency(double seconds, const Results& results, Table& figures) {
       {"bare WRITE, then FSYNC", [&] { return sample(raw_ns, load.raw_latency_ns(directory.path())); }}};
   const Series series = run_plain_rounds(cases, seconds);
   fmt::print("\ndurable latency of one record, one at a time (p50, us)\n{}{}", table_of(series, Better::lower).text(),
-             judge(series, "journal, one record", "bare WRITE, then FSYNC", 1.2, false));
+             check_goal(series, "journal, one record", "bare WRITE, then FSYNC", 1.2, false));
   for (const auto& [name, all] : {std::pair("journal", &journal_ns), std::pair("bare", &raw_ns)})
     fmt::print("{}: p50 {:.0f}, p99 {:.0f}, p99.9 {:.0f}, max {:.0f} us over {} records\n", name,
                static_cast<double>(all->percentile(50)) / 1e3, static_cast<double>(all->percentile(99)) / 1e3,
@@ -255,15 +257,15 @@ void measure_latency(double seconds, const Results& results, Table& figures) {
   results.plot("durable latency", plot);
 }
 
-/// What a thread costs that spins on the CPU from which the disk is written (docs/guides/troubleshooting.md).
-void measure_beside_spinner(double seconds, Table& figures) {
+/// Measures write latency while another thread spins on the same CPU (see docs/guides/troubleshooting.md).
+void measure_with_spinner(double seconds, Table& figures) {
   const ScratchDirectory directory;
   const DurableLoad load(disk_block_bytes, 50);
   const int here = allowed_cpus().front();
   const auto p50_us = [](const Histogram& run) {
     return Sample{static_cast<double>(run.percentile(50)) / 1000, false};
   };
-  const auto beside = [&](auto measure) {
+  const auto with_spinner = [&](auto measure) {
     return [&, measure] {
       const Spinner spinner(here);
       return p50_us((load.*measure)(directory.path()));
@@ -272,34 +274,32 @@ void measure_beside_spinner(double seconds, Table& figures) {
   const auto alone = [&](auto measure) { return [&, measure] { return p50_us((load.*measure)(directory.path())); }; };
   const std::vector<Case> cases{
       {"journal", alone(&DurableLoad::journal_latency_ns)},
-      {"journal, beside a spinner", beside(&DurableLoad::journal_latency_ns)},
+      {"journal, busy CPU", with_spinner(&DurableLoad::journal_latency_ns)},
       {"WRITE, then FSYNC", alone(&DurableLoad::raw_latency_ns)},
-      {"WRITE, then FSYNC, beside a spinner", beside(&DurableLoad::raw_latency_ns)},
+      {"WRITE, then FSYNC, busy CPU", with_spinner(&DurableLoad::raw_latency_ns)},
       {"WRITE with RWF_DSYNC", alone(&DurableLoad::dsync_latency_ns)},
-      {"WRITE with RWF_DSYNC, beside a spinner", beside(&DurableLoad::dsync_latency_ns)},
+      {"WRITE with RWF_DSYNC, busy CPU", with_spinner(&DurableLoad::dsync_latency_ns)},
   };
   const Series series = run_plain_rounds(cases, seconds);
-  fmt::print("\ndurable latency of one record with and without a spinner on the same CPU (p50, us)\n{}",
+  fmt::print("\ndurable latency of one record with and without a spinning thread on the same CPU (p50, us)\n{}",
              table_of(series, Better::lower).text());
-  add_durable_figures(figures, series, Better::lower, "beside a spinner", "p50", "us");
+  add_durable_figures(figures, series, Better::lower, "busy CPU", "p50", "us");
 }
 
 int run(const Options& options) {
   fmt::print("{}", describe_machine());
-  if (allowed_cpus().size() < 2)
-    fmt::print("one CPU: the log's threads take turns with the hot one, and its figures show that\n");
-  if (!spare_core())
-    fmt::print("no core to spare for SQPOLL: its thread shares the log's, and a run has {} batches\n",
-               writes_without_core);
+  if (allowed_cpus().size() < 2) fmt::print("only one CPU: the results include preemption by the writer threads\n");
+  if (!has_sqpoll_cpu())
+    fmt::print("SQPOLL shares the writer's CPU, so its runs are limited to {} batches\n", shared_cpu_writes);
   const Results results(options.out, "journal-modes");
-  Table figures({"load", "way", "reports", "figure", "unit", "median", "best", "samples"});
+  Table figures({"load", "mode", "reports", "figure", "unit", "median", "best", "samples"});
   const std::vector<ExecutionReport> reports = matching::execution_reports(flow_seed, reports_per_run);
   measure_hot_thread(reports, 0, options.seconds * 0.4, results, figures);
   measure_hot_thread(reports, 1000, options.seconds * 0.4, results, figures);
   pin_to_cpu(allowed_cpus().front());
   measure_group_commit(options.seconds * 0.1, figures);
   measure_latency(options.seconds * 0.1, results, figures);
-  measure_beside_spinner(options.seconds * 0.05, figures);
+  measure_with_spinner(options.seconds * 0.05, figures);
   results.figures(figures);
   return 0;
 }
@@ -308,9 +308,9 @@ int run(const Options& options) {
 }  // namespace lockstep::bench
 
 int main(int argc, char** argv) {
-  return lockstep::bench::run(lockstep::bench::parse_options(
-      argc, argv,
-      "What leaving an execution report behind costs the thread that makes it: write(2), a record log by blocking "
-      "writes, by io_uring, with SQPOLL, and the journal; then the journal's durability beside the disk's own.",
-      180));
+  return lockstep::bench::run(
+      lockstep::bench::parse_options(argc, argv,
+                                     "Measures append latency for write(2), the record log (blocking, io_uring, "
+                                     "SQPOLL) and the journal. Then compares durable journal writes with the raw disk.",
+                                     180));
 }

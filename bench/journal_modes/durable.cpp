@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/clock.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/format.hpp"
 #include "journal/read/reader.hpp"
@@ -23,11 +23,11 @@
 namespace lockstep::bench {
 namespace {
 
-constexpr std::uint32_t in_flight = 8;  // as the journal's own default
+constexpr std::uint32_t in_flight = 8;  // The journal's default.
 constexpr std::uint64_t segment_bytes = 64 << 20;
 constexpr std::uint32_t record_payload_bytes = 128;
 
-/// Lengths of records that come to exactly one block.
+/// Returns record lengths that fill exactly one block.
 std::vector<std::uint32_t> lengths_for(std::uint32_t block_bytes) {
   if (block_bytes == disk_block_bytes) return {record_payload_bytes};
   const std::uint32_t payload_bytes = block_bytes - block_header_bytes(block_bytes - disk_block_bytes);
@@ -46,17 +46,17 @@ std::size_t segments_in(const std::string& directory) {
   return static_cast<std::size_t>(std::ranges::count_if(std::filesystem::directory_iterator(directory), is_segment));
 }
 
-/// A new journal with its first segment begun and the next one made, so that nothing else goes on.
+/// A new journal whose next segment is already preallocated, so no background work disturbs the measurement.
 class FreshJournal {
  public:
   explicit FreshJournal(const std::string& directory)
       : directory_(directory),
-        reactor_(need(io::make_reactor(io::Backend::automatic))),
-        writer_(need(JournalWriter::open(
-            reactor_->disk(), need(recover(reactor_->disk(), {.directory = directory})),
+        reactor_(or_exit(io::make_reactor(io::Backend::automatic))),
+        writer_(or_exit(JournalWriter::open(
+            reactor_->disk(), or_exit(recover(reactor_->disk(), {.directory = directory})),
             {.segment_bytes = segment_bytes, .max_inflight = in_flight, .preallocated_segments = 1}, {}))) {
     constexpr std::int64_t quiet_ns = 20'000'000;
-    // A segment gets its name when it is whole; the hard state that counts it is stored behind that.
+    // Wait for a quiet period too, because the hard state is written after the new segment appears.
     for (std::int64_t busy_ns = now_ns(); now_ns() - busy_ns < quiet_ns || !writer_->can_append();)
       if (poll_or_wait(1'000'000) != 0 || segments_in(directory_) < 2) busy_ns = now_ns();
   }
@@ -65,27 +65,27 @@ class FreshJournal {
   FreshJournal& operator=(const FreshJournal&) = delete;
 
   [[nodiscard]] JournalWriter& writer() { return *writer_; }
-  int turn() {
+  int poll_once() {
     const int done = reactor_->run_once() + writer_->poll(now_ns());
-    if (writer_->failure()) give_up(writer_->failure()->message);
+    if (writer_->failure()) fatal(writer_->failure()->message);
     return done;
   }
-  /// A turn, and when it did nothing, sleep until there is something to do; how much it did.
+  /// Polls once and sleeps if there was no work. Returns the work count.
   int poll_or_wait(std::int64_t timeout_ns = -1) {
-    const int done = turn();
+    const int done = poll_once();
     if (done == 0) reactor_->wait(timeout_ns);
     return done;
   }
   void check(const std::vector<OwnedBatch>& batches) {
-    need(writer_->close([this] { reactor_->run_once(); }));
+    or_exit(writer_->close([this] { reactor_->run_once(); }));
     writer_.reset();
     PosixDisk disk;
-    auto reader = need(JournalReader::open(disk, directory_, 1));
+    auto reader = or_exit(JournalReader::open(disk, directory_, 1));
     for (const OwnedBatch& batch : batches) {
-      const auto found = need(reader.next());
+      const auto found = or_exit(reader.next());
       if (!found || found->header->chain != batch.header.chain ||
           !std::ranges::equal(found->payload, batch.view().payload))
-        give_up(fmt::format("{}: batch {} is not as it was appended", directory_, batch.header.index));
+        fatal(fmt::format("{}: batch {} differs from the appended batch", directory_, batch.header.index));
     }
   }
 
@@ -97,16 +97,16 @@ class FreshJournal {
   std::unique_ptr<JournalWriter> writer_;
 };
 
-/// The disk alone.
+/// The baseline: direct writes to a preallocated file.
 class RawFile {
  public:
-  /// Writes blocks of `block_bytes` out of `source`, one behind the other.
+  /// Prepares to write consecutive blocks of `block_bytes` from `source`.
   RawFile(const std::string& path, std::span<const std::byte> source, std::uint32_t block_bytes)
       : path_(path), source_(source), block_bytes_(block_bytes) {
-    file_ = need(disk_.open(path, OpenMode::create_direct));
-    need(disk_.zero_fill(file_, segment_bytes));
-    need(disk_.sync(file_));
-    if (ring_.open(64, 128) != 0 || ring_.bind_to_this_thread() != 0) give_up("this host has no io_uring");
+    file_ = or_exit(disk_.open(path, OpenMode::create_direct));
+    or_exit(disk_.zero_fill(file_, segment_bytes));
+    or_exit(disk_.sync(file_));
+    if (ring_.open(64, 128) != 0 || ring_.bind_to_this_thread() != 0) fatal("io_uring is unavailable");
   }
   ~RawFile() {
     ring_.close();
@@ -127,12 +127,13 @@ class RawFile {
       io_uring_prep_fsync(entry, static_cast<int>(file_), IORING_FSYNC_DATASYNC);
     });
   }
-  /// Sleeps until something has ended; writes and syncs that have, since the beginning, are in `writes` and `syncs`.
+  /// Waits for completions and adds them to `writes` and `syncs`.
   void wait() {
     ring_.submit_and_sleep(-1);
     ring_.reap([this](const io::RingCompletion& completion) {
       const bool wrote = completion.tag.kind == io::TagKind::write;
-      if (completion.result != (wrote ? static_cast<std::int32_t>(block_bytes_) : 0)) give_up("the raw file failed");
+      if (completion.result != (wrote ? static_cast<std::int32_t>(block_bytes_) : 0))
+        fatal("cannot write or sync the baseline file");
       ++(wrote ? writes : syncs);
     });
   }
@@ -155,7 +156,7 @@ class RawFile {
 struct DurableLoad::Blocks {
   std::uint32_t block_bytes;
   std::vector<OwnedBatch> batches;
-  AlignedBuffer bytes;  ///< for the disk alone: as many, as different, each from memory of its own
+  AlignedBuffer bytes;  ///< A copy of the payloads for RawFile.
 };
 
 DurableLoad::DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks)
@@ -169,7 +170,7 @@ DurableLoad::DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks)
                 std::min<std::size_t>(payload.size(), block_bytes));
   }
   const std::uint32_t made_bytes = block_total_bytes(blocks_->batches.front().header.payload_bytes);
-  if (made_bytes != block_bytes) give_up(fmt::format("a block has {} bytes instead of {}", made_bytes, block_bytes));
+  if (made_bytes != block_bytes) fatal(fmt::format("a block has {} bytes instead of {}", made_bytes, block_bytes));
 }
 
 DurableLoad::~DurableLoad() = default;
@@ -186,7 +187,7 @@ double DurableLoad::journal_seconds(const std::string& directory) const {
   while (writer.durable_index() < blocks_->batches.size()) {
     if (appended < blocks_->batches.size() && writer.can_append()) {
       writer.append(blocks_->batches[appended++].view());
-      journal.turn();
+      journal.poll_once();
     } else {
       journal.poll_or_wait();
     }
@@ -201,7 +202,7 @@ double DurableLoad::raw_seconds(const std::string& directory) const {
   const auto blocks = static_cast<std::uint32_t>(blocks_->batches.size());
   std::uint32_t submitted = 0;
   std::uint32_t durable = 0;
-  std::uint32_t covered = 0;  // by the sync that runs
+  std::uint32_t covered = 0;  // Writes covered by the sync in flight.
   std::uint32_t syncs = 0;
   const std::int64_t began_ns = SystemClock{}.steady_ns();
   while (durable < blocks) {

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What durability costs beside the disk itself: the journal's group commit and its latency for a single record,
-/// against a bare io_uring loop that writes and syncs blocks of the same size in a file made the same way: zero-filled,
-/// past the page cache. The journal makes the same blocks out of batches, with headers, digests and chain, and they are
-/// read back and compared with the batches. One thread.
+/// Compares the journal's group commit throughput and single-record latency with a bare io_uring loop. Both write and
+/// sync blocks of the same size to a zero-filled file with O_DIRECT. The journal also builds headers and digests. Its
+/// contents are verified after each run. Single-threaded.
 
 #include <cstdint>
 #include <memory>
@@ -14,24 +13,23 @@
 
 namespace lockstep::bench {
 
-/// Batches that fill blocks of one size, to be appended to a new journal each time.
+/// Batches that each fill one block. Every measurement writes them to a new journal or file.
 class DurableLoad {
  public:
-  /// Of `blocks` blocks of `block_bytes`: a multiple of 4096, at least 8192; or 4096, for a single record of 128 bytes.
+  /// `block_bytes` must be a multiple of 4096. A 4096-byte block holds a single 128-byte record.
   DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks);
   ~DurableLoad();
   DurableLoad(const DurableLoad&) = delete;
   DurableLoad& operator=(const DurableLoad&) = delete;
 
-  /// Seconds until all blocks were durable, eight in flight, each submitted when it is appended, and one sync at a
-  /// time, which covers all that was written when it began.
+  /// Returns the time to make all blocks durable, with eight blocks and one sync in flight.
   [[nodiscard]] double journal_seconds(const std::string& directory) const;
   [[nodiscard]] double raw_seconds(const std::string& directory) const;
 
-  /// Nanoseconds from a block's append until it was durable, one at a time.
+  /// Returns the latency from append to durability, writing one block at a time.
   [[nodiscard]] Histogram journal_latency_ns(const std::string& directory) const;
   [[nodiscard]] Histogram raw_latency_ns(const std::string& directory) const;
-  /// The same by one write that is its own sync (RWF_DSYNC).
+  /// Like raw_latency_ns(), but uses RWF_DSYNC instead of a separate sync.
   [[nodiscard]] Histogram dsync_latency_ns(const std::string& directory) const;
 
   [[nodiscard]] double bytes() const;

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What it costs a thread to leave its execution reports with each kind of log: the time of every single append, by the
-/// CPU's counter, and how long it took until all was written. Each run checks the file against the reports, byte by
-/// byte, and ends the program when they differ.
+/// Measures the latency of each append and the time until all reports are written, for each kind of log. A run exits
+/// the program if the file differs from the reports.
 ///
-/// The hot thread runs on the first CPU, the log's threads on the last one.
+/// The hot (appending) thread runs on the first CPU and the writer threads run on the last.
 
 #include <cstdint>
 #include <span>
@@ -19,19 +18,18 @@
 
 namespace lockstep::bench {
 
-/// The matching engine's: 128 bytes.
 using matching::ExecutionReport;
 
-/// One run of one way to log.
+/// The result of one run.
 struct HotRun {
   Histogram append_ns;
-  double drained_ms = 0;  ///< from the first append until all is written
+  double drained_ms = 0;  ///< From the first append until everything is written.
   std::uint64_t stalls = 0;
   std::uint64_t longest_stall_ns = 0;
   std::uint64_t dropped = 0;
 };
 
-/// How the reports come: `period_ns` from one to the next, 0: as fast as they are taken.
+/// Reports to append, one every `period_ns`. A period of 0 disables pacing.
 struct Load {
   std::span<const ExecutionReport> reports;
   double period_ns = 0;
@@ -40,14 +38,14 @@ struct Load {
   [[nodiscard]] Load first(std::size_t count) const { return {reports.first(count), period_ns, clock}; }
 };
 
-/// A write(2) for each report.
+/// Calls write(2) for each report.
 [[nodiscard]] HotRun run_naive_write(const Load& load, const std::string& directory);
 
-/// A RecordLog; the options' path is set here.
+/// Appends to a RecordLog. Overrides `options.path`.
 [[nodiscard]] HotRun run_record_log(const Load& load, const std::string& directory, RecordLogOptions options);
 
-/// lockstep's journal, durability fsync: what a perimeter does for a request once it is framed, which is to check it,
-/// pack and stamp it, and to seal batches; the journal writes on the other CPU.
+/// Appends to the journal with fsync durability. The hot thread checksums, timestamps and batches each report, as it
+/// would a client request.
 [[nodiscard]] HotRun run_journal(const Load& load, const std::string& directory);
 
 /// Appends all of the load's reports, and times each append.

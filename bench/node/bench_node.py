@@ -1,13 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-# builds: examples/kv/kv bench/node/peer_load
-"""The key-value example beside redis-server, nats-server (JetStream) and etcd, one node each, over TCP on loopback.
+# builds: examples/kv/kv bench/load/put_load
+"""Compares the kv example with redis-server, nats-server (JetStream) and etcd, one node each, over TCP on loopback.
 
 usage: bench_node.py BUILD [--seconds N] [--out DIR] [--requests N]
 
-RESP servers are loaded by redis-benchmark, the others by bench/node/peer_load in the same way: a closed loop of 50
-connections, each with a pipeline of requests in flight, 3-byte values under 100,000 keys. The servers take turns, round
-after round, and each is measured alone; the others are stopped meanwhile. CPU is what the server's process used (user
-and system) per million requests. Ratios are drawn between medians of the same run.
+redis-benchmark drives the RESP servers, and bench/load/put_load drives the others in the same way: a closed loop of 50
+pipelined connections, with 3-byte values and 100,000 keys. Servers are measured in interleaved rounds while the others
+are suspended. CPU is the server's user plus system time per million requests. Ratios compare medians of the same run.
 """
 
 import argparse
@@ -20,26 +19,26 @@ import tempfile
 import time
 
 from plots import Plots
-from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, give_up
+from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, fatal
 
 PIPELINES = (1, 16, 64)
-# The goals' pipeline first, so that a short run has it.
+# The goals use pipeline 16. It comes first, so that a short run includes it.
 CASES = [(test, pipeline) for pipeline in (16, 1, 64) for test in ("set", "get")]
 
 NOTES = """\
-Durable when acknowledged: lockstep fsync, redis appendfsync always, etcd. In the kernel: lockstep write. Written later:
-lockstep none, redis everysec, nats-server (it syncs its file every two minutes). etcd is asked through its JSON gateway
-over HTTP/1.1, which has no pipelining: for a pipeline of P it gets 50 x P connections, 800 at most."""
+Synced before the reply: lockstep fsync, redis appendfsync always, etcd. Written but not synced: lockstep write.
+Deferred: lockstep none, redis everysec, nats-server (syncs every two minutes). etcd uses its HTTP/1.1 JSON gateway
+without pipelining, so a pipeline of P becomes 50 x P connections, up to 800."""
 
 
 def start_servers(build, work):
-    kv, peer_load = f"{build}/examples/kv/kv", f"{build}/bench/node/peer_load"
+    kv, put_load = f"{build}/examples/kv/kv", f"{build}/bench/load/put_load"
 
     def directory(name):
         os.mkdir(f"{work}/{name}")
         return f"{work}/{name}"
 
-    # Those that are compared by a goal stand side by side.
+    # Servers that a goal compares are measured consecutively.
     makers = {
         "redis, no AOF": lambda at: RedisServer(at, "--appendonly", "no"),
         "lockstep, none": lambda at: LockstepServer(kv, at, "none"),
@@ -47,8 +46,8 @@ def start_servers(build, work):
         "lockstep, fsync": lambda at: LockstepServer(kv, at, "fsync"),
         "lockstep, write": lambda at: LockstepServer(kv, at, "write"),
         "redis, AOF everysec": lambda at: RedisServer(at, "--appendonly", "yes", "--appendfsync", "everysec"),
-        "nats JetStream": lambda at: NatsServer(peer_load, at),
-        "etcd": lambda at: EtcdServer(peer_load, at),
+        "nats JetStream": lambda at: NatsServer(put_load, at),
+        "etcd": lambda at: EtcdServer(put_load, at),
     }
     servers = {}
     try:
@@ -62,7 +61,7 @@ def start_servers(build, work):
 
 
 def end_servers(servers):
-    """All of them, also when one does not end as it should, which is then raised."""
+    """Stops all servers, then raises the first failure, if any."""
     failure = None
     for server in servers.values():
         try:
@@ -74,15 +73,15 @@ def end_servers(servers):
         raise failure
 
 
-def leave(number, _frame):
-    """Ends the bench by an exception, so that its servers and their data go with it."""
+def exit_on_signal(number, _frame):
+    """Raises SystemExit, so that the servers are stopped and their data is removed."""
     for each in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(each, signal.SIG_IGN)
     sys.exit(128 + number)
 
 
-def take_rounds(servers, requests, deadline):
-    """Samples by (test, pipeline, server), and the number of whole rounds."""
+def run_rounds(servers, requests, deadline):
+    """Returns the samples by (test, pipeline, server), and the number of complete rounds."""
     samples, rounds = {}, 0
     while True:
         for test, pipeline in CASES:
@@ -107,7 +106,7 @@ def cpu_per_million(samples):
 
 def report(samples, servers, rounds, directory):
     rows = []
-    print(f"kv on one node, 50 connections, closed loop, {rounds} whole rounds; medians; latencies in us\n{NOTES}")
+    print(f"kv on one node, 50 connections, closed loop, {rounds} complete rounds; medians; latencies in us\n{NOTES}")
     for test, pipeline in sorted(CASES, key=lambda case: (case[0] == "get", case[1])):
         print(f"\n{f'{test.upper()}, pipeline {pipeline}':24}{'requests/s':>12}{'best':>12}{'p50':>10}{'p99':>10}{'p99.9':>10}"
               f"{'max':>10}{'CPU s/million':>15}{'n':>4}")
@@ -115,14 +114,14 @@ def report(samples, servers, rounds, directory):
             taken = samples.get((test, pipeline, name), [])
             if not taken:
                 if test in server.tests:
-                    print(f"{name:24}{'the time was up':>24}")
+                    print(f"{name:24}{'not measured':>24}")
                 continue
             row = [test, pipeline, name, median(taken, "rate"), max(sample.rate for sample in taken),
                    *(median(taken, field) for field in ("p50", "p99", "p999", "max")), cpu_per_million(taken), len(taken)]
             rows.append(row)
             print(f"{name:24}{row[3]:>12,.0f}{row[4]:>12,.0f}{row[5]:>10,.0f}{row[6]:>10,.0f}{row[7]:>10,.0f}{row[8]:>10,.0f}"
                   f"{row[9]:>15.2f}{row[10]:>4}")
-    judge({(row[0], row[1], row[2]): row for row in rows})
+    report_goals({(row[0], row[1], row[2]): row for row in rows})
     if not directory:
         return
     os.makedirs(directory, exist_ok=True)
@@ -134,7 +133,7 @@ def report(samples, servers, rounds, directory):
     write_plots(Plots(directory, "node"), samples, servers)
 
 
-def judge(rows):
+def report_goals(rows):
     print()
     for ours, theirs, goal in (("lockstep, none", "redis, no AOF", 1.0), ("lockstep, fsync", "redis, AOF always", 1.5)):
         for test in ("set", "get"):
@@ -160,30 +159,29 @@ def write_plots(plots, samples, servers):
         if taken:
             curves[name] = taken[len(taken) // 2].distribution
             plots.distribution(f"{name} set pipeline 16", curves[name])
-    plots.lines("rates", "SET: requests a second by pipeline", "pipeline", "requests a second", by_pipeline)
+    plots.lines("rates", "SET: requests per second by pipeline", "pipeline", "requests per second", by_pipeline)
     plots.percentiles("percentiles", "SET, pipeline 16: latency of the sample with the median rate", curves)
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("build", help="build directory with the programs")
-    parser.add_argument("--seconds", type=float, default=240, help="bound on the whole run")
-    parser.add_argument("--requests", type=int, default=200_000, help="of one sample with a pipeline")
-    parser.add_argument("--out", metavar="DIR", help="write figures, distributions and plots into this directory")
+    parser.add_argument("--seconds", type=float, default=240, help="time limit")
+    parser.add_argument("--requests", type=int, default=200_000, help="requests per pipelined sample")
+    parser.add_argument("--out", metavar="DIR", help="write results, histograms and plots to this directory")
     options = parser.parse_args()
     if not options.seconds > 0:
-        parser.error(f"--seconds: must be a number above 0, not {options.seconds:g}")
+        parser.error(f"--seconds: must be a positive number, not {options.seconds:g}")
     if options.requests < 20_000:
-        give_up("--requests must be at least 20000, or a sample is shorter than the clock of CPU time is fine")
+        fatal("--requests must be at least 20000, because CPU time accounting is too coarse for shorter samples")
     if os.sched_getscheduler(0) in (os.SCHED_FIFO, os.SCHED_RR):
-        print("under a real-time scheduler the kernel's own threads starve, and with them every durable write, for up to 1 s:\n"
-              "run this bench without chrt")
+        print("warning: real-time scheduling can stall disk writes for up to 1 s; run this benchmark without chrt")
     for each in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(each, leave)
+        signal.signal(each, exit_on_signal)
     with tempfile.TemporaryDirectory() as work:
         servers = start_servers(options.build, work)
         try:
-            samples, rounds = take_rounds(servers, options.requests, time.monotonic() + options.seconds)
+            samples, rounds = run_rounds(servers, options.requests, time.monotonic() + options.seconds)
             for name, server in servers.items():
                 if ("set", 16, name) in samples:
                     server.check()

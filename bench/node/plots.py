@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The files of bench/support/results.hpp, for a bench in Python: NAME.SERIES.hgrm and NAME.SUBJECT.gp."""
+"""Writes .hgrm and .gp files in the formats of bench/support/results.hpp."""
 
 import re
 import sys
@@ -10,7 +10,7 @@ def quoted(text):
 
 
 class Plots:
-    """A plot without a point, for which gnuplot would fail, is a line on stderr instead."""
+    """Skips empty plots with a warning, because gnuplot fails on them."""
 
     def __init__(self, directory, name):
         self.stem = f"{directory}/{name}"
@@ -20,7 +20,7 @@ class Plots:
         return f"{self.stem}.{part}.{ending}"
 
     def distribution(self, series, curve):
-        """`curve` has (us, share of all from 0 to 1, count so far)."""
+        """`curve` is a list of (microseconds, quantile, cumulative count)."""
         with open(self.path(series, "hgrm"), "w") as file:
             file.write("       Value     Percentile TotalCount 1/(1-Percentile)\n\n")
             for us, share, count in curve:
@@ -38,7 +38,7 @@ class Plots:
 
     def write(self, subject, title, x_label, y_label, lines, settings, style):
         if not any(lines.values()):
-            print(f'bench_node: no plot "{title}": it would have no points', file=sys.stderr)
+            print(f'bench_node: skipping the empty plot "{title}"', file=sys.stderr)
             return
         with open(self.path(subject, "gp"), "w") as file:
             file.write("set terminal svg size 900,520 dynamic noenhanced background rgb 'white'\nset grid\nset key below\n"

@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The servers of the comparison as child processes on loopback, each with the client that loads it.
+"""Runs the compared servers as child processes on loopback, each with its own data directory.
 
-A server is started with its data below a directory of its own and stopped by pid. `tests` names what it can be asked
-for; `measure(test, pipeline, requests)` loads it and gives a Sample; `check()` ends the bench when the server did not
-keep what it acknowledged.
+`tests` lists the operations that a server supports. `measure(test, pipeline, requests)` returns a Sample. `check()`
+exits if acknowledged writes are missing.
 """
 
 import collections
@@ -23,11 +22,11 @@ CONNECTIONS = 50
 LOAD_TIMEOUT_S = 120
 TICKS = os.sysconf("SC_CLK_TCK")
 
-# Latencies in us. `distribution` is the percentile curve as (us, share of all from 0 to 1, count so far).
+# Latencies are in microseconds. `distribution` is a list of (microseconds, quantile, cumulative count).
 Sample = collections.namedtuple("Sample", "requests rate p50 p99 p999 max cpu_s distribution")
 
 
-def give_up(message):
+def fatal(message):
     raise SystemExit(f"bench_node: {message}")
 
 
@@ -45,15 +44,15 @@ def await_port(process, port, what):
         if process.poll() is not None:
             break
         time.sleep(0.05)
-    give_up(f"{what} did not start on port {port} (exit status {process.poll()})")
+    fatal(f"{what} did not start on port {port} (exit status {process.poll()})")
 
 
 def start(command, port):
-    """A peer, silent."""
+    """Starts a server with its output discarded, and waits until it listens."""
     try:
         process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     except FileNotFoundError:
-        give_up(f"{command[0]} is not installed; ./dev bench node installs it")
+        fatal(f"{command[0]} is not installed; ./dev bench node installs it")
     try:
         await_port(process, port, command[0])
     except BaseException:
@@ -68,7 +67,7 @@ def kill(process):
 
 
 class Server:
-    """What all have in common. While another one is measured it is stopped (SIGSTOP), so that it costs nothing."""
+    """The base class. A server is suspended with SIGSTOP while another is measured."""
 
     process = None
     tests = ("set", "get")
@@ -103,9 +102,9 @@ def run_load(command):
     try:
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=LOAD_TIMEOUT_S)
     except subprocess.TimeoutExpired:
-        give_up(f"{' '.join(command)} did not end within {LOAD_TIMEOUT_S} s")
+        fatal(f"{' '.join(command)} timed out after {LOAD_TIMEOUT_S} s")
     if done.returncode != 0:
-        give_up(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
+        fatal(f"{' '.join(command)} failed:\n{done.stdout}{done.stderr}")
     return done.stdout
 
 
@@ -121,23 +120,23 @@ class RespServer(Server):
         rate = re.search(r"throughput summary: ([\d.]+) requests per second", text)
         lines = re.findall(r"^([\d.]+)% <= ([\d.]+) milliseconds \(cumulative count (\d+)\)", text, re.M)
         if not rate or not lines:
-            give_up(f"redis-benchmark against port {self.port} printed no figures:\n{text}")
+            fatal(f"redis-benchmark against port {self.port} printed no results:\n{text}")
         curve = [(float(ms) * 1000, float(percent) / 100, int(count)) for percent, ms, count in lines]
         if curve[-1][2] != requests:
-            give_up(f"port {self.port} answered {curve[-1][2]} of {requests} requests")
+            fatal(f"port {self.port} replied to {curve[-1][2]} of {requests} requests")
 
         def at(share):
             return next(us for us, reached, _ in curve if reached >= share)
         return Sample(requests, float(rate.group(1)), at(0.5), at(0.99), at(0.999), curve[-1][0], 0, curve)
 
     def check(self):
-        """Of the keys that redis-benchmark has set, chosen at random, most must be there, with its value."""
+        """Samples 100 keys. At least half must exist, all with redis-benchmark's value."""
         self.resume()
         connection = Redis(self.port)
         values = [connection.ask("GET", f"key:{key:012}") for key in range(0, 100_000, 1000)]
         connection.socket.close()
         if any(value not in (b"VXK", b"xxx", None) for value in values) or sum(value is not None for value in values) < 50:
-            give_up(f"port {self.port} does not hold what it was told to: {values[:10]}...")
+            fatal(f"port {self.port} has missing or incorrect values: {values[:10]}...")
 
 
 class RedisServer(RespServer):
@@ -158,12 +157,12 @@ class LockstepServer(RespServer):
 
 
 class PeerServer(Server):
-    """Driven by peer_load, as redis-benchmark drives the others."""
+    """Driven by put_load, which imitates redis-benchmark's pipelining."""
 
     tests = ("set",)
 
-    def __init__(self, peer_load, protocol, process, port, hgrm):
-        self.peer_load, self.protocol, self.process, self.port, self.hgrm = peer_load, protocol, process, port, hgrm
+    def __init__(self, put_load, protocol, process, port, hgrm):
+        self.put_load, self.protocol, self.process, self.port, self.hgrm = put_load, protocol, process, port, hgrm
         self.acknowledged = 0
 
     def connections_for(self, _pipeline):
@@ -178,23 +177,24 @@ class PeerServer(Server):
     def load(self, _test, pipeline, requests):
         requests = self.requests_for(requests)
         figures = json.loads(run_load([
-            self.peer_load, self.protocol, "--port", str(self.port), "--connections", str(self.connections_for(pipeline)),
-            "--pipeline", str(self.pipeline_for(pipeline)), "--requests", str(requests), "--seconds", str(LOAD_TIMEOUT_S - 10),
+            self.put_load, self.protocol, "--port", str(self.port), "--connections", str(self.connections_for(pipeline)),
+            "--depth", str(self.pipeline_for(pipeline)), "--requests", str(requests), "--batched", "--value-bytes", "3",
             "--hgrm", self.hgrm]))
-        self.acknowledged += figures["requests"]
+        self.acknowledged += figures["replied"]
         with open(self.hgrm) as file:
             rows = [line.split() for line in file if line.strip() and line[0] != "#"][1:]
         curve = [(float(row[0]), float(row[1]), int(row[2])) for row in rows]
-        return Sample(requests, figures["rate"], figures["p50"], figures["p99"], figures["p99.9"], figures["max"], 0, curve)
+        latencies = (figures["latency_ns"][name] / 1000 for name in ("p50", "p99", "p99.9", "max"))
+        return Sample(requests, figures["rate"], *latencies, 0, curve)
 
 
 class NatsServer(PeerServer):
-    """A publish to a JetStream stream in a file, acknowledged when the stream has it."""
+    """Publishes to a file-backed JetStream stream."""
 
-    def __init__(self, peer_load, work):
+    def __init__(self, put_load, work):
         port = free_port()
         process = start(["nats-server", "-a", "127.0.0.1", "-p", str(port), "-js", "-sd", work], port)
-        super().__init__(peer_load, "nats", process, port, f"{work}/load.hgrm")
+        super().__init__(put_load, "nats", process, port, f"{work}/load.hgrm")
         try:
             self.ask("$JS.API.STREAM.CREATE.BENCH",
                      {"name": "BENCH", "subjects": ["bench.*"], "storage": "file", "retention": "limits", "num_replicas": 1})
@@ -213,35 +213,34 @@ class NatsServer(PeerServer):
             with connection.makefile("rb") as lines:
                 for line in lines:
                     if line.startswith(b"-ERR"):
-                        give_up(f"nats-server refused {subject}: {line.decode()}")
+                        fatal(f"nats-server rejected {subject}: {line.decode()}")
                     if line.startswith(b"MSG "):
-                        answer = json.loads(lines.read(int(line.split()[-1])))
+                        reply = json.loads(lines.read(int(line.split()[-1])))
                         break
                 else:
-                    give_up(f"nats-server closed the connection at {subject}")
-        if "error" in answer:
-            give_up(f"nats-server refused {subject}: {answer['error']}")
-        return answer
+                    fatal(f"nats-server closed the connection at {subject}")
+        if "error" in reply:
+            fatal(f"nats-server rejected {subject}: {reply['error']}")
+        return reply
 
     def check(self):
         self.resume()
         messages = self.ask("$JS.API.STREAM.INFO.BENCH")["state"]["messages"]
         if messages != self.acknowledged:
-            give_up(f"nats-server acknowledged {self.acknowledged} messages and holds {messages}")
+            fatal(f"nats-server acknowledged {self.acknowledged} messages but stores {messages}")
 
 
 class EtcdServer(PeerServer):
-    """A put through the JSON gateway. HTTP/1.1 has no pipelining worth the name: as many requests are put in flight by
-    more connections, up to 800."""
+    """Writes through the JSON gateway. Uses up to 800 connections instead of HTTP pipelining."""
 
-    def __init__(self, peer_load, work):
+    def __init__(self, put_load, work):
         port, peer_port = free_port(), free_port()
         client_url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
         process = start(["etcd", "--name", "bench", "--data-dir", f"{work}/data", "--log-level", "error",
                          "--listen-client-urls", client_url, "--advertise-client-urls", client_url,
                          "--listen-peer-urls", peer_url, "--initial-advertise-peer-urls", peer_url,
                          "--initial-cluster", f"bench={peer_url}"], port)
-        super().__init__(peer_load, "etcd", process, port, f"{work}/load.hgrm")
+        super().__init__(put_load, "etcd-http", process, port, f"{work}/load.hgrm")
 
     def connections_for(self, pipeline):
         return min(CONNECTIONS * pipeline, 800)
@@ -253,13 +252,13 @@ class EtcdServer(PeerServer):
         return max(requests // 20, 2000)
 
     def check(self):
-        """Each put is a revision."""
+        """Each put increments the revision."""
         self.resume()
         body = json.dumps({"key": "AA==", "range_end": "AA==", "count_only": True}).encode()
         with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:
             connection.sendall(b"POST /v3/kv/range HTTP/1.0\r\nHost: etcd\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
-            with connection.makefile("rb") as answer:
-                text = answer.read().split(b"\r\n\r\n", 1)[1]
+            with connection.makefile("rb") as reply:
+                text = reply.read().split(b"\r\n\r\n", 1)[1]
         revision = int(json.loads(text)["header"]["revision"])
         if revision - 1 != self.acknowledged:
-            give_up(f"etcd acknowledged {self.acknowledged} puts and is at revision {revision}")
+            fatal(f"etcd acknowledged {self.acknowledged} puts and is at revision {revision}")

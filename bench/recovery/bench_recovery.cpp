@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// How long a node takes to start: a journal (--mib, 4096 by the goal) behind a snapshot. Beside it the two things a
-/// start cannot avoid, each alone: reading the same files past the page cache, in order, and executing the same batches
-/// out of memory. Each is measured with cold files, in turn, as often as the time allows.
+/// Measures node startup from a snapshot and the journal after it, with a cold page cache. Compares it with two lower
+/// bounds: reading the files sequentially with O_DIRECT, and executing the batches from memory. The goal is defined for
+/// --mib 4096.
 
 #include <fmt/format.h>
 #include <unistd.h>
@@ -14,9 +14,9 @@
 #include <vector>
 
 #include "base/clock.hpp"
-#include "bench/recovery/history.hpp"
+#include "bench/recovery/ledger_data.hpp"
 #include "bench/snapshot/ledger.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "bench/support/options.hpp"
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
@@ -35,24 +35,24 @@ double seconds_of(const std::function<void()>& work) {
   return static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9;
 }
 
-void read_past_cache(const std::string& directory) {
+void read_direct(const std::string& directory) {
   PosixDisk disk;
   AlignedBuffer piece(std::size_t{4} << 20U);
   for (const std::string& path : files_of(directory)) {
-    const FileId file = need(disk.open(path, OpenMode::write_direct));
+    const FileId file = or_exit(disk.open(path, OpenMode::write_direct));
     std::uint64_t offset = 0;
-    while (const std::size_t got = need(disk.read(file, offset, piece.span()))) offset += got;
+    while (const std::size_t got = or_exit(disk.read(file, offset, piece.span()))) offset += got;
     disk.close(file);
   }
 }
 
-/// The batches behind the snapshot, in memory.
+/// An in-memory copy of the batches after the snapshot.
 struct Batches {
   explicit Batches(const std::string& directory) {
     PosixDisk disk;
-    auto reader = need(JournalReader::open(
-        disk, directory, need(find_replay_start(disk, directory, StartFrom::newest_snapshot)).position.index + 1));
-    while (const auto batch = need(reader.next())) {
+    auto reader = or_exit(JournalReader::open(
+        disk, directory, or_exit(find_replay_start(disk, directory, StartFrom::newest_snapshot)).position.index + 1));
+    while (const auto batch = or_exit(reader.next())) {
       headers.push_back(*batch->header);
       payloads.emplace_back(batch->payload.begin(), batch->payload.end());
     }
@@ -61,12 +61,12 @@ struct Batches {
   std::vector<std::vector<std::byte>> payloads;
 };
 
-/// The executor on a thread of its own, as a restart has it, fed from memory.
+/// Executes the batches on a dedicated thread, as a restart does. Returns the elapsed seconds.
 double execute(const std::string& directory, const Batches& batches) {
   PosixDisk disk;
-  auto start = need(find_replay_start(disk, directory, StartFrom::newest_snapshot));
-  auto execution = need(start.execution(LedgerNode::application(), LedgerNode::genesis(),
-                                        {.executors = 1, .slabs = 16, .max_batch_bytes = 256U << 10}));
+  auto start = or_exit(find_replay_start(disk, directory, StartFrom::newest_snapshot));
+  auto execution = or_exit(start.execution(LedgerNode::application(), LedgerNode::genesis(),
+                                           {.executors = 1, .slabs = 16, .max_batch_bytes = 256U << 10}));
   SystemClock clock;
   Runner runner({.name = "executor", .spin_ns = 20'000}, clock, nullptr, {&execution->agent(0)});
   runner.start();
@@ -119,7 +119,7 @@ int run(const Options& options) {
   const std::int64_t started_ns = SystemClock{}.steady_ns();
   do {
     drop_from_cache(directory);
-    reads.push_back(seconds_of([&] { read_past_cache(directory); }));
+    reads.push_back(seconds_of([&] { read_direct(directory); }));
     executions.push_back(execute(directory, batches));
     drop_from_cache(directory);
     starts.push_back(seconds_of([&] { start_node(directory); }));
@@ -131,13 +131,13 @@ int run(const Options& options) {
   const auto row = [&](const char* name, const std::vector<double>& values) {
     table.add_row({name, fmt::format("{:.2f}", median_of(values)), fmt::format("{:.2f}", std::ranges::min(values))});
   };
-  row("reading the files, past the page cache", reads);
-  row("executing the batches, out of memory", executions);
-  row("a node's start", starts);
-  fmt::print("\n{:.0f} MiB of segments and snapshots, {:.1f} million messages behind the snapshot, {} rounds\n{}",
+  row("read the files (O_DIRECT)", reads);
+  row("execute the batches from memory", executions);
+  row("start the node", starts);
+  fmt::print("\n{:.0f} MiB of segments and snapshots, {:.1f} million messages after the snapshot, {} rounds\n{}",
              total_mib, messages / 1e6, starts.size(), table.text());
   const double ratio = median_of(starts) / slower;
-  fmt::print("goal: at most 1.5 times the slower of the two; median {:.2f}: {}\n", ratio,
+  fmt::print("goal: startup within 1.5 times the slower of reading and executing; median {:.2f}: {}\n", ratio,
              ratio <= 1.5 ? "met" : "not met");
   Results(options.out, "recovery").figures(table);
   return 0;
@@ -148,6 +148,6 @@ int run(const Options& options) {
 
 int main(int argc, char** argv) {
   return lockstep::bench::run(lockstep::bench::parse_options(
-      argc, argv, "A node's start from a snapshot and the journal behind it, against reading and executing alone.",
+      argc, argv, "Compares node startup time with the time to read the data directory and to execute its journal.",
       30));
 }

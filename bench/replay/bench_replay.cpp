@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// How fast is history executed again, beside how fast it was made? A journal of the bank, recorded live and replayed by
-// 1, 2 and 4 executors; what a checkpoint costs by the size of the state and the share that changed; how fast a
-// snapshot is written and read back.
+// Compares replay throughput on 1, 2 and 4 executors with the live run that recorded the journal. Also measures
+// checkpoint cost and snapshot throughput.
 
 #include <fmt/format.h>
 #include <unistd.h>
@@ -12,11 +11,11 @@
 #include <vector>
 
 #include "base/clock.hpp"
-#include "bench/recovery/history.hpp"
+#include "bench/recovery/ledger_data.hpp"
 #include "bench/replay/checkpoint_cost.hpp"
 #include "bench/replay/recorded_bank.hpp"
 #include "bench/snapshot/ledger.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "bench/support/options.hpp"
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
@@ -33,7 +32,7 @@ double now_s() {
   return static_cast<double>(SystemClock{}.steady_ns()) / 1e9;
 }
 
-/// A directory that goes with its object.
+/// A temporary directory that is removed on destruction.
 class Directory {
  public:
   explicit Directory(const char* name)
@@ -49,7 +48,7 @@ class Directory {
   std::string path_;
 };
 
-/// Values of one row, a sample each.
+/// The samples of one table row.
 struct Row {
   std::string name;
   std::vector<double> values = {};
@@ -69,13 +68,13 @@ void add_rows(Table& figures, const std::string& series, const std::string& unit
   }
 }
 
-/// Each round records a history of its own and replays it, so that both see the same spells of the machine.
+/// Records and replays a new journal in each round, so that both see the same machine conditions.
 void measure_replay(double seconds, double journal_mib, const Results& results, Table& figures) {
   struct Shape {
     const char* name;
     std::uint32_t executors;
   };
-  constexpr std::array shapes{Shape{"replay, one thread for all", 0}, Shape{"replay, 1 executor", 1},
+  constexpr std::array shapes{Shape{"replay, single thread", 0}, Shape{"replay, 1 executor", 1},
                               Shape{"replay, 2 executors", 2}, Shape{"replay, 4 executors", 4}};
   std::vector<Row> rows{{"live, 1 executor, journal written"}};
   for (const Shape& shape : shapes) rows.push_back({shape.name});
@@ -92,7 +91,7 @@ void measure_replay(double seconds, double journal_mib, const Results& results, 
   } while (now_s() - started_s < seconds);
   Table table({"million messages/s", "median", "best", "x live", "n"});
   Plot plot{
-      .title = "replay by executors", .x_label = "executors", .y_label = "million messages a second", .lines = {}};
+      .title = "replay by executors", .x_label = "executors", .y_label = "million messages per second", .lines = {}};
   plot.lines.push_back({.name = "replay", .points = {}});
   plot.lines.push_back({.name = "live", .points = {{1, rows.front().median()}, {4, rows.front().median()}}});
   for (std::size_t i = 0; i < rows.size(); ++i) {
@@ -103,14 +102,13 @@ void measure_replay(double seconds, double journal_mib, const Results& results, 
       plot.lines.front().points.emplace_back(shapes[i - 1].executors, rows[i].median());
   }
   fmt::print(
-      "\nthe bank, half of it transfers, {:.1f} million messages in {:.0f} MiB of journal, read from the page "
-      "cache\n{}",
+      "\nbank deposits and transfers: {:.1f} million messages in {:.0f} MiB of journal, read from the page cache\n{}",
       static_cast<double>(recording.messages) / 1e6, static_cast<double>(recording.bytes) / mib, table.text());
   add_rows(figures, "replay", "million messages/s", rows);
   results.plot("executors", plot);
 }
 
-/// State and files of the bench of recovery, which measures a whole start; here each part as a rate.
+/// Measures snapshot write and restore rates on the recovery benchmark's data.
 void measure_snapshots(double seconds, Table& figures) {
   constexpr double journal_mib = 64;
   Directory directory("snapshot");
@@ -119,13 +117,13 @@ void measure_snapshots(double seconds, Table& figures) {
   do {
     directory.clear();
     const SnapshotWritten written = make_journal(directory.path(), static_cast<std::uint64_t>(journal_mib * mib));
-    if (written.bytes == 0) give_up("no snapshot was taken");
+    if (written.bytes == 0) fatal("no snapshot was taken");
     rows[0].values.push_back(static_cast<double>(written.bytes) / mib / written.seconds);
     drop_from_cache(directory.path());
     PosixDisk disk;
     const double before_s = now_s();
-    auto start = need(find_replay_start(disk, directory.path(), StartFrom::newest_snapshot));
-    const auto execution = need(start.execution(LedgerNode::application(), LedgerNode::genesis(), {}));
+    auto start = or_exit(find_replay_start(disk, directory.path(), StartFrom::newest_snapshot));
+    const auto execution = or_exit(start.execution(LedgerNode::application(), LedgerNode::genesis(), {}));
     rows[1].values.push_back(static_cast<double>(written.bytes) / mib / (now_s() - before_s));
   } while (now_s() - started_s < seconds);
   Table table({"256 MiB of state (MiB/s)", "median", "best", "n"});
@@ -152,9 +150,7 @@ int run(const Options& options) {
 }  // namespace lockstep::bench
 
 int main(int argc, char** argv) {
-  return lockstep::bench::run(lockstep::bench::parse_options(argc, argv,
-                                                             "Replay beside the live run, by executors; the cost of a "
-                                                             "checkpoint by state and changed pages; snapshots written "
-                                                             "and restored. --mib is the journal's size.",
-                                                             60));
+  return lockstep::bench::run(lockstep::bench::parse_options(
+      argc, argv, "Measures replay throughput, checkpoint cost and snapshot throughput. --mib sets the journal size.",
+      60));
 }

@@ -12,7 +12,7 @@
 
 #include "base/clock.hpp"
 #include "bench/actors/in_process.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "bench/support/report.hpp"
 #include "bench/support/rounds.hpp"
 #include "runtime/memory/shard_memory.hpp"
@@ -21,17 +21,16 @@ namespace lockstep::bench {
 namespace {
 
 constexpr std::array<std::uint64_t, 4> state_mib{1, 16, 64, 256};
-/// Of the pages, in parts per thousand.
 constexpr std::array<std::uint64_t, 4> dirty_per_mille{1, 10, 100, 1000};
 
-/// A state in arenas of at most 16 MiB, all of it in use.
+/// Fully populated state, split into arenas of at most 16 MiB.
 class State {
  public:
   explicit State(std::uint64_t mib)
-      : log_(1U << 16U), barrier_(log_), memory_(need(ShardMemory::make((2 * mib + 2) << 20U, barrier_))) {
+      : log_(1U << 16U), barrier_(log_), memory_(or_exit(ShardMemory::make((2 * mib + 2) << 20U, barrier_))) {
     const std::uint64_t arena_mib = std::min<std::uint64_t>(mib, 16);
     for (std::uint64_t i = 0; i < mib / arena_mib; ++i) {
-      Arena& arena = memory_->arena(need(memory_->create_arena((arena_mib << 20U) + (1U << 20U))));
+      Arena& arena = memory_->arena(or_exit(memory_->create_arena((arena_mib << 20U) + (1U << 20U))));
       const auto bytes = static_cast<std::uint32_t>(arena_mib << 20U);
       blocks_.push_back({&arena, arena.allocate(bytes)});
       barrier_.commit();
@@ -41,7 +40,7 @@ class State {
     digest_ = memory_->digest();
   }
 
-  /// Changes a word in `count` pages, spread evenly; then the checkpoint. Nanoseconds of the latter.
+  /// Dirties `count` evenly spaced pages and returns the nanoseconds needed to rehash the state.
   double checkpoint(std::uint64_t count) {
     const std::uint64_t pages_of_block = pages_ / blocks_.size();
     for (std::uint64_t i = 0; i < count; ++i) {
@@ -51,7 +50,7 @@ class State {
     const std::int64_t started_ns = clock_.steady_ns();
     const Digest digest = memory_->digest();
     const std::int64_t took_ns = clock_.steady_ns() - started_ns;
-    if (digest == digest_) give_up("a state that changed has the digest that it had");
+    if (digest == digest_) fatal("the state changed but its digest did not");
     digest_ = digest;
     return static_cast<double>(took_ns);
   }
@@ -64,7 +63,7 @@ class State {
     Link link;
   };
 
-  /// A step of its own, as a handler is.
+  /// Writes one word and commits, as a handler would.
   void store(const Block& block, std::uint32_t at) {
     std::byte* const word = block.arena->at(block.link) + at;
     ++stored_;
@@ -103,9 +102,9 @@ void measure_states(double seconds, const Results& results, Table& figures) {
   }
   const Series series = run_plain_rounds(cases, seconds);
   add_figures(figures, series, Better::lower, "checkpoint", "us");
-  Table table({"state, share of pages changed", "us, median", "best", "ns a changed page", "GiB/s", "n"});
-  Plot plot{.title = "a checkpoint by changed pages",
-            .x_label = "changed pages",
+  Table table({"state size, dirty pages", "us, median", "best", "ns per dirty page", "GiB/s", "n"});
+  Plot plot{.title = "checkpoint time by dirty pages",
+            .x_label = "dirty pages",
             .y_label = "microseconds",
             .logarithmic_x = true,
             .logarithmic_y = true,
@@ -114,21 +113,21 @@ void measure_states(double seconds, const Results& results, Table& figures) {
     const Outcome& outcome = series.outcomes[i];
     const auto median = outcome.median(Regime::one_cpu);
     if (!median) continue;
-    const double ns_a_page = *median * 1000 / static_cast<double>(shapes[i].dirty_pages);
+    const double ns_per_page = *median * 1000 / static_cast<double>(shapes[i].dirty_pages);
     table.add_row({outcome.name, fmt::format("{:.1f}", *median),
                    fmt::format("{:.1f}", *outcome.best(Regime::one_cpu, Better::lower)),
-                   fmt::format("{:.0f}", ns_a_page),
-                   fmt::format("{:.1f}", static_cast<double>(page_bytes) / ns_a_page * 1e9 / (1 << 30)),
+                   fmt::format("{:.0f}", ns_per_page),
+                   fmt::format("{:.1f}", static_cast<double>(page_bytes) / ns_per_page * 1e9 / (1 << 30)),
                    fmt::format("{}", outcome.in(Regime::one_cpu).size())});
     if (i % dirty_per_mille.size() == 0)
       plot.lines.push_back({.name = fmt::format("{} MiB", shapes[i].mib), .points = {}});
     plot.lines.back().points.emplace_back(shapes[i].dirty_pages, *median);
   }
-  fmt::print("\nthe root of a state, one shard, one thread\n{}", table.text());
+  fmt::print("\nstate hashing, one shard, one thread\n{}", table.text());
   results.plot("checkpoint", plot);
 }
 
-/// The same messages with roots and without, in turn.
+/// Compares the cost per message with and without checkpoints.
 void measure_share(double seconds, Table& figures) {
   constexpr double goal_percent = 2;
   struct Load {
@@ -136,10 +135,10 @@ void measure_share(double seconds, Table& figures) {
     std::uint64_t accounts;
     std::uint32_t interval;
   };
-  constexpr std::array loads{Load{"1,000 accounts, root every 1,024 messages", 1'000, 1024},
-                             Load{"1,000 accounts, no roots", 1'000, 1U << 30U},
-                             Load{"1,000,000 accounts, root every 65,536 messages", 1'000'000, 65'536},
-                             Load{"1,000,000 accounts, no roots", 1'000'000, 1U << 30U}};
+  constexpr std::array loads{Load{"1,000 accounts, checkpoint every 1,024 messages", 1'000, 1024},
+                             Load{"1,000 accounts, no checkpoints", 1'000, 1U << 30U},
+                             Load{"1,000,000 accounts, checkpoint every 65,536 messages", 1'000'000, 65'536},
+                             Load{"1,000,000 accounts, no checkpoints", 1'000'000, 1U << 30U}};
   std::vector<std::unique_ptr<InProcess>> nodes;
   std::vector<Case> cases;
   for (const Load& load : loads) {
@@ -147,14 +146,14 @@ void measure_share(double seconds, Table& figures) {
     cases.push_back({load.name, [node = nodes.back().get()] { return Sample{node->sample(), false}; }});
   }
   const Series series = run_plain_rounds(cases, seconds);
-  add_figures(figures, series, Better::lower, "a message with and without roots", "ns");
-  fmt::print("\na message of the bank, in one process and one thread (ns)\n{}", table_of(series, Better::lower).text());
+  add_figures(figures, series, Better::lower, "message cost with and without checkpoints", "ns");
+  fmt::print("\ncost per bank message, single-threaded (ns)\n{}", table_of(series, Better::lower).text());
   for (std::size_t i = 0; i < loads.size(); i += 2) {
     const auto with = series.outcomes[i].median(Regime::one_cpu);
     const auto without = series.outcomes[i + 1].median(Regime::one_cpu);
     if (!with || !without) continue;
     const double percent = 100 * (*with - *without) / *with;
-    fmt::print("{}: {:.1f} % of a message", loads[i].name, percent);
+    fmt::print("{}: {:.1f} % of the cost per message", loads[i].name, percent);
     if (i == 0)
       fmt::print(", goal at most {} %: {}", goal_percent, percent <= goal_percent ? "reached" : "NOT reached");
     fmt::print("\n");

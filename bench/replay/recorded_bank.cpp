@@ -10,7 +10,7 @@
 
 #include "bank.hpp"
 #include "base/clock.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "replay/recorded_roots.hpp"
@@ -42,7 +42,7 @@ struct Prepared {
   alignas(16) std::array<std::byte, 80> payload{};
 };
 
-/// Every other message a transfer, which is a message to a second branch too.
+/// Funds every account, then alternates deposits and transfers. A transfer also sends a message to a second branch.
 std::vector<Prepared> prepare_messages() {
   std::vector<Prepared> messages(16'384);
   MessageBuilder builder(4096);
@@ -56,7 +56,7 @@ std::vector<Prepared> prepare_messages() {
     const bool transfer = i >= account_count && i % 2 == 0;
     const auto payload = transfer ? builder.encode<bank::Transfer>(account, random() % account_count, std::int64_t{1})
                                   : builder.encode<bank::Deposit>(account, std::int64_t{100});
-    LOCKSTEP_ASSERT(payload.size() <= messages[i].payload.size(), "the bank's messages are small");
+    LOCKSTEP_ASSERT(payload.size() <= messages[i].payload.size(), "a message must fit the payload buffer");
     std::memcpy(messages[i].payload.data(), payload.data(), payload.size());
     RecordHeader& header = messages[i].header;
     header.length = static_cast<std::uint32_t>(payload.size());
@@ -73,9 +73,9 @@ std::vector<Prepared> prepare_messages() {
 class Recorder {
  public:
   explicit Recorder(const std::string& directory)
-      : recovered_(need(recover(disk_, {.directory = directory}))),
-        log_(need(HashLog::open(disk_, directory, recovered_.hard_state.value().cluster_id, 0, 0))),
-        writer_(need(JournalWriter::open(disk_, std::move(recovered_), {}, bank_application().schema()))),
+      : recovered_(or_exit(recover(disk_, {.directory = directory}))),
+        log_(or_exit(HashLog::open(disk_, directory, recovered_.hard_state.value().cluster_id, 0, 0))),
+        writer_(or_exit(JournalWriter::open(disk_, std::move(recovered_), {}, bank_application().schema()))),
         execution_(bank_application(), genesis_of_bank(),
                    {.executors = 1, .perimeters = 1, .slabs = 16, .max_batch_bytes = max_batch_bytes}),
         sequencer_(execution_.pool(), {}, {.schema_id = bank_application().schema_id()}),
@@ -94,9 +94,9 @@ class Recorder {
     while (writer_->counters().bytes < bytes) {
       const std::int64_t now_ns = clock_.real_ns();
       for (int i = 0; i < sends_per_poll && send(messages[sent % messages.size()], now_ns); ++i) ++sent;
-      turn();
+      poll_once();
     }
-    while (replied_ < sent) turn();
+    while (replied_ < sent) poll_once();
     const double seconds = static_cast<double>(clock_.steady_ns() - started_ns) / 1e9;
     executor_.request_stop();
     executor_.join();
@@ -105,8 +105,8 @@ class Recorder {
     BatchPool& pool = execution_.pool();
     while (pool.written().read() < pool.sealed()) journal_.do_work({0, clock_.steady_ns()});
     const std::uint64_t written_bytes = writer_->counters().bytes;
-    need(writer_->close());
-    LOCKSTEP_ASSERT(replied_ == sent, "every message is answered once");
+    or_exit(writer_->close());
+    LOCKSTEP_ASSERT(replied_ == sent, "every request must get exactly one reply");
     return {sent, written_bytes, seconds};
   }
 
@@ -114,14 +114,14 @@ class Recorder {
   static constexpr int sends_per_poll = 256;
 
   bool send(const Prepared& message, std::int64_t now_ns) {
-    std::byte* const room = sequencer_.claim(message.header.length);
-    if (room == nullptr) return false;
-    std::memcpy(room, message.payload.data(), message.header.length);
+    std::byte* const space = sequencer_.claim(message.header.length);
+    if (space == nullptr) return false;
+    std::memcpy(space, message.payload.data(), message.header.length);
     sequencer_.commit(message.header, now_ns);
     return true;
   }
 
-  void turn() {
+  void poll_once() {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     sequencer_.do_work(now);
     journal_.do_work(now);
@@ -157,21 +157,20 @@ Recording record_bank(const std::string& directory, std::uint64_t bytes) {
 double replay_bank(const std::string& directory, std::uint32_t executors, const Recording& recording) {
   SystemClock clock;
   PosixDisk disk;
-  RecordedRoots recorded(need(read_hash_log(disk, directory)));
+  RecordedRoots recorded(or_exit(read_hash_log(disk, directory)));
   const std::int64_t started_ns = clock.steady_ns();
-  JournalReader reader = need(JournalReader::open(disk, directory));
+  JournalReader reader = or_exit(JournalReader::open(disk, directory));
   Execution execution(bank_application(), genesis_of_bank(),
                       {.executors = std::max(executors, 1U), .max_batch_bytes = max_batch_bytes});
   ReplaySettings options;
   options.own_threads = executors != 0;
   options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
-  const ReplayResult run = need(replay_journal(reader, execution, clock, options));
+  const ReplayResult run = or_exit(replay_journal(reader, execution, clock, options));
   const double seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
-  need(recorded.compare_end(run.final_state));
+  or_exit(recorded.compare_end(run.final_state));
   if (recorded.compared() == 0 || recorded.not_recorded() != 0 || run.handlers < recording.messages)
-    give_up(
-        fmt::format("{}: the replay is not of the whole history: {} checkpoints, {} of them not recorded, {} handlers",
-                    directory, recorded.compared(), recorded.not_recorded(), run.handlers));
+    fatal(fmt::format("{}: incomplete replay: {} checkpoints compared, {} missing from the hash log, {} handlers run",
+                      directory, recorded.compared(), recorded.not_recorded(), run.handlers));
   return seconds;
 }
 

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A history of the bank for the bench of replay: deposits and transfers among 10,000 accounts, executed live and
-/// written to a journal with its hash log; and the same history executed again.
+/// Records and replays a journal of deposits and transfers among 10,000 bank accounts.
 
 #include <cstdint>
 #include <string>
@@ -10,17 +9,17 @@
 namespace lockstep::bench {
 
 struct Recording {
-  std::uint64_t messages = 0;  ///< from clients; a transfer is one
-  std::uint64_t bytes = 0;     ///< of journal
-  double seconds = 0;          ///< from the first message to the last answer, journal written
+  std::uint64_t messages = 0;  ///< Client requests only.
+  std::uint64_t bytes = 0;     ///< Journal size.
+  double seconds = 0;          ///< From the first request to the last reply.
 };
 
-/// Makes `directory` with about `bytes` of journal. As a node has it, one thread stamps, seals, journals and takes
-/// answers, and the executor has another; there is no network, and the messages were made before.
+/// Creates `directory` with about `bytes` of journal from pre-encoded requests. One thread sequences, writes the
+/// journal and reads replies. The executor has its own thread.
 [[nodiscard]] Recording record_bank(const std::string& directory, std::uint64_t bytes);
 
-/// Seconds of a replay of all of it on this many executors, each on a thread of its own; 0 executors: one, on the
-/// caller's thread. Every checkpoint is compared with the hash log; the program ends when one differs.
+/// Replays the journal with one thread per executor and returns the elapsed seconds. With 0 executors, runs on the
+/// calling thread. Exits if a checkpoint differs from the hash log.
 [[nodiscard]] double replay_bank(const std::string& directory, std::uint32_t executors, const Recording& recording);
 
 }  // namespace lockstep::bench

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What an index ring's second cache line costs: a single-producer ring with a number in each slot, which the consumer
-/// watches instead of a position. An item and its number are one hand-over where they share a line, but each item is
-/// published by itself. Only the bench uses it: lockstep's agents hand over many frames at once.
+/// A ring whose consumer polls a sequence number in each slot instead of a shared index. A small item needs one cache
+/// line transfer instead of two, but items cannot be published in batches. lockstep relies on batching, so this ring is
+/// only a comparison.
 
 #include <atomic>
 #include <cstddef>
@@ -20,27 +20,27 @@ class FlagRing {
  public:
   [[nodiscard]] bool push(const T& item) {
     if (head_ - seen_tail_ >= Capacity) {
-      seen_tail_ = tail_.load(std::memory_order_acquire);  // pairs with pop()'s store
+      seen_tail_ = tail_.load(std::memory_order_acquire);  // Pairs with the store in pop().
       if (head_ - seen_tail_ >= Capacity) return false;
     }
     Slot& slot = slots_[head_ & (Capacity - 1)];
     slot.item = item;
-    slot.number.store(++head_, std::memory_order_release);  // pairs with pop()'s load
+    slot.number.store(++head_, std::memory_order_release);  // Pairs with the load in pop().
     return true;
   }
 
   [[nodiscard]] bool pop(T& item) {
     const Slot& slot = slots_[popped_ & (Capacity - 1)];
-    if (slot.number.load(std::memory_order_acquire) != popped_ + 1) return false;  // pairs with push()'s store
+    if (slot.number.load(std::memory_order_acquire) != popped_ + 1) return false;  // Pairs with the store in push().
     item = slot.item;
-    if (++popped_ % (Capacity / 4) == 0) tail_.store(popped_, std::memory_order_release);  // pairs with push()'s load
+    if (++popped_ % (Capacity / 4) == 0) tail_.store(popped_, std::memory_order_release);  // Pairs with push().
     return true;
   }
 
  private:
   struct alignas(cache_line_bytes) Slot {
     T item;
-    std::atomic<std::uint64_t> number{0};  ///< of the item, counted from 1
+    std::atomic<std::uint64_t> number{0};  ///< Sequence number, starting at 1.
   };
 
   Slot slots_[Capacity];

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the rings carry in the bench, and how a consumer knows that it got all of it.
+/// The items of the ring benchmark and their verification.
 
 #include <cstdint>
 #include <cstdio>
@@ -19,8 +19,7 @@ struct Word {
 };
 static_assert(sizeof(Word) == 8);
 
-/// One cache line, aligned to one: the libraries whose slots would straddle two lines otherwise run 1.6 times faster
-/// so.
+/// One aligned cache line. Without the alignment, slots in some libraries straddle two lines and are 1.6 times slower.
 struct alignas(cache_line_bytes) Line {
   std::uint64_t words[8];
   static Line make(std::uint64_t number) { return {{number, number, number, number, number, number, number, number}}; }
@@ -29,7 +28,7 @@ struct alignas(cache_line_bytes) Line {
 };
 static_assert(sizeof(Line) == 64);
 
-/// Takes the items of one sample, which are numbered from 0.
+/// Verifies that items arrive numbered consecutively from 0.
 class Checker {
  public:
   template <class Item>
@@ -39,10 +38,10 @@ class Checker {
     ++taken_;
   }
 
-  /// Ends the program when an item was lost, doubled, torn or out of order.
+  /// Exits if an item was lost, duplicated, torn or reordered.
   void expect(std::uint64_t items) const {
     if (wrong_ == 0 && taken_ == items && sum_ == items * (items - 1) / 2) return;
-    std::fprintf(stderr, "bench_ring: a queue lost, doubled or reordered items\n");
+    std::fprintf(stderr, "bench_ring: a queue lost, duplicated or reordered items\n");
     std::exit(1);
   }
 

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The queues of the comparison behind two interfaces, so that the loops around them are the same code.
+/// Adapts the compared queues to two interfaces, so that they share the measurement loops.
 ///
-/// One item at a time:  bool push(const Item&)   void pushed_all()     bool pop(Item&)   void popped_all()
-/// A batch at a time:   push_batch(first, most)  -> how many items, numbered from `first`, went in
-///                      pop_batch(checker, most) -> how many came out
+///   Single items:  bool push(const Item&), void pushed_all(), bool pop(Item&), void popped_all()
+///   Batches:       push_batch(first, limit) and pop_batch(checker, limit) return the number of items moved
 
 #include <readerwriterqueue/readerwriterqueue.h>
 
@@ -16,10 +15,10 @@
 #include <cstdint>
 #include <cstring>
 
-#include "bench/ring/article_ring.hpp"
 #include "bench/ring/flag_ring.hpp"
 #include "bench/ring/items.hpp"
-#include "bench/ring/trick_ring.hpp"
+#include "bench/ring/textbook_ring.hpp"
+#include "bench/ring/tunable_ring.hpp"
 #include "runtime/ring/byte_ring.hpp"
 #include "runtime/ring/spsc_ring.hpp"
 
@@ -28,8 +27,8 @@ namespace lockstep::bench {
 inline constexpr std::size_t capacity_items = 4096;
 
 template <class Item>
-struct Article {
-  ArticleRing<Item, capacity_items> ring;
+struct Textbook {
+  TextbookRing<Item, capacity_items> ring;
   bool push(const Item& item) { return ring.push(item); }
   void pushed_all() {}
   bool pop(Item& item) { return ring.pop(item); }
@@ -46,7 +45,7 @@ struct Flagged {
 };
 
 template <class Item>
-struct OursSingle {
+struct LockstepSingle {
   SpscRing<Item> ring{capacity_items};
   bool push(const Item& item) { return ring.push(item); }
   void pushed_all() {}
@@ -55,7 +54,7 @@ struct OursSingle {
 };
 
 template <class Item>
-struct OursLazy {
+struct LockstepLazy {
   SpscRing<Item> ring{capacity_items};
   bool push(const Item& item) { return ring.push_lazy(item); }
   void pushed_all() { ring.publish(); }
@@ -63,9 +62,9 @@ struct OursLazy {
   void popped_all() { ring.flush(); }
 };
 
-template <class Item, Tricks tricks>
-struct WithTricks {
-  TrickRing<Item, capacity_items, tricks> ring;
+template <class Item, Optimizations enabled>
+struct Tunable {
+  TunableRing<Item, capacity_items, enabled> ring;
   bool push(const Item& item) { return ring.push(item); }
   void pushed_all() { ring.pushed_all(); }
   bool pop(Item& item) { return ring.pop(item); }
@@ -91,31 +90,30 @@ struct Moodycamel {
 };
 
 template <class Item>
-struct OursBatch {
+struct LockstepBatch {
   SpscRing<Item> ring{capacity_items};
 
-  std::size_t push_batch(std::uint64_t first, std::size_t most) {
-    const auto slots = ring.claim(most);
+  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
+    const auto slots = ring.claim(limit);
     for (auto& slot : slots) slot = Item::make(first++);
     if (!slots.empty()) ring.commit(slots.size());
     return slots.size();
   }
-  std::size_t pop_batch(Checker& checker, std::size_t most) {
-    const auto items = ring.peek(most);
+  std::size_t pop_batch(Checker& checker, std::size_t limit) {
+    const auto items = ring.peek(limit);
     for (const auto& item : items) checker.take(item);
     if (!items.empty()) ring.release(items.size());
     return items.size();
   }
 };
 
-/// The ring of variable-length frames with frames of one item each: 16 bytes of header and padding more to move.
-/// Published and given back once a batch.
-struct OursFrames {
+/// ByteRing with one item per frame, which adds 16 bytes of header and padding. Publishes once per batch.
+struct LockstepFrames {
   ByteRing ring{capacity_items * (sizeof(Line) + ByteRing::frame_alignment)};
 
-  std::size_t push_batch(std::uint64_t first, std::size_t most) {
+  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
     std::size_t pushed = 0;
-    for (; pushed < most; ++pushed) {
+    for (; pushed < limit; ++pushed) {
       const auto frame = ring.claim(sizeof(Line));
       if (frame.empty()) break;
       const Line item = Line::make(first + pushed);
@@ -124,9 +122,9 @@ struct OursFrames {
     ring.publish();
     return pushed;
   }
-  std::size_t pop_batch(Checker& checker, std::size_t most) {
+  std::size_t pop_batch(Checker& checker, std::size_t limit) {
     std::size_t popped = 0;
-    for (; popped < most; ++popped) {
+    for (; popped < limit; ++popped) {
       const auto frame = ring.peek();
       if (frame.size() != sizeof(Line)) break;
       Line item;
@@ -139,7 +137,7 @@ struct OursFrames {
   }
 };
 
-/// Boost's arrays; a batch that went in only in part is offered again from where it stopped.
+/// Uses Boost's array operations. The caller retries the rest of a partially pushed batch.
 template <class Item>
 struct BoostBatch {
   static constexpr std::size_t longest_batch = 256;
@@ -147,12 +145,12 @@ struct BoostBatch {
   std::array<Item, longest_batch> outgoing;
   std::array<Item, longest_batch> incoming;
 
-  std::size_t push_batch(std::uint64_t first, std::size_t most) {
-    for (std::size_t i = 0; i < most; ++i) outgoing[i] = Item::make(first + i);
-    return queue.push(outgoing.data(), most);
+  std::size_t push_batch(std::uint64_t first, std::size_t limit) {
+    for (std::size_t i = 0; i < limit; ++i) outgoing[i] = Item::make(first + i);
+    return queue.push(outgoing.data(), limit);
   }
-  std::size_t pop_batch(Checker& checker, std::size_t most) {
-    const std::size_t items = queue.pop(incoming.data(), most);
+  std::size_t pop_batch(Checker& checker, std::size_t limit) {
+    const std::size_t items = queue.pop(incoming.data(), limit);
     for (std::size_t i = 0; i < items; ++i) checker.take(incoming[i]);
     return items;
   }

@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// What a snapshot adds to a message's latency: 256 MiB of state, 100,000 messages a second as an open loop (message n
-/// is planned for start + n / rate, and its latency counts from the plan), each changing a page anywhere in the state.
-/// This thread stamps, seals and takes answers; the executor and the snapshots have threads of their own; there is no
-/// network and no journal. Rounds without and with snapshots, taken one after the other, alternate.
+/// Measures the latency that snapshots add. An open loop sends 100,000 messages per second, each dirtying a random page
+/// in 256 MiB of state. Rounds without snapshots alternate with rounds of continuous snapshots.
+///
+/// The main thread sequences requests and reads replies. The executor and the snapshot writer have their own threads.
+/// There is no network or journal.
 
 #include <fmt/format.h>
 
@@ -31,7 +32,7 @@
 namespace lockstep::bench {
 namespace {
 
-constexpr std::int64_t interval_ns = 10'000;  // 100,000 a second
+constexpr std::int64_t interval_ns = 10'000;  // 100,000 messages per second.
 constexpr std::int64_t round_ns = 2'000'000'000;
 
 struct Round {
@@ -58,10 +59,10 @@ class Bench {
     writer_.set_peers({&executor_});
     executor_.start();
     writer_.start();
-    for (std::uint64_t i = 0; i < 2'000'000; ++i) {  // every page, with near certainty
-      while (!node_.send(0, 0)) turn();
+    for (std::uint64_t i = 0; i < 2'000'000; ++i) {  // Almost certainly touches every page.
+      while (!node_.send(0, 0)) poll_once();
     }
-    while (node_.replied() < node_.sent()) turn();
+    while (node_.replied() < node_.sent()) poll_once();
   }
   ~Bench() {
     for (Runner* runner : {&executor_, &writer_}) runner->request_stop();
@@ -72,26 +73,26 @@ class Bench {
     Histogram latencies;
     const std::uint64_t taken = snapshots_.metrics().taken_total.value();
     const std::uint64_t abandoned = snapshots_.metrics().abandoned_total.value();
-    std::uint64_t wishes = 0;
+    std::uint64_t last_request = 0;
     const std::int64_t started_ns = clock_.steady_ns();
-    std::int64_t planned = 0;  // messages sent
+    std::int64_t planned = 0;  // Messages sent.
     const std::int64_t count = round_ns / interval_ns;
     while (planned < count || node_.replied() < node_.sent()) {
       const std::int64_t now_ns = clock_.steady_ns() - started_ns;
       while (planned < count && planned * interval_ns <= now_ns &&
              node_.send(static_cast<std::uint64_t>(planned), started_ns + now_ns))
         ++planned;
-      if (with_snapshots && snapshots_.reply().done >= wishes) wishes = snapshots_.request_snapshot();
-      // So that on few CPUs the others run too, and a real-time scheduler has nothing to throttle.
+      if (with_snapshots && snapshots_.reply().done >= last_request) last_request = snapshots_.request_snapshot();
+      // Sleep to let the other threads run on a small machine, and to avoid real-time throttling.
       std::this_thread::sleep_for(std::chrono::microseconds(20));
-      turn([&](std::uint64_t request) {
+      poll_once([&](std::uint64_t request) {
         const std::int64_t plan_ns = started_ns + static_cast<std::int64_t>(request) * interval_ns;
         latencies.add(static_cast<std::uint64_t>(std::max<std::int64_t>(0, clock_.steady_ns() - plan_ns)));
       });
     }
-    while (snapshots_.reply().done < wishes) {  // none reaches into the next round
+    while (snapshots_.reply().done < last_request) {  // Finish the snapshot within this round.
       node_.send(0, clock_.steady_ns());
-      turn();
+      poll_once();
     }
     const auto us = [&](double percent) { return static_cast<double>(latencies.percentile(percent)) / 1000; };
     return {us(50),
@@ -104,7 +105,7 @@ class Bench {
 
  private:
   template <class Take>
-  void turn(Take&& take) {
+  void poll_once(Take&& take) {
     const Now now{clock_.real_ns(), clock_.steady_ns()};
     node_.sequencer().do_work(now);
     BatchPool& pool = node_.execution().pool();
@@ -116,8 +117,8 @@ class Bench {
     control.stored.publish(control.published.read());
     node_.take_replies(take);
   }
-  void turn() {
-    turn([](std::uint64_t) {});
+  void poll_once() {
+    poll_once([](std::uint64_t) {});
   }
 
   SystemClock clock_;
@@ -162,7 +163,7 @@ int run(const Options& options) {
   std::vector<Round> with;
   {
     PosixDisk disk;
-    LOCKSTEP_ASSERT(HardStateFile::create(disk, directory, {}).has_value(), "a bench needs a directory");
+    LOCKSTEP_ASSERT(HardStateFile::create(disk, directory, {}).has_value(), "the benchmark directory must be writable");
     Bench bench(directory);
     const std::int64_t started_ns = SystemClock{}.steady_ns();
     while (without.size() < 2 || static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9 < options.seconds) {
@@ -174,13 +175,13 @@ int run(const Options& options) {
   const Hiccups hiccups = measure_hiccups(1, calibrate_ticks().ticks_per_ns);
   Table table({"256 MiB, 100,000 messages/s", "p50 us", "p99 us", "p99.9 us", "max us", "snapshots", "abandoned"});
   add_rows(table, "no snapshots", without);
-  add_rows(table, "back to back", with);
+  add_rows(table, "continuous snapshots", with);
   fmt::print("\n{}", table.text());
-  fmt::print("machine: gaps of a thread that only watches the clock: p99.9 {:.1f} us, longest {:.0f} us in 1 s\n",
+  fmt::print("system jitter over 1 s: p99.9 {:.1f} us, max {:.0f} us\n",
              static_cast<double>(hiccups.gaps_ns.percentile(99.9)) / 1000,
              static_cast<double>(hiccups.gaps_ns.max()) / 1000);
   const double added_us = median_of(with, &Round::p999_us) - median_of(without, &Round::p999_us);
-  fmt::print("goal: less than 1,000 us more at p99.9; median {:.0f}, best {:.0f}: {}\n", added_us,
+  fmt::print("goal: snapshots add less than 1,000 us at p99.9; median {:.0f}, best {:.0f}: {}\n", added_us,
              best_of(with, &Round::p999_us) - best_of(without, &Round::p999_us), added_us < 1000 ? "met" : "not met");
   Results(options.out, "snapshot").figures(table);
   return 0;
@@ -191,6 +192,6 @@ int run(const Options& options) {
 
 int main(int argc, char** argv) {
   return lockstep::bench::run(lockstep::bench::parse_options(
-      argc, argv, "What snapshots add to the latency of messages, at 256 MiB of state and 100,000 messages a second.",
+      argc, argv, "Measures the latency that snapshots add, with 256 MiB of state and 100,000 messages per second.",
       30));
 }

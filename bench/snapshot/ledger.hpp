@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Ledger: an application whose state has a size that a bench chooses, and of which each message changes one page
-/// anywhere; and LedgerNode: sequencer, executor and replies of it, without a network. What the benches of snapshots
-/// and of recovery share.
+/// The application of the snapshot and recovery benchmarks. Each message dirties one random page of a large state.
+/// LedgerNode runs it without a network.
 
 #include <array>
 #include <cstring>
@@ -18,7 +17,7 @@
 namespace lockstep::bench {
 
 inline constexpr std::uint64_t ledgers = 16;
-inline constexpr std::uint32_t ledger_bytes = 16U << 20U;  ///< of each: 256 MiB together
+inline constexpr std::uint32_t ledger_bytes = 16U << 20U;  ///< Per actor; 256 MiB in total.
 
 struct Ledger {
   static constexpr auto name = "ledger";
@@ -69,13 +68,13 @@ class LedgerNode {
   [[nodiscard]] Execution& execution() { return execution_; }
   [[nodiscard]] Sequencer& sequencer() { return sequencer_; }
 
-  /// A deposit into a random cell; false when there is no room now. `request` comes back with the answer.
+  /// Sends a deposit to a random cell. Returns false under backpressure. The reply echoes `request`.
   bool send(std::uint64_t request, std::int64_t time_ns) {
     const std::uint64_t account = random();
     const auto payload = builder_.encode<bank::Deposit>(account, std::int64_t{1});
-    std::byte* const room = sequencer_.claim(payload.size());
-    if (room == nullptr) return false;
-    std::memcpy(room, payload.data(), payload.size());
+    std::byte* const space = sequencer_.claim(payload.size());
+    if (space == nullptr) return false;
+    std::memcpy(space, payload.data(), payload.size());
     RecordHeader header;
     header.length = static_cast<std::uint32_t>(payload.size());
     header.actor_type = name_id(Ledger::name);
@@ -89,7 +88,7 @@ class LedgerNode {
     return true;
   }
 
-  /// Calls take(request) for each answer that has come.
+  /// Calls take(request) for each available reply.
   template <class Take>
   void take_replies(Take&& take) {
     ByteRing& replies = execution_.replies(0, 0);

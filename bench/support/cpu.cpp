@@ -62,7 +62,7 @@ Spinner::~Spinner() {
 }
 
 PairTiming run_pair(const std::function<void()>& first, const std::function<void()>& second) {
-  LOCKSTEP_ASSERT(allowed_cpus().size() >= 2, "a pair needs two CPUs; main() checks for them");
+  LOCKSTEP_ASSERT(allowed_cpus().size() >= 2, "run_pair requires two CPUs");
   using clock = std::chrono::steady_clock;
   std::atomic<int> ready{0};
   std::atomic<bool> preempted{false};
@@ -71,12 +71,13 @@ PairTiming run_pair(const std::function<void()>& first, const std::function<void
   const auto side = [&](std::size_t index, const std::function<void()>& work) {
     pin_to_cpu(allowed_cpus()[index]);
     const long switches_before = involuntary_switches();
-    ready.fetch_add(1, std::memory_order_acq_rel);  // pairs with the load in the other thread's wait
+    ready.fetch_add(1, std::memory_order_acq_rel);  // Pairs with the other thread's load below.
     while (ready.load(std::memory_order_acquire) != 2) cpu_relax();
     started[index] = clock::now();
     work();
     ended[index] = clock::now();
-    if (involuntary_switches() != switches_before) preempted.store(true, std::memory_order_relaxed);  // read after join
+    if (involuntary_switches() != switches_before)
+      preempted.store(true, std::memory_order_relaxed);  // Read after join.
   };
   std::thread other(side, 1, std::cref(second));
   std::thread one(side, 0, std::cref(first));

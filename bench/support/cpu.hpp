@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Where a measurement runs: pinning, and two threads started together on two CPUs. Linux only.
+/// CPU pinning and two-thread timing.
 
 #include <atomic>
 #include <functional>
@@ -10,13 +10,13 @@
 
 namespace lockstep::bench {
 
-/// The CPUs this process may run on, in order. Read it before pinning anything.
+/// Returns the CPUs in the affinity mask. The first call must precede any pinning.
 [[nodiscard]] const std::vector<int>& allowed_cpus();
 
-/// Pins the calling thread; false when the kernel refuses.
+/// Pins the calling thread. Returns false on failure.
 bool pin_to_cpu(int cpu);
 
-/// A thread of ordinary priority that keeps a CPU busy, and never yields it, while this lives.
+/// Keeps a CPU busy with a normal-priority thread until destroyed.
 class Spinner {
  public:
   explicit Spinner(int cpu);
@@ -25,14 +25,13 @@ class Spinner {
   Spinner& operator=(const Spinner&) = delete;
 
  private:
-  std::atomic<bool> stop_{false};  ///< relaxed: nothing else is handed over
+  std::atomic<bool> stop_{false};  ///< Relaxed; publishes no other data.
   std::thread thread_;
 };
 
-/// What running two things side by side took.
 struct PairTiming {
-  double seconds = 0;      ///< from the common start until both were done
-  bool preempted = false;  ///< one of them was put off its CPU for another thread
+  double seconds = 0;      ///< From the common start until both threads finish.
+  bool preempted = false;  ///< Either thread had an involuntary context switch.
 };
 
 /// Runs `first` on the first allowed CPU and `second` on the second one, started together.

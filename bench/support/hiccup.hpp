@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// What the machine itself takes away from a thread that does nothing but watch the clock: interrupts, the hypervisor,
-/// other processes. No tail latency measured beside it can be better.
+/// Measures system jitter from interrupts, the hypervisor and other processes by reading the clock in a loop. The
+/// result is a lower bound for tail latency.
 
 #include "base/histogram.hpp"
 
 namespace lockstep::bench {
 
 struct Hiccups {
-  Histogram gaps_ns;   ///< between neighbouring clock readings
-  double seconds = 0;  ///< how long was watched
+  Histogram gaps_ns;   ///< Between consecutive clock readings.
+  double seconds = 0;  ///< Duration of the measurement.
   double over_1us_per_s = 0;
 };
 
-/// Watches on the calling thread's CPU.
+/// Spins on the calling thread for `seconds`.
 [[nodiscard]] Hiccups measure_hiccups(double seconds, double ticks_per_ns);
 
 }  // namespace lockstep::bench

@@ -12,14 +12,14 @@ namespace lockstep::bench {
 
 namespace {
 
-/// CLI11's own takes nan, and names the largest double in 309 digits.
+/// Replaces CLI::PositiveNumber, which accepts NaN and prints a 309-digit upper bound.
 CLI::Validator positive() {
   return {[](const std::string& text) {
             double number = 0;
             const char* const end = text.data() + text.size();
             const auto [rest, error] = std::from_chars(text.data(), end, number);
             if (error == std::errc{} && rest == end && number > 0 && std::isfinite(number)) return std::string();
-            return fmt::format("must be a number above 0, not '{}'", text);
+            return fmt::format("must be a positive number, not '{}'", text);
           },
           "POSITIVE", "positive"};
 }
@@ -31,9 +31,9 @@ Options parse_options(int argc, char** argv, const std::string& description, dou
   Options options;
   options.seconds = default_seconds;
   CLI::App app(description);
-  app.add_option("--seconds", options.seconds, "Stop after this long")->capture_default_str()->check(positive());
-  app.add_option("--mib", options.mib, "Size of what is measured, where it has one")->check(positive());
-  app.add_option("--out", options.out, "Write figures, distributions and plots into this directory")->type_name("DIR");
+  app.add_option("--seconds", options.seconds, "Time limit in seconds")->capture_default_str()->check(positive());
+  app.add_option("--mib", options.mib, "Journal size in MiB (recovery and replay only)")->check(positive());
+  app.add_option("--out", options.out, "Write results, histograms and plots to this directory")->type_name("DIR");
   for (const Switch& each : switches) app.add_flag(each.name, *each.on, each.help);
   try {
     app.parse(argc, argv);

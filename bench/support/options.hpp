@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The command line that all bench programs share.
+/// Command-line options shared by all benchmarks.
 
 #include <string>
 #include <vector>
@@ -9,19 +9,19 @@
 namespace lockstep::bench {
 
 struct Options {
-  double seconds = 0;  ///< bound on the whole run
-  double mib = 0;      ///< of what is measured, where that has a size; 0: the bench's own
-  std::string out;     ///< directory for the files (results.hpp); empty for none
+  double seconds = 0;  ///< Time limit for the whole run.
+  double mib = 0;      ///< Data size. 0 selects the benchmark's default.
+  std::string out;     ///< Optional output directory; see results.hpp.
 };
 
-/// A switch that one bench has for itself.
+/// A benchmark-specific flag.
 struct Switch {
-  std::string name;  ///< with its dashes
+  std::string name;  ///< Includes the leading dashes.
   std::string help;
   bool* on = nullptr;
 };
 
-/// Prints the help or what is wrong, and exits, when the command line asks for it.
+/// Parses the arguments. Exits after --help or a usage error.
 [[nodiscard]] Options parse_options(int argc, char** argv, const std::string& description, double default_seconds,
                                     const std::vector<Switch>& switches = {});
 

@@ -11,7 +11,7 @@ namespace lockstep::bench {
 
 namespace {
 
-/// A string for gnuplot: single quotes, in which only the quote itself is special.
+/// Returns a single-quoted gnuplot string.
 std::string quoted(const std::string& text) {
   std::string result = "'";
   for (const char each : text) {
@@ -70,7 +70,7 @@ Plot percentile_plot(std::string title) {
 PlotLine percentile_line(std::string name, const Histogram& values_ns) {
   PlotLine line{.name = std::move(name), .points = {}};
   if (values_ns.count() == 0) return line;
-  // Ten points to each factor of ten, as far as there are values: a percentile nobody reached is not drawn.
+  // Plot ten points per decade, up to the highest percentile that the sample count supports.
   const double farthest = static_cast<double>(values_ns.count());
   for (double x = 1; x <= farthest; x *= std::pow(10.0, 0.1)) {
     line.points.emplace_back(x, static_cast<double>(values_ns.percentile(100 * (1 - 1 / x))) / 1000);

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A line plot, as a gnuplot script that holds its own data, so that a figure can be drawn again with other limits or
-/// labels without measuring again.
+/// Line plots as gnuplot scripts with inline data, which can be edited and redrawn without measuring again.
 
 #include <string>
 #include <utility>
@@ -15,7 +14,7 @@ namespace lockstep::bench {
 struct PlotLine {
   std::string name;
   std::vector<std::pair<double, double>> points;
-  bool fitted = false;  ///< drawn without marks: a model's line among measured points
+  bool fitted = false;  ///< A model curve, drawn without point markers.
 };
 
 struct Plot {
@@ -29,16 +28,16 @@ struct Plot {
   bool percentiles = false;
 };
 
-/// Whether there is a point to draw; gnuplot fails where there is none.
+/// Returns true if there is a point to draw. gnuplot fails on an empty plot.
 [[nodiscard]] bool has_points(const Plot& plot);
 
-/// Writes an SVG to gnuplot's standard output.
+/// Returns a script that writes an SVG to standard output.
 [[nodiscard]] std::string to_gnuplot(const Plot& plot);
 
-/// Latency by percentile, the axes of HdrHistogram's plotter; add lines with percentile_line().
+/// Returns an empty latency plot with HdrHistogram's axes. Add lines with percentile_line().
 [[nodiscard]] Plot percentile_plot(std::string title);
 
-/// The curve of one distribution, nanoseconds in, microseconds out.
+/// Converts a histogram in nanoseconds to a curve in microseconds.
 [[nodiscard]] PlotLine percentile_line(std::string name, const Histogram& values_ns);
 
 }  // namespace lockstep::bench

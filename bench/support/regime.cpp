@@ -21,12 +21,12 @@ struct alignas(128) Flag {
 };
 
 void wait_for(const Flag& flag, std::uint64_t value) {
-  while (flag.value.load(std::memory_order_acquire) != value) {  // pairs with the other side's set()
+  while (flag.value.load(std::memory_order_acquire) != value) {  // Pairs with the other thread's set().
   }
 }
 
 void set(Flag& flag, std::uint64_t value) {
-  flag.value.store(value, std::memory_order_release);  // pairs with the other side's wait_for()
+  flag.value.store(value, std::memory_order_release);  // Pairs with the other thread's wait_for().
 }
 
 }  // namespace

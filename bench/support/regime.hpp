@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How far apart the two CPUs are at this moment. On a virtual machine whose CPUs float over the host's cores the same
-/// queue runs up to forty times faster or slower from one minute to the next, so a two-thread figure means nothing
-/// without it: probe before and after a sample, and drop the sample when the two differ.
+/// Classifies the current latency between two CPUs, called the regime. A hypervisor can move virtual CPUs between host
+/// cores, which changes queue throughput by up to 40 times. Probe before and after each two-thread sample, and drop the
+/// sample if the regime changed.
 
 #include <array>
 #include <string_view>
@@ -11,14 +11,14 @@
 namespace lockstep::bench {
 
 enum class Regime {
-  siblings,  ///< S: two threads of one core, round trip under 85 ns
-  close,     ///< C: two cores that share a cache, 85 to 200 ns
-  far,       ///< F: cores of different clusters or sockets, or a busy machine, over 200 ns
-  one_cpu,   ///< the figure comes from one thread, nothing was probed
+  siblings,  ///< S: hardware threads of one core; round trip under 85 ns.
+  close,     ///< C: cores that share a cache; 85 to 200 ns.
+  far,       ///< F: distant cores or a busy machine; over 200 ns.
+  one_cpu,   ///< A single-threaded measurement; not probed.
 };
 inline constexpr std::array all_regimes{Regime::siblings, Regime::close, Regime::far, Regime::one_cpu};
 
-/// S, C, F or "-".
+/// Returns "S", "C", "F" or "-".
 [[nodiscard]] std::string_view regime_name(Regime regime);
 
 struct Probe {
@@ -26,8 +26,8 @@ struct Probe {
   Regime regime = Regime::far;
 };
 
-/// Two flags on two cache lines, one set by each of the first two allowed CPUs in turn: the floor of every hand-over
-/// and back. Median of nine series of 200; takes 0.1 to 1 ms on a quiet machine.
+/// Measures the cache line round trip between the first two allowed CPUs, as the median of nine series of 200. Takes
+/// 0.1 to 1 ms on an idle machine.
 [[nodiscard]] Probe probe_regime();
 
 }  // namespace lockstep::bench

@@ -50,11 +50,10 @@ std::string describe_machine() {
   const TickCalibration clock = calibrate_ticks();
   const Hiccups hiccups = measure_hiccups(0.2, clock.ticks_per_ns);
   return fmt::format(
-      "{}, {} CPUs allowed, Linux {}, {}\n"
-      "counter {:.3f} GHz, step {} ticks, an empty section reads {:.0f} ns\n"
-      "hiccups while idle: {:.0f} gaps over 1 us a second, p99.999 {:.1f} us, longest {:.1f} us\n",
+      "{}, {} CPUs allowed, Linux {}, {}\ntimer {:.3f} GHz, resolution {} ticks, overhead {:.0f} ns\nidle jitter: "
+      "{:.0f} pauses over 1 us per second, p99.999 {:.1f} us, max {:.1f} us\n",
       cpu_model(), allowed_cpus().size(), kernel.release, __VERSION__, clock.ticks_per_ns, clock.step_ticks,
-      clock.empty_section_ns, hiccups.over_1us_per_s, static_cast<double>(hiccups.gaps_ns.percentile(99.999)) / 1000,
+      clock.overhead_ns, hiccups.over_1us_per_s, static_cast<double>(hiccups.gaps_ns.percentile(99.999)) / 1000,
       static_cast<double>(hiccups.gaps_ns.max()) / 1000);
 }
 
@@ -67,8 +66,7 @@ std::string describe_regimes(const Series& series) {
   }
   text += '\n';
   if (most_were_dropped(series)) {
-    text +=
-        "most samples were dropped: other work took the CPUs; run it as `chrt -f 50 PROGRAM` or on a quiet machine\n";
+    text += "most samples were dropped because the CPUs were busy; use an idle machine or run `chrt -f 50 PROGRAM`\n";
   }
   return text;
 }

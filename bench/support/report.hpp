@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How a series is shown: on what machine it was measured, and its figures by regime.
+/// Formats benchmark results and describes the machine.
 
 #include <string>
 
@@ -10,16 +10,16 @@
 
 namespace lockstep::bench {
 
-/// CPU model, CPUs, kernel, compiler, counter step, hiccups of the next 0.2 s: what a figure needs beside it.
+/// Describes the CPUs, kernel, compiler and timer, and measures jitter for 0.2 s.
 [[nodiscard]] std::string describe_machine();
 
-/// What was seen of the regimes: how many probes fell in each and their median round trip.
+/// Reports the probe count and the median round trip of each regime.
 [[nodiscard]] std::string describe_regimes(const Series& series);
 
-/// A row a case: median, best and number of samples in each regime that was met, and how many samples were dropped.
+/// Returns one row per case, with the median, best value and sample count for each observed regime.
 [[nodiscard]] Table table_of(const Series& series, Better better);
 
-/// A row a case and regime, for programs. Columns: series, case, regime, unit, median, best, samples, dropped.
+/// Returns an empty CSV table. add_figures() appends one row per case and regime.
 [[nodiscard]] Table figures_table();
 void add_figures(Table& figures, const Series& series, Better better, const std::string& series_name,
                  const std::string& unit);

@@ -28,7 +28,7 @@ std::string file_part(const std::string& text) {
   return part;
 }
 
-[[noreturn]] void give_up(const std::string& name, const std::string& why) {
+[[noreturn]] void fatal(const std::string& name, const std::string& why) {
   fmt::print(stderr, "bench_{}: {}\n", name, why);
   std::exit(1);
 }
@@ -39,7 +39,7 @@ Results::Results(std::string directory, std::string name) : directory_(std::move
   if (directory_.empty()) return;
   std::error_code error;
   std::filesystem::create_directories(directory_, error);
-  if (error) give_up(name_, fmt::format("cannot make the output directory {}: {}", directory_, error.message()));
+  if (error) fatal(name_, fmt::format("cannot create the output directory {}: {}", directory_, error.message()));
 }
 
 void Results::figures(const Table& table) const {
@@ -52,8 +52,7 @@ void Results::distribution(const std::string& series, const Histogram& values_ns
 
 void Results::plot(const std::string& subject, const Plot& plot) const {
   if (!has_points(plot)) {
-    if (!directory_.empty())
-      fmt::print(stderr, "bench_{}: no plot \"{}\": it would have no points\n", name_, plot.title);
+    if (!directory_.empty()) fmt::print(stderr, "bench_{}: skipping the empty plot \"{}\"\n", name_, plot.title);
     return;
   }
   write(subject, "gp", to_gnuplot(plot));
@@ -63,7 +62,7 @@ void Results::write(const std::string& subject, const char* ending, const std::s
   if (directory_.empty()) return;
   const std::string part = file_part(subject);
   const std::string path = fmt::format("{}/{}{}{}.{}", directory_, name_, part.empty() ? "" : ".", part, ending);
-  if (const auto written = write_file(path, text); !written) give_up(name_, written.error().message);
+  if (const auto written = write_file(path, text); !written) fatal(name_, written.error().message);
 }
 
 }  // namespace lockstep::bench

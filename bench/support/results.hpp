@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The files a bench leaves in its output directory, beside what it prints:
+/// Writes a benchmark's output files:
 ///
-///     NAME.csv            its figures, for programs (RFC 4180)
-///     NAME.SERIES.hgrm    a distribution, for HdrHistogram's plotter
-///     NAME.SUBJECT.gp     a plot with its data, for gnuplot; `./dev bench` makes NAME.SUBJECT.svg of it
+///     NAME.csv            Results (RFC 4180)
+///     NAME.SERIES.hgrm    A histogram for HdrHistogram's plotter
+///     NAME.SUBJECT.gp     A gnuplot script, which `./dev bench` renders to NAME.SUBJECT.svg
 ///
-/// Without a directory nothing is written. A file that cannot be written ends the program with status 1: figures that
-/// were asked for and are not there must not look like success. One thread.
+/// A write failure exits with status 1. Not thread-safe.
 
 #include <string>
 
@@ -20,14 +19,13 @@ namespace lockstep::bench {
 
 class Results {
  public:
-  /// Makes `directory` when it is not there; empty for none. `name` is the bench's.
+  /// Creates `directory` if needed. An empty `directory` disables output.
   Results(std::string directory, std::string name);
 
   void figures(const Table& table) const;
-  /// Values in nanoseconds; the file has microseconds. `series` may hold blanks and punctuation: the file's name has
-  /// dashes for them.
+  /// Writes a histogram in microseconds. Spaces and punctuation in `series` become dashes in the file name.
   void distribution(const std::string& series, const Histogram& values_ns) const;
-  /// Without a point, as after a short run, there is a line on stderr instead.
+  /// Writes a plot, or prints a warning if it has no points.
   void plot(const std::string& subject, const Plot& plot) const;
 
  private:

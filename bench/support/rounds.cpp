@@ -60,7 +60,7 @@ std::optional<double> Outcome::best(Regime regime, Better better) const {
 
 const Outcome& Series::of(std::string_view name) const {
   const auto found = std::ranges::find(outcomes, name, &Outcome::name);
-  LOCKSTEP_ASSERT(found != outcomes.end(), "no case has this name");
+  LOCKSTEP_ASSERT(found != outcomes.end(), "the series must contain the named case");
   return *found;
 }
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A table of text cells: for people on a terminal, for programs as CSV (RFC 4180).
+/// A table that can be formatted as aligned text or as CSV (RFC 4180).
 
 #include <string>
 #include <vector>
@@ -14,10 +14,10 @@ class Table {
  public:
   explicit Table(std::vector<std::string> columns) : columns_(std::move(columns)) {}
 
-  /// As many cells as there are columns.
+  /// Requires one cell per column.
   void add_row(std::vector<std::string> cells);
 
-  /// First column to the left, the others to the right.
+  /// Left-aligns the first column and right-aligns the others.
   [[nodiscard]] std::string text() const;
   [[nodiscard]] std::string csv() const;
 

@@ -39,7 +39,7 @@ TickCalibration calibrate_ticks() {
     const std::uint64_t step = differences[i] - differences[i - 1];
     if (step != 0) calibration.step_ticks = std::min(calibration.step_ticks, step);
   }
-  calibration.empty_section_ns = static_cast<double>(differences[differences.size() / 2]) / calibration.ticks_per_ns;
+  calibration.overhead_ns = static_cast<double>(differences[differences.size() / 2]) / calibration.ticks_per_ns;
   return calibration;
 }
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The cheapest clock there is, for timing single events: the CPU's own counter, calibrated against
-/// CLOCK_MONOTONIC_RAW. Single times are good to the counter's step and the cost of reading it (10 to 40 ns on virtual
-/// machines); anything shorter has to be timed in bulk. Any thread.
+/// The CPU timestamp counter, calibrated against CLOCK_MONOTONIC_RAW. Its resolution and overhead limit accuracy to 10
+/// to 40 ns on virtual machines, so time shorter events in bulk. Thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -24,8 +23,8 @@ namespace lockstep::bench {
 
 struct TickCalibration {
   double ticks_per_ns = 1;
-  std::uint64_t step_ticks = 1;  ///< the smallest difference seen between two readings that differ
-  double empty_section_ns = 0;   ///< median time that measuring nothing seems to take
+  std::uint64_t step_ticks = 1;  ///< Observed resolution.
+  double overhead_ns = 0;        ///< Median time between back-to-back readings.
 };
 
 /// Spins for 100 ms.

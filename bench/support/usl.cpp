@@ -14,15 +14,15 @@ namespace {
 
 constexpr std::size_t terms = 3;
 using Coefficients = std::array<double, terms>;
-/// Normal equations: the matrix and, behind it, the right side.
+/// The augmented matrix of the normal equations.
 using Equations = std::array<std::array<double, terms + 1>, terms>;
 
-/// N / X is the sum of these, each times its coefficient 1/gamma, alpha/gamma, beta/gamma.
+/// Returns the terms of N / X, whose coefficients are 1/gamma, alpha/gamma and beta/gamma.
 Coefficients terms_of(double n) {
   return {1, n - 1, n * (n - 1)};
 }
 
-/// Weighted least squares over the terms in `used`; the others' unknowns are set to 0.
+/// Builds the weighted least-squares system. Coefficients of unused terms are fixed at 0.
 Equations normal_equations(std::span<const UslPoint> points, const std::array<bool, terms>& used) {
   Equations equations{};
   for (const UslPoint& point : points) {
@@ -39,7 +39,7 @@ Equations normal_equations(std::span<const UslPoint> points, const std::array<bo
   return equations;
 }
 
-/// Gaussian elimination with pivots; nothing when the matrix is singular to within rounding.
+/// Solves by Gaussian elimination with partial pivoting. Returns nullopt if the matrix is numerically singular.
 std::optional<Coefficients> solve(Equations equations) {
   for (std::size_t column = 0; column < terms; ++column) {
     std::size_t pivot = column;
@@ -82,7 +82,7 @@ std::optional<double> UslFit::peak() const {
 }
 
 std::optional<UslFit> fit_usl(std::span<const UslPoint> points) {
-  if (different_counts(points) < usl_least_points) return std::nullopt;
+  if (different_counts(points) < usl_min_points) return std::nullopt;
   std::array<bool, terms> used{true, true, true};
   std::optional<Coefficients> solution;
   while ((solution = solve(normal_equations(points, used)))) {
@@ -101,15 +101,14 @@ std::optional<UslFit> fit_usl(std::span<const UslPoint> points) {
 
 std::string describe_usl(const std::optional<UslFit>& fit, std::span<const UslPoint> points) {
   const std::size_t counts = different_counts(points);
-  if (counts < usl_least_points) {
-    return fmt::format("universal scalability law: not fitted: {} points, {} are needed\n", counts, usl_least_points);
+  if (counts < usl_min_points) {
+    return fmt::format("universal scalability law: not fitted: {} points, {} are needed\n", counts, usl_min_points);
   }
-  if (!fit) return "universal scalability law: not fitted: the points do not tell its parameters apart\n";
+  if (!fit) return "universal scalability law: not fitted: the points do not determine the parameters\n";
   const std::optional<double> peak = fit->peak();
   return fmt::format("universal scalability law: gamma {:.4g}, alpha {:.4g}, beta {:.3g}, {}; worst error {:.1f} %\n",
                      fit->gamma, fit->alpha, fit->beta,
-                     peak ? fmt::format("greatest at {:.0f}", *peak) : std::string("growing without a peak"),
-                     100 * fit->worst_error);
+                     peak ? fmt::format("peak at {:.0f}", *peak) : std::string("no peak"), 100 * fit->worst_error);
 }
 
 Plot usl_plot(std::string title, std::string x_label, std::string y_label, std::span<const UslPoint> points,

@@ -13,50 +13,50 @@ using namespace lockstep::bench;
 
 constexpr std::array counts{1.0, 2.0, 3.0, 4.0, 6.0, 8.0, 12.0, 16.0, 24.0, 32.0, 48.0, 64.0};
 
-/// Rates of a system that obeys the law, each off by a normal error of `noise`.
-std::vector<UslPoint> measured(const UslFit& invariant, double noise) {
+/// Returns the model's rates with a relative Gaussian error of standard deviation `noise`.
+std::vector<UslPoint> measured(const UslFit& model, double noise) {
   std::mt19937_64 random(1);
   std::vector<UslPoint> points;
   for (const double n : counts) {
-    // The sum of twelve uniform draws is normal enough, and the same with every standard library.
+    // The sum of twelve uniform values approximates a Gaussian and is identical across standard libraries.
     double error = -6;
     for (int i = 0; i < 12; ++i) error += static_cast<double>(random() >> 11) * 0x1p-53;
-    points.push_back({n, invariant.rate(n) * (1 + noise * error)});
+    points.push_back({n, model.rate(n) * (1 + noise * error)});
   }
   return points;
 }
 
-TEST_CASE("the fit recovers the parameters that exact rates were made with") {
-  const UslFit invariant{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(invariant, 0));
+TEST_CASE("the fit recovers the parameters from exact rates") {
+  const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
+  const auto fit = fit_usl(measured(model, 0));
   REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(invariant.gamma).epsilon(1e-6));
-  CHECK(fit->alpha == doctest::Approx(invariant.alpha).epsilon(1e-6));
-  CHECK(fit->beta == doctest::Approx(invariant.beta).epsilon(1e-6));
+  CHECK(fit->gamma == doctest::Approx(model.gamma).epsilon(1e-6));
+  CHECK(fit->alpha == doctest::Approx(model.alpha).epsilon(1e-6));
+  CHECK(fit->beta == doctest::Approx(model.beta).epsilon(1e-6));
   CHECK(fit->worst_error < 1e-9);
   REQUIRE(fit->peak());
   CHECK(*fit->peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
 }
 
-TEST_CASE("the fit comes near the parameters when rates are off by two per cent") {
-  const UslFit invariant{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(invariant, 0.02));
+TEST_CASE("the fit approximates the parameters under 2% noise") {
+  const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
+  const auto fit = fit_usl(measured(model, 0.02));
   REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(invariant.gamma).epsilon(0.05));
-  CHECK(fit->alpha == doctest::Approx(invariant.alpha).epsilon(0.3));
-  CHECK(fit->beta == doctest::Approx(invariant.beta).epsilon(0.2));
+  CHECK(fit->gamma == doctest::Approx(model.gamma).epsilon(0.05));
+  CHECK(fit->alpha == doctest::Approx(model.alpha).epsilon(0.3));
+  CHECK(fit->beta == doctest::Approx(model.beta).epsilon(0.2));
   CHECK(fit->worst_error < 0.06);
 }
 
-TEST_CASE("a coefficient that would come out below 0 is 0, and the others are fitted without it") {
-  SUBCASE("a rate that grows faster than its count") {
+TEST_CASE("a negative coefficient is fixed at 0 and the others are refitted") {
+  SUBCASE("superlinear scaling") {
     const auto fit = fit_usl(measured({.gamma = 1e6, .alpha = -0.004, .beta = 0}, 0));
     REQUIRE(fit);
     CHECK(fit->alpha == 0);
     CHECK(fit->beta >= 0);
     CHECK(fit->gamma > 0.9e6);
   }
-  SUBCASE("no coherence at all") {
+  SUBCASE("no coherence cost") {
     const auto fit = fit_usl(measured({.gamma = 1e6, .alpha = 0.1, .beta = -1e-6}, 0));
     REQUIRE(fit);
     CHECK(fit->beta == 0);
@@ -65,7 +65,7 @@ TEST_CASE("a coefficient that would come out below 0 is 0, and the others are fi
   }
 }
 
-TEST_CASE("fewer than six counts are not fitted, however often they were measured") {
+TEST_CASE("the fit requires six distinct concurrency levels") {
   std::vector<UslPoint> points;
   for (int i = 0; i < 4; ++i) {
     for (const double n : {1.0, 2.0}) points.push_back({n, n});
@@ -74,7 +74,7 @@ TEST_CASE("fewer than six counts are not fitted, however often they were measure
   CHECK(describe_usl(fit_usl(points), points) == "universal scalability law: not fitted: 2 points, 6 are needed\n");
 }
 
-TEST_CASE("the plot has the points, the fitted curve, and a straight line that stays near the points") {
+TEST_CASE("the plot contains the points, the fitted curve and a clipped linear-scaling line") {
   const auto points = measured({.gamma = 1, .alpha = 0.05, .beta = 0.001}, 0);
   const Plot plot = usl_plot("t", "x", "y", points, fit_usl(points));
   REQUIRE(plot.lines.size() == 3);

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The baseline: the single-producer ring that the literature on deterministic actor runtimes describes. Capacity fixed
-/// at compile time, one item at a time, each side's index and its copy of the other's on one line, every operation
-/// published at once. Only the bench uses it.
+/// The baseline: a textbook single-producer, single-consumer ring. Each side keeps its index and a cached copy of the
+/// other index on one cache line, and publishes after every item.
 
 #include <atomic>
 #include <cstddef>
@@ -13,29 +12,29 @@
 namespace lockstep::bench {
 
 template <class T, std::size_t Capacity>
-class ArticleRing {
+class TextbookRing {
   static_assert((Capacity & (Capacity - 1)) == 0);
 
  public:
   [[nodiscard]] bool push(const T& item) {
     const std::size_t head = head_.load(std::memory_order_relaxed);
     if (head - seen_tail_ >= Capacity) {
-      seen_tail_ = tail_.load(std::memory_order_acquire);  // pairs with pop()'s store
+      seen_tail_ = tail_.load(std::memory_order_acquire);  // Pairs with the store in pop().
       if (head - seen_tail_ >= Capacity) return false;
     }
     slots_[head & (Capacity - 1)] = item;
-    head_.store(head + 1, std::memory_order_release);  // pairs with pop()'s load
+    head_.store(head + 1, std::memory_order_release);  // Pairs with the load in pop().
     return true;
   }
 
   [[nodiscard]] bool pop(T& item) {
     const std::size_t tail = tail_.load(std::memory_order_relaxed);
     if (tail == seen_head_) {
-      seen_head_ = head_.load(std::memory_order_acquire);  // pairs with push()'s store
+      seen_head_ = head_.load(std::memory_order_acquire);  // Pairs with the store in push().
       if (tail == seen_head_) return false;
     }
     item = slots_[tail & (Capacity - 1)];
-    tail_.store(tail + 1, std::memory_order_release);  // pairs with push()'s load
+    tail_.store(tail + 1, std::memory_order_release);  // Pairs with the load in push().
     return true;
   }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/recovery/history.hpp"
+#include "bench/recovery/ledger_data.hpp"
 
 #include <fcntl.h>
 #include <unistd.h>
@@ -9,7 +9,7 @@
 
 #include "base/clock.hpp"
 #include "bench/snapshot/ledger.hpp"
-#include "bench/support/need.hpp"
+#include "bench/support/fatal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "runtime/storage/journal_agent.hpp"
@@ -20,12 +20,12 @@ namespace lockstep::bench {
 
 SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) {
   PosixDisk disk;
-  auto recovered = need(recover(disk, {.directory = directory}));
+  auto recovered = or_exit(recover(disk, {.directory = directory}));
   const ClusterId cluster = recovered.hard_state.value().cluster_id;
-  auto log = need(HashLog::open(disk, directory, cluster, 0, 0));
+  auto log = or_exit(HashLog::open(disk, directory, cluster, 0, 0));
   LedgerNode node;
   Execution& execution = node.execution();
-  auto writer = need(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
+  auto writer = or_exit(JournalWriter::open(disk, std::move(recovered), {}, LedgerNode::application().schema()));
   JournalAgent journal(*writer, execution.pool(), Durability::write, execution.snapshots());
   CheckpointAgent checkpoints(execution.collector(), log, &execution.pool().written());
   SnapshotAgent snapshots(disk, execution, checkpoints,
@@ -34,13 +34,13 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
                            .genesis = encode(LedgerNode::genesis()),
                            .shards = LedgerNode::genesis().shards,
                            .retention = {.max_bytes = UINT64_MAX, .max_age_ns = 0}});
-  std::uint64_t wish = 0;
-  std::uint64_t behind_bytes = UINT64_MAX;
+  std::uint64_t snapshot_request = 0;
+  std::uint64_t bytes_at_snapshot = UINT64_MAX;
   SystemClock clock;
-  while (behind_bytes == UINT64_MAX || writer->counters().bytes < behind_bytes + bytes) {
+  while (bytes_at_snapshot == UINT64_MAX || writer->counters().bytes < bytes_at_snapshot + bytes) {
     const Now now{0, clock.steady_ns()};
-    const bool snapshot_under_way = wish != 0 && behind_bytes == UINT64_MAX;
-    for (int i = 0; i < (snapshot_under_way ? 50 : 2000) && node.send(0, 0); ++i) {
+    const bool snapshot_pending = snapshot_request != 0 && bytes_at_snapshot == UINT64_MAX;
+    for (int i = 0; i < (snapshot_pending ? 50 : 2000) && node.send(0, 0); ++i) {
     }
     node.sequencer().do_work(now);
     journal.do_work(now);
@@ -48,9 +48,9 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
     checkpoints.do_work(now);
     snapshots.do_work(now);
     node.take_replies([](std::uint64_t) {});
-    if (wish == 0 && node.replied() > 100'000) wish = snapshots.request_snapshot();
-    if (wish != 0 && snapshots.reply().done == wish && behind_bytes == UINT64_MAX)
-      behind_bytes = writer->counters().bytes;
+    if (snapshot_request == 0 && node.replied() > 100'000) snapshot_request = snapshots.request_snapshot();
+    if (snapshot_request != 0 && snapshots.reply().done == snapshot_request && bytes_at_snapshot == UINT64_MAX)
+      bytes_at_snapshot = writer->counters().bytes;
   }
   while (execution.pool().executed_by_all() < execution.pool().sealed() ||
          execution.pool().written().read() < execution.pool().sealed()) {
@@ -59,7 +59,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes) 
     checkpoints.do_work({});
     node.take_replies([](std::uint64_t) {});
   }
-  need(writer->close());
+  or_exit(writer->close());
   return {snapshots.metrics().bytes_total.value(),
           static_cast<double>(snapshots.metrics().last_duration_ns.value()) / 1e9};
 }
@@ -90,8 +90,8 @@ void start_node(const std::string& directory) {
   config.admin = "";
   config.executors = 1;
   config.threads = "dedicated";
-  const auto node = need(Node::open(LedgerNode::application(), nullptr, config, clock,
-                                    [] { return io::make_reactor(io::Backend::automatic); }));
+  const auto node = or_exit(Node::open(LedgerNode::application(), nullptr, config, clock,
+                                       [] { return io::make_reactor(io::Backend::automatic); }));
 }
 
 }  // namespace lockstep::bench

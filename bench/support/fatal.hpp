@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// How a bench ends when something that it needs fails: with a line on stderr and status 1, so that no figure is shown
-/// of what did not work.
+/// Fatal errors. A benchmark exits with status 1 on any failure, so it never reports results of a failed run.
 
 #include <fmt/format.h>
 
@@ -16,15 +15,15 @@
 
 namespace lockstep::bench {
 
-[[noreturn]] inline void give_up(const std::string& what) {
+[[noreturn]] inline void fatal(const std::string& what) {
   fmt::print(stderr, "bench: {}\n", what);
   std::exit(1);
 }
 
-/// The value, where there is one.
+/// Returns the value, or prints the error and exits.
 template <class T>
-T need(Result<T> result) {
-  if (!result) give_up(result.error().message);
+T or_exit(Result<T> result) {
+  if (!result) fatal(result.error().message);
   if constexpr (!std::is_void_v<T>) return std::move(*result);
 }
 

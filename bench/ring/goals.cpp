@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "bench/ring/verdicts.hpp"
+#include "bench/ring/goals.hpp"
 
 #include <fmt/format.h>
 
@@ -20,8 +20,8 @@ struct Goal {
   double at_least;
 };
 
-/// One line: the ratio of ours to the best of the peers.
-std::string judge(const Series& series, const Goal& goal) {
+/// Formats the ratio of lockstep's median to that of the best other queue.
+std::string check_goal(const Series& series, const Goal& goal) {
   const auto ratio_in = [&](Regime regime) -> std::optional<double> {
     const auto ours = series.of(goal.ours).median(regime);
     std::optional<double> best_peer;
@@ -41,12 +41,12 @@ std::string judge(const Series& series, const Goal& goal) {
   }
   const Regime seen = series.most_common();
   const auto ratio = ratio_in(seen);
-  return fmt::format("{}: regime C was not met; {}\n", names,
+  return fmt::format("{}: no samples in regime C; {}\n", names,
                      ratio ? fmt::format("{:.2f}x in {}", *ratio, regime_name(seen)) : std::string("too few samples"));
 }
 
-/// C when every case has samples in it.
-Regime judged_regime(const Series& series) {
+/// Returns regime C if every case has samples in it, otherwise the most common regime.
+Regime reported_regime(const Series& series) {
   const bool all_close =
       std::ranges::none_of(series.outcomes, [](const Outcome& outcome) { return outcome.in(Regime::close).empty(); });
   return all_close ? Regime::close : series.most_common();
@@ -54,26 +54,26 @@ Regime judged_regime(const Series& series) {
 
 }  // namespace
 
-std::string judge_throughput(const Series& series, double at_least) {
+std::string compare_throughput(const Series& series, double at_least) {
   std::string text = "goals, ratios of medians:\n";
-  const std::vector<std::string> single_peers{"article single", "boost single", "moodycamel single"};
-  text += judge(series, {"lockstep single", single_peers, at_least});
-  text += judge(series, {"lockstep lazy", single_peers, at_least});
+  const std::vector<std::string> single_peers{"textbook single", "boost single", "moodycamel single"};
+  text += check_goal(series, {"lockstep single", single_peers, at_least});
+  text += check_goal(series, {"lockstep lazy", single_peers, at_least});
   for (const int batch : batches) {
-    text += judge(series, {fmt::format("lockstep batch {}", batch), {fmt::format("boost batch {}", batch)}, at_least});
+    text +=
+        check_goal(series, {fmt::format("lockstep batch {}", batch), {fmt::format("boost batch {}", batch)}, at_least});
   }
   return text;
 }
 
-std::string judge_round_trips(const Series& series) {
+std::string compare_round_trips(const Series& series) {
   constexpr double goal = 1.9;
-  const Regime regime = judged_regime(series);
+  const Regime regime = reported_regime(series);
   const auto floor = series.round_trip_ns(regime);
-  if (!floor) return "round trip over the probe's: too few samples\n";
+  if (!floor) return "round trip relative to the probe: too few samples\n";
   std::string text = fmt::format(
-      "round trip over the probe's {:.0f} ns in {}. Index rings hand over two lines each way, the item's and the\n"
-      "position's; a ring with a number in each slot hands over one where both fit, but publishes every item:\n"
-      "lockstep, whose agents hand over many frames at once, has none.\n",
+      "round trip relative to the probe ({:.0f} ns in {}). An index-based ring transfers two cache lines each "
+      "way.\nPer-slot sequence numbers can reduce this to one, but rule out the batching that lockstep relies on.\n",
       *floor, regime_name(regime));
   for (const Outcome& outcome : series.outcomes) {
     const auto median = outcome.median(regime);
@@ -86,23 +86,24 @@ std::string judge_round_trips(const Series& series) {
   return text;
 }
 
-std::string worth_of_tricks(const Series& series) {
-  const Regime regime = judged_regime(series);
-  const auto all = series.of(all_tricks).median(regime);
-  if (!all) return "what is left without a trick: too few samples\n";
-  std::string text = fmt::format("what is left of the throughput in {}:\n", regime_name(regime));
+std::string compare_optimizations(const Series& series) {
+  const Regime regime = reported_regime(series);
+  const auto all = series.of(all_optimizations).median(regime);
+  if (!all) return "relative throughput: too few samples\n";
+  std::string text = fmt::format("throughput relative to all optimizations, in {}:\n", regime_name(regime));
   for (const Outcome& outcome : series.outcomes) {
     const auto median = outcome.median(regime);
-    if (median && outcome.name != all_tricks) text += fmt::format("  {}: {:.2f}x\n", outcome.name, *median / *all);
+    if (median && outcome.name != all_optimizations)
+      text += fmt::format("  {}: {:.2f}x\n", outcome.name, *median / *all);
   }
   return text;
 }
 
 Plot batch_plot(const std::string& title, const Series& series) {
-  const Regime regime = judged_regime(series);
+  const Regime regime = reported_regime(series);
   Plot plot{.title = fmt::format("{}, regime {}", title, regime_name(regime)),
-            .x_label = "items published at once",
-            .y_label = "million items a second",
+            .x_label = "batch size",
+            .y_label = "million items per second",
             .logarithmic_x = true,
             .lines = {}};
   for (const std::string queue : {"lockstep", "boost"}) {
@@ -114,7 +115,7 @@ Plot batch_plot(const std::string& title, const Series& series) {
     for (const int batch : batches) add(batch, fmt::format("{} batch {}", queue, batch));
     plot.lines.push_back(std::move(line));
   }
-  for (const std::string queue : {"lockstep lazy", "article single", "moodycamel single"}) {
+  for (const std::string queue : {"lockstep lazy", "textbook single", "moodycamel single"}) {
     if (const auto median = series.of(queue).median(regime))
       plot.lines.push_back({.name = queue, .points = {{1, *median}, {256, *median}}});
   }

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Connects the load generator (tools/load) to servers other than lockstep, so that one client loop measures them all.
+
+#include <cstddef>
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "tools/load/load.hpp"
+
+namespace lockstep::bench {
+
+/// The codec of one connection. It does no I/O and appends outgoing bytes to `out`. Each in-flight request has a unique
+/// slot in [0, depth). An error reply exits the program, because it would invalidate the measurement.
+class Protocol {
+ public:
+  using Slots = std::vector<std::uint32_t>;
+
+  Protocol() = default;
+  Protocol(const Protocol&) = delete;
+  Protocol& operator=(const Protocol&) = delete;
+  virtual ~Protocol() = default;
+
+  virtual void start_handshake(std::string& /*out*/) {}
+  /// Returns true once requests may be sent.
+  [[nodiscard]] virtual bool is_ready() const { return true; }
+
+  virtual void encode(std::uint32_t slot, std::uint64_t index, std::string& out) = 0;
+  /// Parses a prefix of `input` and adds acknowledged slots to `completed`. Returns the bytes consumed, or 0 if more
+  /// input is needed.
+  virtual std::size_t decode(std::string_view input, Slots& completed, std::string& out) = 0;
+};
+using ProtocolFactory = std::function<std::unique_ptr<Protocol>(std::uint32_t connection)>;
+
+enum class Pipelining : std::uint8_t {
+  sliding,  ///< Each reply allows another request.
+  batched,  ///< The pipeline drains before it is refilled, as in redis-benchmark.
+};
+
+/// Opens the connections for run_load_on() and completes their handshakes. Exits on failure.
+[[nodiscard]] LoadAdapters open_connections(const LoadOptions& options, const ProtocolFactory& protocol,
+                                            Pipelining pipelining = Pipelining::sliding);
+
+/// Returns the result if every request succeeded. Exits otherwise.
+[[nodiscard]] LoadResult require_success(Result<LoadResult> run);
+
+}  // namespace lockstep::bench

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes to the key-value store whose acknowledgements are counted, and the check that they are there: for tests that
-kill a node, or its disk, under load."""
+"""Tracks acknowledged writes to the key-value store, and checks that they survive a crash."""
 
 import contextlib
 import threading
@@ -11,17 +10,17 @@ pipeline = 16
 
 
 class Writer(threading.Thread):
-    """Sets keys nobody else sets, in pipelines, until the node is gone; counts what was acknowledged."""
+    """Sets NAME:0, NAME:1, ... until the connection fails, and counts the acknowledged writes."""
 
     def __init__(self, port, name):
-        super().__init__()
-        self.redis, self.name_, self.acknowledged = Redis(port), name, 0
+        super().__init__(name=name, daemon=True)
+        self.redis, self.acknowledged = Redis(port), 0
 
     def run(self):
         with contextlib.suppress(OSError):
             while True:
                 first = self.acknowledged
-                self.redis.send(b"".join(Redis.encode("SET", f"{self.name_}:{i}", i)
+                self.redis.send(b"".join(Redis.encode("SET", f"{self.name}:{i}", i)
                                          for i in range(first, first + pipeline)))
                 for _ in range(pipeline):
                     if self.redis.read() != "OK":
@@ -29,8 +28,17 @@ class Writer(threading.Thread):
                     self.acknowledged += 1
 
 
+def start_writers(node, prefix, writes):
+    """Starts two writers. Returns them, still running, once each has `writes` acknowledged writes."""
+    writers = [Writer(node.port("resp"), f"{prefix}-{i}") for i in range(2)]
+    for writer in writers:
+        writer.start()
+    node.wait("the writes are acknowledged", lambda: all(writer.acknowledged >= writes for writer in writers))
+    return writers
+
+
 def check(port, counts):
-    """`counts`: by writer's name, how many of its writes must be there."""
+    """Requires the first counts[name] keys of each writer to be present."""
     redis = Redis(port)
     for name, count in counts.items():
         for first in range(0, count, 500):

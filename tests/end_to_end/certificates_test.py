@@ -1,19 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three members that talk TLS, with certificates made as docs/internals/cluster.md says: a client's requests run once each while one
-of them gets a new certificate; whoever has none, or talks in plain, is kept out, and both sides' logs say why.
-usage: certificates_test.py BANK TOOL CUSTOMER"""
+"""Runs a cluster over TLS and renews one certificate under load. Peers without a certificate, without TLS or with the wrong
+cluster key must be rejected, and the logs must give the reason.
+usage: certificates_test.py BANK LOCKSTEP EXACTLY_ONCE_CLIENT"""
 
-import os
-import subprocess
 import sys
 import tempfile
-import urllib.request
 
 from cluster import Cluster
-from node import run
+from node import ExactlyOnceClient, capture, run
+from support import cluster_settings
 
-bank, tool, customer = sys.argv[1:4]
-requests = 6000
+bank, lockstep, client_program = sys.argv[1:]
 new_key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 
 
@@ -21,71 +18,47 @@ class Authority:
     def __init__(self, directory):
         self.path = directory + "/authority"
         run("openssl", "req", "-x509", *new_key, "-keyout", self.path + ".key", "-out", self.path + ".pem",
-            "-days", "3650", "-subj", "/CN=members of test")
+            "-days", "3650", "-subj", "/CN=test authority")
 
-    def issue(self, name, days):
-        """A certificate, as lines of [cluster]."""
-        run("openssl", "req", *new_key, "-keyout", name + ".key", "-out", name + ".csr", "-subj", "/CN=a member")
-        run("openssl", "x509", "-req", "-in", name + ".csr", "-CA", self.path + ".pem", "-CAkey", self.path + ".key",
-            "-CAcreateserial", "-days", str(days), "-out", name + ".pem")
-        return f'certificate = "{name}.pem"\ncertificate_key = "{name}.key"\nauthority = "{self.path}.pem"\n'
-
-
-def await_line(cluster, which, text):
-    cluster.wait(f"a line says '{text}'", lambda: any(text in cluster.nodes[i].log_text() for i in which))
+    def issue(self, path, days):
+        """Issues a certificate and returns the settings that use it."""
+        run("openssl", "req", *new_key, "-keyout", path + ".key", "-out", path + ".csr", "-subj", "/CN=test member")
+        run("openssl", "x509", "-req", "-in", path + ".csr", "-CA", self.path + ".pem", "-CAkey", self.path + ".key",
+            "-CAcreateserial", "-days", str(days), "-out", path + ".pem")
+        return {"cluster.certificate": path + ".pem", "cluster.certificate_key": path + ".key",
+                "cluster.authority": self.path + ".pem"}
 
 
-def another_key(cluster, i):
-    """Whoever has it is kept out, and told so."""
-    with open(cluster.work + "/another", "w") as file:
-        file.write("a key that nobody shares")
-    os.chmod(cluster.work + "/another", 0o600)
-    with open(cluster.config(i)) as file:
-        text = file.read()
-    with open(cluster.config(i), "w") as file:
-        file.write(text.replace("/key\"", "/another\""))
-
-
-def restart(cluster, i, settings):
-    cluster.nodes[i].stop()
-    cluster.configure(i, settings)
-    cluster.start(i)
-
-
-with tempfile.TemporaryDirectory() as work:
+with tempfile.TemporaryDirectory() as work, Cluster(bank, work, cluster_settings, tool=lockstep, start=False) as cluster:
     authority = Authority(work)
-    cluster = Cluster(bank, work, lambda i: authority.issue(f"{work}/member{i + 1}", days=10))
-    try:
-        cluster.leader()
-        assert "member1.pem: it, or who signed it, expires in " in cluster.nodes[0].log_text(), cluster.logs()
-        with urllib.request.urlopen(f"http://{cluster.admin(0)}/metrics", timeout=10) as answer:
-            assert "lockstep_certificate_expiry_timestamp_seconds" in answer.read().decode()
+    for i in range(3):
+        cluster.overrides[i] = authority.issue(f"{work}/member{i + 1}", days=10)
+    cluster.start(0, 1, 2)
+    cluster.leader()
+    cluster.wait_log("member1.pem: the certificate or its issuer expires in ", 0)
+    assert "lockstep_certificate_expiry_timestamp_seconds" in cluster.nodes[0].get("/metrics")
 
-        cluster.begin_requests(customer, requests)
-        restart(cluster, 2, authority.issue(f"{work}/renewed", days=100))
+    renewed = authority.issue(f"{work}/renewed", days=100)
+    with ExactlyOnceClient(client_program, cluster.ports, 6000) as client:
+        client.wait_sent(1000)
+        cluster.restart(2, renewed)
         assert "expires in" not in cluster.nodes[2].log_text(), cluster.logs()
-        cluster.finish_requests()
-        cluster.wait_converged()
+        client.finish()
+    cluster.wait_converged()
 
-        subprocess.run(["openssl", "s_client", "-tls1_3", "-connect", cluster.peers[0]], stdin=subprocess.DEVNULL,
-                       stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, timeout=30)
-        await_line(cluster, [0], "peer did not return a certificate")
+    capture("openssl", "s_client", "-tls1_3", "-ign_eof", "-quiet", "-connect", cluster.peers[0])
+    cluster.wait_log("peer did not return a certificate", 0)
 
-        restart(cluster, 2, "")
-        await_line(cluster, [2], "it talks TLS, and this node has no certificate")
-        await_line(cluster, [0, 1], "either all have a certificate, or none")
-        restart(cluster, 2, authority.issue(f"{work}/again", days=100))
-        cluster.wait_converged()
+    cluster.restart(2, {})
+    cluster.wait_log("peer uses TLS, but this node has no certificate", 2)
+    cluster.wait_log("enable TLS on all members or on none", 0, 1)
+    cluster.restart(2, renewed)
+    cluster.wait_converged()
 
-        cluster.nodes[0].stop()
-        another_key(cluster, 0)
-        cluster.start(0)
-        await_line(cluster, [0], "it refuses this node, and its log says why")
-        await_line(cluster, [1, 2], "node 1 has another cluster key")
-        restart(cluster, 0, authority.issue(f"{work}/last", days=100))
-        cluster.wait_converged()
-        cluster.stop()
-    finally:
-        cluster.end()
-    run(tool, "hash", "compare", *[cluster.data(i) for i in range(3)])
-    print(f"{requests} requests ran once each over members that talk TLS")
+    wrong_key = cluster.write_key("wrong-key", "a key that no other member has")
+    cluster.restart(0, cluster.overrides[0] | {"cluster.key_file": wrong_key})
+    cluster.wait_log("peer rejected the handshake; see its log", 0)
+    cluster.wait_log("node 1 has another cluster key", 1, 2)
+    cluster.restart(0, authority.issue(f"{work}/last", days=100))
+    cluster.wait_converged()
+    cluster.stop_and_verify()

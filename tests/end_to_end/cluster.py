@@ -1,70 +1,78 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three members of a cluster as child processes on loopback, for end-to-end tests, the demo and the bench."""
+"""Runs a cluster as child processes, for the end-to-end tests, the demo and the benchmarks."""
 
+import collections
+import contextlib
 import json
 import os
-import random
-import socket
-import subprocess
+import signal
 import time
-import urllib.request
+from pathlib import Path
 
-from node import Node
+from node import Node, capture, free_ports, run, timeout_s, wait_until
+
+# Port numbers before the network maps them. A member listens for peers on peer_port plus its node ID.
+client_port, resp_port, peer_port = 7070, 6379, 7100
 
 
-def free_ports(count):
-    """Below those that the kernel gives to who asks for any: a member may start long after this."""
-    probes = []
-    while len(probes) < count:
-        probe = socket.socket()
-        try:
-            probe.bind(("127.0.0.1", random.SystemRandom().randrange(10000, 32768)))
-            probes.append(probe)
-        except OSError:
-            probe.close()
-    ports = [probe.getsockname()[1] for probe in probes]
-    for probe in probes:
-        probe.close()
-    return ports
+def write_config(path, *layers):
+    """Writes a TOML file from {"section.key": value} dictionaries. Later layers override earlier ones."""
+    settings = {key: value for layer in layers for key, value in layer.items()}
+    Path(path).write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items()))
+    return path
+
+
+class Loopback:
+    """The default network. Maps each (host, port) pair to a reserved loopback port. See also rounds/network.py."""
+
+    can_partition = False
+
+    def __init__(self):
+        self._ports = collections.defaultdict(lambda: free_ports(1)[0])
+
+    def address(self, host, port):
+        return f"127.0.0.1:{self._ports[host, port]}"
+
+    def inside(self, _host):
+        return contextlib.nullcontext()
 
 
 class Cluster:
-    """Members 0, 1, 2 of `program`, with their data and configuration below `work`; `settings` gives further lines of a
-    member's [cluster]. Call end() when done."""
+    """Three members of `program`, with their data, configuration and logs in the directory `work`.
 
-    def __init__(self, program, work, settings=lambda i: ""):
-        self.program, self.work, self.client = program, work, None
-        peers, self.ports = free_ports(3), free_ports(3)
-        key = work + "/key"
-        with open(key, "w") as file:
-            file.write("a key that these three share")
-        os.chmod(key, 0o600)
-        self.peers = [f"127.0.0.1:{port}" for port in peers]
-        for i in range(3):
-            self.configure(i, settings(i))
-        self.nodes = [None] * 3
-        try:
-            for i in range(3):
-                self.start(i)
-        except BaseException:
-            self.end()
-            raise
+    Methods take a host index i, counted from 0. Host i runs node ID i + 1 until join() replaces that member.
+    `settings` apply to all members. Changes to `program`, `overrides[i]` and `env[i]` apply from the next start.
+    Use a `with` block or call end(), which kills the remaining processes."""
 
-    def configure(self, i, settings=""):
-        """From its next start on."""
-        members = " ".join(f"{i + 1}={address}" for i, address in enumerate(self.peers))
-        with open(self.config(i), "w") as file:
-            file.write(f'[cluster]\nnode = {i + 1}\nname = "test"\nmembers = "{members}"\n'
-                       f'key_file = "{self.work}/key"\nbootstrap = true\n{settings}')
+    def __init__(self, program, work, settings=None, *, tool=None, network=None, resp=False, start=True):
+        self.program, self.work, self.tool, self.network = program, work, tool, network or Loopback()
+        self.nodes = [None] * 3  # None while a member is down.
+        self.ids = {i: i + 1 for i in range(3)}
+        self.peers = {i: self.network.address(i, peer_port + i + 1) for i in range(3)}
+        self.initial_members = {self.ids[i]: self.peers[i] for i in range(3)}
+        self.overrides, self.env = collections.defaultdict(dict), {}
+        self._settings, self._resp, self._paused = settings or {}, resp, set()
+        self.write_key("key", "the shared key of the test cluster")
+        if start:
+            try:
+                self.start(0, 1, 2)
+            except BaseException:
+                self.end()
+                raise
 
-    def configure_joining(self, i, node, address):
-        """From its next start on, what is in member i's place is node `node`, which waits to be added."""
-        with open(self.config(0)) as file:
-            text = file.read()
-        members = text.split('members = "')[1].split('"')[0]
-        text = text.replace(members, f"{members} {node}={address}").replace("node = 1\n", f"node = {node}\n")
-        with open(self.config(i), "w") as file:
-            file.write(text.replace("bootstrap = true", "join = true"))
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.end()
+
+    # Files and addresses.
+
+    def write_key(self, name, key):
+        path = f"{self.work}/{name}"
+        Path(path).write_text(key)
+        os.chmod(path, 0o600)
+        return path
 
     def config(self, i):
         return f"{self.work}/{i + 1}.toml"
@@ -72,72 +80,175 @@ class Cluster:
     def data(self, i):
         return f"{self.work}/data{i + 1}"
 
-    def start(self, i):
-        self.nodes[i] = Node(self.program, self.data(i), "--config", self.config(i), listen=f"127.0.0.1:{self.ports[i]}")
+    def address(self, i):
+        return self.network.address(i, client_port)
 
-    def kill(self, i):
-        """kill -9. When it was done, by time.monotonic_ns()."""
-        at = time.monotonic_ns()
-        self.nodes[i].kill()
-        self.nodes[i] = None
-        return at
+    def port(self, i):
+        return int(self.address(i).rsplit(":", 1)[1])
+
+    @property
+    def ports(self):
+        return [self.port(i) for i in self.ids]
 
     def admin(self, i):
         return self.nodes[i].addresses["admin"]
 
-    def status(self, i):
-        with urllib.request.urlopen(f"http://{self.admin(i)}/status", timeout=10) as answer:
-            return json.load(answer)["cluster"]
+    def admins(self):
+        return [self.admin(i) for i in self.running()]
 
-    def begin_requests(self, customer, requests):
-        """Has `customer` send so many to whoever leads, beside what the test does."""
-        ports = ",".join(str(port) for port in self.ports)
-        self.client = subprocess.Popen([customer, ports, str(requests)], stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-                                       text=True)
+    # Processes.
 
-    def finish_requests(self, patience_s=150):
-        """Until each has run, once."""
-        _, errors = self.client.communicate(timeout=patience_s)
-        assert self.client.returncode == 0, errors + self.logs()
+    def launch(self, i):
+        """Starts a member without waiting until it is ready."""
+        members = self.initial_members | {self.ids[i]: self.peers[i]}
+        identity = {"cluster.node": self.ids[i], "cluster.name": "test", "cluster.key_file": f"{self.work}/key",
+                    "cluster.members": " ".join(f"{node}={address}" for node, address in members.items()),
+                    "cluster.bootstrap" if self.ids[i] in self.initial_members else "cluster.join": True}
+        arguments = ["--config", write_config(self.config(i), identity, self._settings, self.overrides[i])]
+        if self._resp:
+            arguments += ["--resp", self.network.address(i, resp_port)]
+        self.nodes[i] = Node(self.program, self.data(i), *arguments, listen=self.address(i), env=self.env.get(i),
+                             wait=False, namespace=lambda: self.network.inside(i))
 
-    def wait(self, what, holds, patience_s=30):
-        deadline = time.monotonic() + patience_s
-        while not holds():
-            assert time.monotonic() < deadline, f"not within {patience_s} s: {what}\n{self.logs()}"
-            time.sleep(0.05)
+    def start(self, *hosts):
+        for i in hosts:
+            self.launch(i)
+        for i in hosts:
+            self.nodes[i].wait_ready()
 
-    def leader(self):
-        """Who leads, once somebody does."""
-        deadline = time.monotonic() + 30
-        while time.monotonic() < deadline:
-            for i in range(3):
-                if self.nodes[i] is not None and self.status(i)["accepts_requests"]:
-                    return i
-            time.sleep(0.01)
-        raise AssertionError("nobody leads:\n" + self.logs())
+    def stop(self, *hosts):
+        """Stops the given members, or all of them, and requires clean exits."""
+        for i in hosts or self.running():
+            self.nodes[i].stop()
+            self.wait_exit(i)
 
-    def wait_converged(self, patience_s=30):
-        """Until all have all there is; then their last batch."""
-        deadline = time.monotonic() + patience_s
-        while time.monotonic() < deadline:
-            pages = [self.status(i) for i in range(3)]
-            if len({page["committed_batch"] for page in pages}) == 1 and pages[0]["last_batch"] == pages[0]["committed_batch"]:
-                return pages[0]["last_batch"]
-            time.sleep(0.05)
-        raise AssertionError(f"the members do not come to the same end: {pages}")
+    def restart(self, i, overrides):
+        self.stop(i)
+        self.overrides[i] = overrides
+        self.start(i)
 
-    def logs(self):
-        return "\n".join(node.log_text() for node in self.nodes if node)
+    def kill(self, i):
+        """Sends SIGKILL and returns the time.monotonic_ns() of the signal."""
+        killed_ns = time.monotonic_ns()
+        self.nodes[i].kill()
+        self.wait_exit(i)
+        return killed_ns
 
-    def stop(self):
-        """SIGTERM to each, which must end by itself, cleanly."""
-        for node in self.nodes:
-            node.stop()
+    def wait_exit(self, i):
+        """Waits for an expected exit, saves the member's log and returns its Node."""
+        node = self.nodes[i]
+        node.process.wait(timeout=timeout_s)
+        self.nodes[i] = None
+        self._paused.discard(i)
+        with open(f"{self.work}/log{i + 1}", "a") as log:
+            log.write(node.log_text())
+        return node
+
+    def pause(self, i):
+        self.nodes[i].process.send_signal(signal.SIGSTOP)
+        # Signal delivery is asynchronous: wait until every thread has stopped.
+        os.waitid(os.P_PID, self.nodes[i].process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self._paused.add(i)
+
+    def resume(self, i):
+        self.nodes[i].process.send_signal(signal.SIGCONT)
+        self._paused.discard(i)
 
     def end(self):
-        for node in self.nodes:
-            if node is not None:
-                node.__exit__()
-        if self.client is not None and self.client.poll() is None:
-            self.client.kill()
-            self.client.wait()
+        for i, node in enumerate(self.nodes):
+            if node:
+                self.kill(i)
+
+    # Membership.
+
+    def join(self, i, node_id, address=None):
+        """Starts a new node on host i, whose data directory must be empty. The node waits to be added."""
+        if i == len(self.nodes):
+            self.nodes.append(None)
+        self.ids[i], self.peers[i] = node_id, address or self.network.address(i, peer_port + node_id)
+        self.start(i)
+
+    def change(self, *arguments):
+        """Runs `lockstep cluster ARGUMENTS` on the leader. Retries while the tool reports an incomplete operation,
+        as it does during an election or while a learner is catching up."""
+        done = None
+
+        def attempt():
+            nonlocal done
+            leader = self.leader()
+            with self.network.inside(leader):
+                done = capture(self.tool, "cluster", *map(str, arguments), "--admin", self.admin(leader))
+            assert done.returncode in (0, 5), f"{done}\n{self.logs()}"
+            return done.returncode == 0
+
+        wait_until("the change is committed", attempt, lambda: f"{done}\n{self.logs()}")
+
+    def add_voter(self, i, node_id, address=None):
+        self.join(i, node_id, address)
+        self.change("add", node_id, self.peers[i])
+        self.change("promote", node_id)
+
+    # Observation.
+
+    def running(self):
+        return [i for i, node in enumerate(self.nodes) if node and i not in self._paused]
+
+    def check_running(self):
+        for i in self.running():
+            self.nodes[i].check_running()
+
+    def logs(self):
+        return "\n".join(f"--- node {self.ids[i]}\n{node.log_text()}" for i, node in enumerate(self.nodes) if node)
+
+    def status(self, i):
+        return self.nodes[i].status()["cluster"]
+
+    def wait(self, description, condition, seconds=timeout_s):
+        """Like wait_until, but fails at once if a member exits without the condition being met."""
+        return wait_until(description, lambda: condition() or self.check_running(),
+                          lambda: f"{[self.nodes[i].try_status() for i in self.running()]}\n{self.logs()}", seconds)
+
+    def wait_log(self, text, *hosts):
+        self.wait(f"a log contains '{text}'", lambda: any(text in self.nodes[i].log_text() for i in hosts))
+
+    def leader(self, among=None, seconds=timeout_s):
+        """Waits until a member accepts requests and returns its host. If several do, the highest term wins."""
+        def leaders():
+            statuses = {i: self.nodes[i].try_status().get("cluster") for i in among or self.running()}
+            return [(status["term"], i) for i, status in statuses.items() if status and status["accepts_requests"]]
+
+        return max(self.wait("a leader is elected", leaders, seconds))[1]
+
+    def wait_converged(self):
+        """Waits until every running member has stored, committed and executed the whole log. Returns the last batch."""
+        def last_batch():
+            batches = set()
+            for i in self.running():
+                if not (status := self.nodes[i].try_status()):
+                    return None
+                batches.add(status["batch_executed"])
+                batches.update(status["cluster"][key] for key in ("last_batch", "durable_batch", "committed_batch"))
+            return len(batches) == 1 and batches.pop()
+
+        return self.wait("the members converge", last_batch)
+
+    def wait_healthy(self):
+        """Waits until `lockstep cluster status` shows three healthy voters without lag, and returns its report."""
+        def healthy():
+            done = capture(self.tool, "cluster", "status", "--json", "--admin", *self.admins())
+            report = json.loads(done.stdout)
+            return (done.returncode == 0 and report["healthy"] and report["voters"] == report["reachable"] == 3
+                    and all(row.get("lag") == 0 and row["applied_batch"] == row["last_batch"]
+                            for row in report["members"]) and report)
+
+        return self.wait("the cluster is healthy", healthy)
+
+    def stop_and_verify(self, replay=True):
+        """Stops all members and compares their hashes. Replays each journal with a different number of executors."""
+        directories = [self.data(i) for i in self.running()]
+        self.stop()
+        run(self.tool, "hash", "compare", *directories)
+        for executors, data in enumerate(directories, 1):
+            run(self.tool, "journal", "verify", data)
+            if replay:
+                run(self.program, "replay", "verify", "--data", data, "--executors", str(executors))

@@ -1,17 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Three members of a cluster, real processes on a network that can be cut, under the load of several clients; in each round
-something happens to one of them, or to two. In the end nothing that was acknowledged is lost, money is conserved, all
-members have one history and one state, which their journals replay to, and what clients saw is linearizable.
+"""Runs a three-member cluster under concurrent client load and injects one fault per round. Then checks that the client
+history is linearizable, that money is conserved, and that all journals are equal and replay to the recorded hashes.
 
 usage: cluster_rounds.py --build BUILD --example bank|kv [--rounds N] [--seed S] [--faults kill,stop,...] [--data DIR]
 
-Each fault comes once, if there are rounds enough, and the rest by chance; the seed draws which and when. Prints a line a
-round. When something is wrong: what, the seed, the command that repeats it, and where data, logs and history are. The times
-of a run are the machine's, so the same command gives the same faults, not the same moments. See rounds/ for the parts:
-network, members, faults, the load of each example, history, linearizable."""
+The seed determines the faults but not their timing. A failed run keeps its data, logs and history, and prints the command
+that repeats it."""
 
 import argparse
-import contextlib
 import os
 import random
 import shutil
@@ -20,179 +16,149 @@ import sys
 import tempfile
 import time
 
-from node import run
-from rounds import faults, linearizable
+from cluster import Cluster, Loopback
+from rounds import disks, faults, linearizable
 from rounds.bank_load import BankLoad
-from rounds.disks import Damage, Full, Replace, SmallDisk
-from rounds.history import History, ok, refused, unknown
-from rounds.members import Members, numbers
-from rounds.network import Loopback, Namespaces, in_namespaces
-from rounds.store_load import StoreLoad
+from rounds.history import History
+from rounds.kv_load import KvLoad
+from rounds.network import Namespaces, enable_namespaces, members
+from support import node_settings
 
-kinds = {**faults.kinds, "full": Full, "damage": Damage, "replace": Replace}
-weights = {**faults.weights, "full": 4, "damage": 4, "replace": 4}
-loads = {"bank": BankLoad, "kv": StoreLoad}
-settings = "[genesis]\ncheckpoint_interval = 64\n"  # so that a short run has some to compare
-patience_seconds = 60  # for what must come some time, on a machine that has other things to do
+kinds = faults.kinds | disks.kinds
 
 
 def plan(names, rounds, seed):
-    """The fault of each round. By weight alone, one run in three would lack one of the rare ones."""
-    source = random.Random(seed)
-    once = source.sample(names, min(rounds, len(names)))
-    rest = source.choices(names, [weights[name] for name in names], k=rounds - len(once))
-    return source.sample(once + rest, rounds)
+    """Returns the fault for each round. Every fault occurs once if there are enough rounds; the rest are drawn by weight."""
+    rng = random.Random(seed)
+    once = rng.sample(names, min(rounds, len(names)))
+    rest = rng.choices(names, [kinds[name].weight for name in names], k=rounds - len(once))
+    return rng.sample(once + rest, rounds)
 
 
 class Rounds:
     def __init__(self, options, network):
-        self.options, self.network = options, network
-        build, directory = options.build, options.data
-        self.program = f"{build}/examples/{options.example}/{options.example}"
-        self.tool = f"{build}/tools/lockstep"
-        self.members = Members(self.program, self.tool, directory, network, settings, election_ms=options.election_ms)
-        self.history = History(f"{directory}/history.jsonl")
-        self.load = loads[options.example](network, self.history, seed=options.seed, clients_count=options.clients,
-                                           pause_seconds=0.002, directory=directory,
-                                           teller=f"{build}/tests/end_to_end/bank_clients/history_client")
+        build, example, self.seed = options.build, options.example, options.seed
+        # Frequent checkpoints give a short run enough hashes to compare.
+        settings = node_settings | {"genesis.checkpoint_interval": 64, "cluster.election_ms": options.election_ms}
+        self.cluster = Cluster(f"{build}/examples/{example}/{example}", options.data, settings, network=network,
+                               tool=f"{build}/tools/lockstep", resp=example == "kv", start=False)
+        self.history = History(f"{options.data}/history.jsonl")
+        self.load = {"bank": BankLoad, "kv": KvLoad}[example](network, self.history, options)
         self.plan = plan(options.faults, options.rounds, options.seed)
-        self.disk = SmallDisk(self.members.data(Full.disk_member)) if "full" in self.plan else None
-        self.fail_overs_ms = []
+        self.disk = disks.ResizableDisk(self.cluster.data(disks.FullDisk.host)) if "full" in self.plan else None
+        self.failovers_ms = []
 
     def run(self):
-        self.members.start(*numbers)
-        self.members.await_leader()
+        self.cluster.start(*members)
+        self.cluster.leader()
         self.load.start()
-        self.await_progress(time.monotonic_ns(), "at the beginning")
-        for number, kind in enumerate(self.plan, 1):
+        self.wait_progress(time.monotonic_ns(), "after startup")
+        for number, name in enumerate(self.plan, 1):
             self.load.next_round(number)
-            self.round(number, kinds[kind])
-        self.finish()
+            self.round(number, kinds[name])
+        self.verify()
 
     def round(self, number, kind):
-        leader = self.members.await_leader()
-        source = random.Random(f"{self.options.seed} {number}")
-        # Rather the one that leads: there is most to break.
-        member = leader if source.random() < 0.6 else source.choice(numbers)
-        hold_seconds = source.uniform(*kind.hold_seconds)
-        fault = kind(self, member, source)
+        leader = self.cluster.leader()
+        rng = random.Random(f"{self.seed} {number}")
+        member = leader if rng.random() < 0.6 else rng.choice(members)  # Leader faults exercise the most code.
+        hold_seconds = rng.uniform(*kind.hold_seconds)
+        fault = kind(self, member, rng)
         began_ns = time.monotonic_ns()
-        text = fault.begin() + (", the leader" if fault.member == leader else "")
-        silent_ns = time.monotonic_ns()
-        seen = self.during(fault, leader, silent_ns, hold_seconds)
+        description = fault.begin() + (" (leader affected)" if fault.member == leader else "")
+        observed = self.hold(fault, leader, hold_seconds)
         ended_ns = time.monotonic_ns()
         fault.end()
         fault.settle()
-        self.members.check_alive()
+        self.cluster.check_running()
         self.load.check()
-        after_ns = self.await_progress(ended_ns, f"after {text}")
-        print(f"round {number}: {text} for {(ended_ns - began_ns) / 1e9:.1f} s{seen}; "
-              f"{(after_ns - ended_ns) / 1e6:.0f} ms after its end acknowledged again; so far {self.history.count(ok)}, "
-              f"{self.history.count(unknown)} unknown, {self.history.count(refused)} refused", flush=True)
+        recovery_ms = self.wait_progress(ended_ns, f"after '{description}'")
+        print(f"round {number}: {description} for {(ended_ns - began_ns) / 1e9:.1f} s{observed}; "
+              f"recovered in {recovery_ms:.0f} ms; {self.history.summary()}", flush=True)
 
-    def during(self, fault, leader, silent_ns, hold_seconds):
-        """Holds the fault; what was seen meanwhile."""
-        hold_until = time.monotonic() + hold_seconds
-        if len(fault.silenced) > 1:
-            time.sleep(max(0.0, hold_until - time.monotonic()))
-            wrong = self.history.acknowledged(silent_ns, time.monotonic_ns())
-            assert not wrong, f"while {fault.silenced} were silenced, this was acknowledged: {wrong}"
-            return "; nothing was acknowledged"
-        seen = ""
-        if not fault.blind:
-            first_ns = self.await_progress(silent_ns, "while a majority was well")
-            if leader in fault.silenced and not isinstance(fault, Damage):  # which is slow to begin
-                self.fail_overs_ms.append((first_ns - silent_ns) / 1e6)
-                seen = f"; {self.members.await_leader(fault.others())} leads"
-            seen += f"; {(first_ns - silent_ns) / 1e6:.0f} ms to the first acknowledged"
-        time.sleep(max(0.0, hold_until - time.monotonic()))
-        return seen
+    def hold(self, fault, leader, seconds):
+        """Keeps the fault active. Requires progress with a quorum, and none without. Returns text for the report."""
+        injected_ns, deadline = time.monotonic_ns(), time.monotonic() + seconds
+        if len(fault.unavailable) > 1:
+            time.sleep(seconds)
+            acknowledged = self.history.acknowledged(injected_ns, time.monotonic_ns())
+            assert not acknowledged, f"requests were acknowledged without a quorum: {acknowledged}"
+            return "; nothing acknowledged"
+        observed = ""
+        if not fault.may_stall:
+            delay_ms = self.wait_progress(injected_ns, "while a quorum is available")
+            # Corrupt.begin() keeps working after the kill, which would distort the failover time.
+            if leader in fault.unavailable and not isinstance(fault, disks.Corrupt):
+                self.failovers_ms.append(delay_ms)
+                observed = f"; {fault.name(self.cluster.leader(fault.others))} leads"
+            observed += f"; first reply after {delay_ms:.0f} ms"
+        time.sleep(max(0.0, deadline - time.monotonic()))
+        return observed
 
-    def await_progress(self, from_ns, when):
-        first_ns = self.history.await_acknowledged(from_ns, patience_seconds)
-        if first_ns is None:
-            self.load.check()
-            self.members.check_alive()
-            raise AssertionError(f"{when} nothing was acknowledged for {patience_seconds} s: "
-                                 + str({i: self.members.status(i) for i in self.members.running()}))
-        return first_ns
+    def wait_progress(self, from_ns, when):
+        """Returns the milliseconds from `from_ns` to the first acknowledgement of a request sent after it."""
+        operations = self.cluster.wait(f"a request is acknowledged {when}",
+                                       lambda: self.history.acknowledged(from_ns) or self.load.check())
+        return (min(operation.completed_ns for operation in operations) - from_ns) / 1e6
 
-    def finish(self):
+    def verify(self):
         self.load.stop()
-        self.members.await_converged()
-        self.load.read_all(self.members.await_leader())
-        self.members.await_converged()
-        for i in numbers:
-            self.members.end(i)
-        conserved = self.load.conserved()
+        self.cluster.wait_converged()
+        self.load.read_all(self.cluster)
+        self.cluster.wait_converged()
+        self.cluster.stop_and_verify()
+        print("all journals are equal and replay to the recorded hashes")
         objects = linearizable.check(self.load.operations(), self.load.model)
-        print(f"{self.history.count(ok)} acknowledged, {self.history.count(unknown)} unknown, {self.history.count(refused)} "
-              f"refused; the histories of {objects} objects are linearizable" + (f"; {conserved}" if conserved else ""))
-        if self.fail_overs_ms:
-            times = sorted(self.fail_overs_ms)
-            print(f"from the end of a leader to the first acknowledged request of another, {len(times)} times: "
-                  f"{times[0]:.0f} ms, {times[len(times) // 2]:.0f} ms, {times[-1]:.0f} ms (least, median, most)")
-        run(self.tool, "hash", "compare", *[self.members.data(i) for i in numbers])
-        for i in numbers:
-            run(self.tool, "journal", "verify", self.members.data(i))
-            run(self.program, "replay", "verify", "--data", self.members.data(i), "--executors", str(i))
-        print("one history, one state: the roots of all members are equal, and their journals replay to them")
+        print(f"{self.history.summary()}; the histories of {objects} objects are linearizable")
+        if times := sorted(self.failovers_ms):
+            print(f"{len(times)} failovers: min {times[0]:.0f} ms, median {times[len(times) // 2]:.0f} ms, "
+                  f"max {times[-1]:.0f} ms")
 
-    def end(self, failed):
-        """Whatever happened: no process is left, and nothing is cut or mounted."""
-        with contextlib.suppress(OSError):
-            self.network.mend_all()
+    def clean_up(self, failed):
         self.load.end()
-        self.members.kill_all()
+        self.cluster.end()
         self.history.close()
         if self.disk is not None:
             if failed:
                 self.disk.keep()
-            self.disk.end()
+            self.disk.unmount()
 
 
-def parsed():
+def parse_options():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--build", required=True)
-    parser.add_argument("--example", choices=sorted(loads), required=True)
+    parser.add_argument("--build", type=os.path.abspath, required=True)
+    parser.add_argument("--example", choices=("bank", "kv"), required=True)
     parser.add_argument("--rounds", type=int, default=50)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
     parser.add_argument("--clients", type=int, default=6)
     parser.add_argument("--election-ms", type=int, default=150)
     parser.add_argument("--faults", type=lambda text: text.split(","), default=list(kinds))
-    parser.add_argument("--data", help="where data, logs and history go; kept when something is wrong")
+    parser.add_argument("--data", type=os.path.abspath, help="directory for data, logs and history")
     options = parser.parse_args()
-    strange = [kind for kind in options.faults if kind not in kinds]
-    if strange:
-        parser.error(f"no such fault: {', '.join(strange)}; there are {', '.join(kinds)}")
-    options.build = os.path.abspath(options.build)
+    if unknown := [name for name in options.faults if name not in kinds]:
+        parser.error(f"unknown fault {', '.join(unknown)}; choose from {', '.join(kinds)}")
     return options
 
 
-def leave_out_impossible(options, network):
-    def leave_out(names, why):
-        left_out = [kind for kind in options.faults if kind in names]
-        options.faults = [kind for kind in options.faults if kind not in names]
-        if left_out:
-            print(f"without {', '.join(left_out)}: {why}")
-
-    if not network.can_cut:
-        leave_out({*faults.need_network, "full"}, "no namespaces here")
-    elif "slow" in options.faults and not network.has_delay():
-        leave_out({"slow"}, "the kernel has no netem, or there is no tc (package iproute2)")
-    if options.example != "kv":
-        leave_out({"full"}, "its requests are too small to fill a disk in time")
+def skip_faults(options, names, reason):
+    if skipped := [name for name in options.faults if name in names]:
+        options.faults = [name for name in options.faults if name not in names]
+        print(f"skipping {', '.join(skipped)}: {reason}")
 
 
 def main():
-    options = parsed()
-    why_not = in_namespaces()
-    if why_not:
-        print(f"no partitions, for {why_not}: on loopback")
-    network = Loopback() if why_not else Namespaces()
-    leave_out_impossible(options, network)
-    made = options.data is None
-    options.data = tempfile.mkdtemp(prefix="lockstep-rounds-") if made else os.path.abspath(options.data)
+    options = parse_options()
+    if reason := enable_namespaces():
+        network = Loopback()
+        skip_faults(options, [name for name in kinds if kinds[name].needs_namespaces], reason)
+    else:
+        network = Namespaces()
+        if not network.supports_delay():
+            skip_faults(options, ["slow"], "tc (package iproute2) or the kernel's netem is missing")
+    if options.example != "kv":
+        skip_faults(options, ["full"], "bank requests are too small to fill a disk quickly")
+    temporary = options.data is None
+    options.data = options.data or tempfile.mkdtemp(prefix="lockstep-rounds-")
     os.makedirs(options.data, exist_ok=True)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     print(f"{options.example}, {options.rounds} rounds, seed {options.seed}", flush=True)
@@ -201,13 +167,13 @@ def main():
         rounds.run()
         failed = False
     except BaseException as error:
-        print(f"WRONG: {type(error).__name__}: {error}\n  seed {options.seed}; again: {sys.executable} {' '.join(sys.argv)}"
+        print(f"FAIL: {type(error).__name__}: {error}\n  repeat with: {sys.executable} {' '.join(sys.argv)}"
               + ("" if "--seed" in sys.argv else f" --seed {options.seed}")
               + f"\n  data, logs and history: {options.data}", flush=True)
         raise
     finally:
-        rounds.end(failed)
-    if made:
+        rounds.clean_up(failed)
+    if temporary:
         shutil.rmtree(options.data)
 
 

@@ -1,119 +1,116 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A disk that is full: the node holds its clients back, stays alive, answers queries, and goes on when there is space;
-it starts on a full disk too. Needs root, to mount a small tmpfs. usage: full_disk_test.py POISON (any adder will do)"""
+"""On a full disk, a node pauses its clients, keeps serving queries and resumes when space is freed. It also starts on a full
+disk. Requires root to mount a small tmpfs.
+usage: full_disk_test.py POISON"""
 
 import contextlib
-import json
+import glob
 import os
 import re
-import socket
-import subprocess
+import select
 import sys
 import tempfile
-import time
-import urllib.request
 
-from node import Node, Redis, run
+from node import Redis, capture, run
+from support import poison_total, private_mounts, serve, skip, with_resp
 
-program = sys.argv[1]
-skipped = 77  # Meson's word for a test that could not run here
-batch = b"".join(Redis.encode("ADD", 1) for _ in range(64))
+poison, = sys.argv[1:]
+pipeline = 64
+settings = {"threads.spin_us": 0}
 
 
 @contextlib.contextmanager
 def small_disk(megabytes):
+    private_mounts()
     with tempfile.TemporaryDirectory() as mount:
-        if os.geteuid() != 0 or subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "lockstep-test",
-                                                mount], stderr=subprocess.DEVNULL).returncode != 0:
-            print("cannot mount a tmpfs here")
-            sys.exit(skipped)
+        if capture("mount", "-t", "tmpfs", "-o", f"size={megabytes}m", "lockstep-test", mount).returncode != 0:
+            skip("cannot mount a tmpfs")
         try:
             yield mount
         finally:
-            subprocess.run(["umount", mount], check=True)
+            run("umount", mount)
 
 
 def fill(path):
-    """Takes all that is left."""
     with open(path, "wb", buffering=0) as file, contextlib.suppress(OSError):
         while True:
             file.write(bytes(1 << 16))
 
 
-def status(node):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.port('admin')}/status", timeout=10) as page:
-        return json.load(page)
+class Adder:
+    """Pipelines ADD 1 commands. `total` is the last acknowledged sum, and `pending` counts unanswered commands."""
 
+    def __init__(self, node):
+        self.node, self.socket = node, Redis(node.port("resp")).socket
+        self.total, self.pending, self.partial_line = 0, 0, b""
 
-def total(node):
-    return int(run(program, "total", "127.0.0.1", str(node.port("listen"))))
+    def send(self, count):
+        self.socket.sendall(Redis.encode("ADD", 1) * count)
+        self.pending += count
 
+    def receive(self):
+        """Returns whether any data arrived within a short time."""
+        if not select.select([self.socket], [], [], 0.2)[0]:
+            return False
+        received = self.socket.recv(1 << 16)
+        assert received, f"the node closed the connection:\n{self.node.log_text()}"
+        *lines, self.partial_line = (self.partial_line + received).split(b"\r\n")
+        for line in lines:
+            self.total, self.pending = int(line.removeprefix(b":")), self.pending - 1
+        return True
 
-def add_until_held(redis):
-    """Adds ones until no answer comes for two seconds; how many were answered, and how many are still out."""
-    redis.socket.settimeout(2)
-    answered = 0
-    while True:
-        redis.send(batch)
-        for i in range(64):
-            try:
-                answered = redis.read()
-            except (socket.timeout, TimeoutError):
-                return answered, 64 - i
+    def drain(self):
+        self.node.wait("all commands are answered", lambda: self.receive() and self.pending == 0)
+        return self.total
 
-
-def finish(redis, open_answers):
-    """Reads what was held back; the sum it comes to."""
-    redis.socket.settimeout(30)
-    redis.file = redis.socket.makefile("rb")  # a file that timed out is of no use any more
-    return [redis.read() for _ in range(open_answers)][-1]
+    def add_until_paused(self):
+        """A paused node differs from a slow one in that it keeps answering queries while the commands stall."""
+        queries = 0
+        while queries < 3:
+            if self.pending == 0:
+                self.send(pipeline)
+            if self.receive():
+                queries = 0
+            elif self.node.status()["disk_full"]:
+                assert poison_total(self.node) >= self.total, "a query missed acknowledged writes"
+                queries += 1
 
 
 with small_disk(96) as mount:
     data, filler = mount + "/data", mount + "/filler"
-    config = tempfile.NamedTemporaryFile(suffix=".toml", mode="w")
-    config.write("[journal]\nsegment_bytes = 16777216\n[threads]\nspin_us = 0\n")
-    config.flush()
-    arguments = ["--resp", "127.0.0.1:0", "--config", config.name]
-
-    with Node(program, data, *arguments) as node:
-        redis = Redis(node.port("resp"))
-        assert redis.ask("ADD", 1) == 1
-        time.sleep(0.5)  # for the spare segments
+    with serve(poison, data, *with_resp, settings=settings | {"node.shutdown_timeout_ms": 500}) as node:
+        adder = Adder(node)
+        adder.send(1)
+        assert adder.drain() == 1
+        node.wait("two segments are preallocated", lambda: len(glob.glob(data + "/seg-*.jnl")) >= 3)
         fill(filler)
-        answered, still_open = add_until_held(redis)
-        assert answered > 1000, f"only {answered} went into segments that were ready"
-        assert node.process.poll() is None and not status(node)["failed"], node.log_text()
-        assert total(node) >= answered, "a query waits for the disk"
-        assert status(node)["disk_full"] and node.log_text().count("clients are held back") == 1, node.log_text()
+        adder.add_until_paused()
+        assert adder.total > 1000, f"the preallocated segments held only {adder.total} commands"
+        assert not node.status()["failed"] and node.log_text().count("clients are paused") == 1, node.log_text()
 
         os.unlink(filler)
-        grown = finish(redis, still_open)
-        assert grown == answered + still_open, (grown, answered, still_open)
-        assert redis.ask("ADD", 1) == grown + 1
-        assert not status(node)["disk_full"] and "there is space again" in node.log_text(), node.log_text()
+        expected = adder.total + adder.pending
+        assert adder.drain() == expected
+        adder.send(1)
+        assert adder.drain() == expected + 1
+        node.wait("the node reports free space",
+                  lambda: not node.status()["disk_full"] and "disk space is available again" in node.log_text())
 
         fill(filler)
-        grown, still_open = add_until_held(redis)
+        adder.add_until_paused()
         node.stop()
-        told = re.search(r"(\d+) requests were not answered and (\d+) batches not written, for there is no space",
-                         node.log_text())
-        assert told and 0 < int(told[1]) <= still_open and int(told[2]) > 0, (still_open, node.log_text())
+        counts = re.search(r"(\d+) requests unanswered and (\d+) batches unwritten because the disk is full",
+                           node.log_text())
+        assert counts and 0 < int(counts[1]) <= adder.pending and int(counts[2]) > 0, (adder.pending, node.log_text())
 
-    with Node(program, data, *arguments) as node:  # the disk is as full as before
-        kept = total(node)
-        assert kept >= grown, f"{grown} were acknowledged, {kept} are there"
-        redis = Redis(node.port("resp"))
-        redis.socket.settimeout(1)
-        redis.send(Redis.encode("ADD", 1))
-        with contextlib.suppress(socket.timeout, TimeoutError):
-            redis.read()  # held, or taken by a segment that had room
-        assert total(node) in (kept, kept + 1)
+    with serve(poison, data, *with_resp, settings=settings) as node:  # The disk is still full.
+        recovered = poison_total(node)
+        assert recovered >= adder.total, f"{adder.total} commands were acknowledged, but {recovered} were recovered"
+        adder = Adder(node)
+        adder.send(1)
+        adder.receive()  # The command stalls unless a segment has room.
+        assert poison_total(node) in (recovered, recovered + 1)
         os.unlink(filler)
-        deadline = time.monotonic() + 20
-        while total(node) != kept + 1:
-            assert time.monotonic() < deadline, "it did not go on when there was space"
-            time.sleep(0.05)
+        node.wait("the command executes", lambda: poison_total(node) == recovered + 1)
         node.stop()
-    run(program, "replay", "verify", "--data", data, "--executors", "2")
-    print("held back, went on, and started on a full disk with", kept, "additions")
+    run(poison, "replay", "verify", "--data", data, "--executors", "2")

@@ -1,18 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The key-value store answers Redis clients as Redis does. usage: kv_commands_test.py KV"""
+"""The key-value store replies to Redis commands as Redis does.
+usage: kv_commands_test.py KV"""
 
 import sys
 import tempfile
+import time
 
-from node import Node, Redis, run
+from node import Redis, run, wait_until
+from support import serve, with_resp
 
 kv = sys.argv[1]
 
 
-def expect(redis, answer, *words):
-    got = redis.ask(*words)
-    shown = str(got) if isinstance(got, RuntimeError) else got
-    assert shown == answer, f"{words}: {shown!r}, not {answer!r}"
+def expect(redis, expected, *words):
+    reply = redis.ask(*words)
+    actual = str(reply) if isinstance(reply, RuntimeError) else reply
+    assert actual == expected, f"{words}: {actual!r}, expected {expected!r}"
 
 
 def commands(redis):
@@ -40,8 +43,9 @@ def commands(redis):
     expect(redis, "ERR invalid expire time", "SET", "a", "b", "EX", "0")
     expect(redis, -1, "TTL", "a")
     expect(redis, -2, "TTL", "missing")
+    started = time.monotonic()
     expect(redis, 1, "EXPIRE", "a", "100")
-    expect(redis, 100, "TTL", "a")
+    assert 100 >= redis.ask("TTL", "a") >= round(100 - (time.monotonic() - started))
     expect(redis, 1, "PERSIST", "a")
     expect(redis, -1, "TTL", "a")
     expect(redis, 1, "EXPIRE", "a", "-1")
@@ -65,27 +69,26 @@ def pipelines_keep_their_order(redis):
     redis.send(b"".join(Redis.encode(*words) for i in range(500)
                         for words in (("SET", "p", i), ("GET", "p"), ("PING",), ("INCR", "p"))))
     for i in range(500):
-        answers = [redis.read() for _ in range(4)]
-        assert answers == ["OK", str(i).encode(), "PONG", i + 1], answers
+        replies = [redis.read() for _ in range(4)]
+        assert replies == ["OK", str(i).encode(), "PONG", i + 1], replies
 
 
-def expires_by_stamped_time(redis):
+def keys_expire(redis):
     expect(redis, "OK", "SET", "brief", "v", "PX", "30")
-    while redis.ask("EXISTS", "brief") == 1:
-        pass
+    wait_until("the key expires", lambda: redis.ask("EXISTS", "brief") == 0)
     expect(redis, -2, "PTTL", "brief")
 
 
 def serve_and_check(work, *arguments):
     data = work + "/data"
-    with Node(kv, data, "--resp", "127.0.0.1:0", *arguments) as node:
+    with serve(kv, data, *with_resp, *arguments) as node:
         redis = Redis(node.port("resp"))
         commands(redis)
         pipelines_keep_their_order(redis)
-        expires_by_stamped_time(redis)
+        keys_expire(redis)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli
-        bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "200000", "-P", "16",
+        bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "40000", "-P", "16",
                     "-c", "50", "-q")
         assert bench.count("requests per second") >= 4, bench
         node.stop()

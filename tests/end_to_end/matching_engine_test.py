@@ -1,26 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The matching engine served, given LOBSTER files by its importer, asked for its book, replayed.
+"""Imports LOBSTER files into a running matching engine, checks the order book and replays the journal.
 usage: matching_engine_test.py MATCHING_ENGINE SAMPLE"""
 
-import json
-import subprocess
 import sys
 import tempfile
 
-from node import Node, run
+from node import run
+from support import fails, run_json, serve
 
 engine, sample = sys.argv[1:]
 
 
-def refused(status, words, *command):
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60)
-    assert done.returncode == status, f"{command}: exit {done.returncode}, not {status}\n{done.stdout}"
-    for word in words:
-        assert word in done.stdout, f"{command}: no '{word}' in\n{done.stdout}"
-
-
 def levels_of(path):
-    """What rests when a LOBSTER file ends, by the file's own word alone: (bids, asks), best first."""
+    """Computes the final (bids, asks) of a LOBSTER file without the engine, best price first."""
     orders = {}
     for line in open(path):
         _, kind, order, size, price, direction = line.strip().split(",")
@@ -42,9 +34,8 @@ def levels_of(path):
 
 
 def import_and_compare(node, path, symbol):
-    summary = json.loads(run(engine, "import", path, "--connect", node.addresses["listen"], "--symbol", symbol, "--json"))
-    depth = json.loads(run(engine, "depth", "--connect", node.addresses["listen"], "--symbol", symbol, "--levels", "100",
-                           "--json"))
+    summary = run_json(engine, "import", path, "--connect", node.addresses["listen"], "--symbol", symbol)
+    depth = run_json(engine, "depth", "--connect", node.addresses["listen"], "--symbol", symbol, "--levels", "100")
     bids, asks = levels_of(path)
     assert depth["bids"] == bids[:100] and depth["asks"] == asks[:100], (depth, bids, asks)
     assert depth["orders"] == sum(level["orders"] for level in bids + asks), depth
@@ -54,42 +45,42 @@ def import_and_compare(node, path, symbol):
 def bad_arguments_and_files(work):
     assert "import" in run(engine, "--help") and "bench" in run(engine, "--help")
     assert "immediate-or-cancel" in run(engine, "import", "--help")
-    refused(2, ["--connect"], engine, "import", sample)
-    refused(2, ["HOST:PORT"], engine, "import", sample, "--connect", "nonsense")
-    refused(7, ["127.0.0.1:1:"], engine, "depth", "--connect", "127.0.0.1:1")
-    refused(7, ["ENOENT"], engine, "import", work + "/missing.csv", "--connect", "127.0.0.1:1")
+    fails(2, ["--connect"], engine, "import", sample)
+    fails(2, ["HOST:PORT"], engine, "import", sample, "--connect", "nonsense")
+    fails(7, ["127.0.0.1:1:"], engine, "depth", "--connect", "127.0.0.1:1")
+    fails(7, ["ENOENT"], engine, "import", work + "/missing.csv", "--connect", "127.0.0.1:1")
     bad = work + "/bad.csv"
     with open(bad, "w") as file:
         file.write(open(sample).read() + "34212.0,9,1,1,1,1\n34212.0,1,1,1,1\n")
     lines = len(open(sample).readlines())
-    refused(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: it has not six"], engine, "import", bad, "--connect",
+    fails(2, [f"{bad}:{lines + 1}: type 9", f"{bad}:{lines + 2}: expected six"], engine, "import", bad, "--connect",
             "127.0.0.1:1")
 
 
 def serve_import_replay(work, *arguments):
     data = work + "/data"
-    made = work + "/made.csv"
-    run(engine, "generate", "--lines", "50000", "--seed", "5", "--out", made)
-    assert run(engine, "generate", "--lines", "50000", "--seed", "5") == open(made).read()
-    with Node(engine, data, *arguments) as node:
+    generated = work + "/generated.csv"
+    run(engine, "generate", "--lines", "50000", "--seed", "5", "--out", generated)
+    assert run(engine, "generate", "--lines", "50000", "--seed", "5") == open(generated).read()
+    with serve(engine, data, *arguments) as node:
         listen = node.addresses["listen"]
-        refused(7, ["no message yet"], engine, "depth", "--connect", listen, "--symbol", "3")
+        fails(7, ["has not received any messages"], engine, "depth", "--connect", listen, "--symbol", "3")
 
         summary, depth = import_and_compare(node, sample, "3")
         assert summary["execution"] == {"lines": 5, "sent": 5, "rejected": 0}, summary
         assert (summary["executed_named"], summary["executed_others"], summary["executed_none"]) == (5, 0, 0), summary
-        assert summary["deletion"] == {"lines": 3, "sent": 3, "rejected": 1}, summary  # one names an order of before
+        assert summary["deletion"] == {"lines": 3, "sent": 3, "rejected": 1}, summary  # One order predates the file.
         assert summary["halt"]["sent"] == 3 and summary["cross"] == {"lines": 1, "sent": 0, "rejected": 0}, summary
         assert not depth["halted"], depth
-        assert "with the order named" in run(engine, "import", sample, "--connect", listen, "--symbol", "9")
+        assert "matched the named order" in run(engine, "import", sample, "--connect", listen, "--symbol", "9")
 
-        summary, depth = import_and_compare(node, made, "4")
+        summary, depth = import_and_compare(node, generated, "4")
         assert all(summary[kind]["rejected"] == 0 for kind in ("new_order", "partial_cancel", "deletion", "execution"))
         assert summary["executed_named"] == summary["execution"]["lines"] > 2500, summary
         assert depth["orders"] > 500, depth
         assert "bid" in run(engine, "depth", "--connect", listen, "--symbol", "4")
 
-        load = json.loads(run(engine, "bench", "--connect", listen, "--requests", "100000", "--json"))
+        load = run_json(engine, "bench", "--connect", listen, "--requests", "100000")
         assert load["replied"] == 100000 and load["trapped"] == 0, load
         node.stop()
     for executors in ("1", "2", "4"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Whole programs over real sockets and files. Each starts its own nodes and leaves none behind.
+# Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 subdir('bank_clients')
 subdir('poison')
 alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
@@ -30,17 +30,19 @@ if get_option('cluster')
     'two_builds': [bank, lockstep, exactly_once_client],
   }
 endif
+# Starting the longest tests first shortens a parallel run.
+long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'procedures', 'quiet_executor', 'snapshot']
 foreach name, programs : end_to_end
-  test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 180, is_parallel: false)
+  test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,
+    priority: name in long_tests ? 10 : 0)
 endforeach
 
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
-# A round for each of some faults; ./dev torture has fifty of all. A member of a busy machine is not to stand for election at
-# each hiccup.
+# One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 if get_option('cluster')
-  faults = {'bank': 'kill,stop,partition,two,deaf,mute,vanish', 'kv': 'kill,stop,partition,two,full,damage,replace'}
+  faults = {'bank': 'kill,stop,partition,two,inbound,outbound,isolate', 'kv': 'kill,stop,partition,two,full,corrupt,replace'}
   foreach example, program : {'bank': [bank, history_client], 'kv': [kv]}
-    test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, depends: [lockstep, program],
+    test('cluster_rounds_' + example, python, suite: 'end_to_end', timeout: 300, priority: 20, depends: [lockstep, program],
       args: [files('cluster_rounds.py'), '--build', meson.project_build_root(), '--example', example, '--rounds', '7',
              '--seed', '6444', '--faults', faults[example], '--election-ms', '500'])
   endforeach

@@ -1,73 +1,190 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node as a child process, for end-to-end tests: on loopback, on ports the kernel chooses, gone when the test ends."""
+"""Runs nodes and commands as child processes, for the end-to-end tests, the demo and the benchmarks."""
 
+import contextlib
+import http.client
 import json
 import os
-import signal
 import socket
 import subprocess
 import tempfile
 import time
 
+timeout_s = 120  # Only detects hangs. A loaded machine must never reach it.
+_reservations = []
 
-class Node:
-    """`program serve` on `data`. Use as a context manager; what is left is killed by pid."""
 
-    def __init__(self, program, data, *arguments, listen="127.0.0.1:0"):
-        self.program, self.data = program, data
-        self.ready_file = tempfile.mktemp(prefix="lockstep-ready-")
-        self.log = tempfile.TemporaryFile(mode="w+")
-        command = [program, "serve", "--data", data, "--listen", listen, "--admin", "127.0.0.1:0",
-                   "--ready-file", self.ready_file, *arguments]
-        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=self.log)
-        try:
-            self.await_ready()
-        except BaseException:
-            self.kill()
-            raise
-        with open(self.ready_file) as file:
-            self.addresses = json.load(file)
-        os.unlink(self.ready_file)
+def free_ports(count):
+    """Reserves loopback ports until this process exits, so that a server can restart on the same port.
 
-    def await_ready(self):
-        deadline = time.monotonic() + 60
-        while not os.path.exists(self.ready_file):
-            if self.process.poll() is not None or time.monotonic() > deadline:
-                raise AssertionError(f"the node did not become ready (exit {self.process.poll()}):\n{self.log_text()}")
-            time.sleep(0.01)
+    The kernel never assigns a bound port to another socket. A server that sets SO_REUSEADDR can still bind it
+    explicitly, because the reserving socket does not listen."""
+    for _ in range(count):
+        reservation = socket.socket()
+        reservation.bind(("127.0.0.1", 0))
+        reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        _reservations.append(reservation)
+    return [reservation.getsockname()[1] for reservation in _reservations[-count:]]
+
+
+def wait_until(description, condition, details=lambda: "", seconds=timeout_s, max_interval_s=0.1):
+    """Polls `condition` until it returns a true value, and returns that value."""
+    started = time.monotonic()
+    while not (result := condition()):
+        elapsed = time.monotonic() - started
+        assert elapsed < seconds, f"timed out after {seconds} s waiting until {description}\n{details()}"
+        time.sleep(min(max_interval_s, 0.005 + elapsed / 10))
+    return result
+
+
+def capture(*command, status=None):
+    """Runs a command and returns its CompletedProcess. Checks the exit status if one is given."""
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout_s)
+    assert status in (None, done.returncode), (
+        f"{' '.join(command)}: exit status {done.returncode}, expected {status}\n{done.stdout}\n{done.stderr}")
+    return done
+
+
+def run(*command, status=0):
+    """Runs a command, checks its exit status and returns its stdout."""
+    return capture(*command, status=status).stdout
+
+
+def _contents(file):
+    # The child shares the file offset, so reading must not move it.
+    return os.pread(file.fileno(), os.fstat(file.fileno()).st_size, 0).decode(errors="replace")
+
+
+class Process:
+    """A background process. Its output goes to temporary files, so it never blocks on a pipe.
+    Leaving the `with` block kills it."""
+
+    def __init__(self, *command, env=None):
+        self.name = os.path.basename(command[0])
+        self._stdout, self._stderr = tempfile.TemporaryFile("a+"), tempfile.TemporaryFile("a+")
+        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=self._stdout, stderr=self._stderr,
+                                        env=os.environ | (env or {}))
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        if self.process.poll() is None:
-            self.process.kill()
-            self.process.wait()
+        self.kill()
 
-    def port(self, which):
-        return int(self.addresses[which].rsplit(":", 1)[1])
+    def output(self):
+        return _contents(self._stdout)
 
     def log_text(self):
-        self.log.seek(0)
-        return self.log.read()
+        return _contents(self._stderr)
 
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
+    def running(self):
+        return self.process.poll() is None
+
+    def check_running(self):
+        assert self.running(), f"{self.name} exited early with status {self.process.returncode}:\n{self.log_text()}"
+
+    def wait(self, description, condition):
+        """Like wait_until, but fails at once if the process exits without meeting the condition."""
+        wait_until(description, lambda: not self.running() or condition(), self.log_text, max_interval_s=0.005)
+        if not self.running() and not condition():
+            self.check_running()
+
+    def finish(self, status=0):
+        """Closes stdin, waits for the given exit status and returns stdout."""
+        self.process.stdin.close()
+        wait_until(f"{self.name} exits", lambda: not self.running(), self.log_text)
+        assert self.process.returncode == status, (
+            f"{self.name} exited with status {self.process.returncode}, expected {status}:\n{self.log_text()}")
+        return self.output()
 
     def stop(self):
-        """SIGTERM; the node must end by itself, cleanly."""
-        self.process.send_signal(signal.SIGTERM)
-        status = self.process.wait(timeout=30)
-        assert status == 0, f"exit status {status} after SIGTERM:\n{self.log_text()}"
+        """Sends SIGTERM and requires a clean exit."""
+        self.process.terminate()
+        self.finish()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+
+class Node(Process):
+    """Runs `program serve` on the directory `data`, by default on ephemeral loopback ports.
+    `namespace()` returns a context manager that enters the node's network namespace."""
+
+    def __init__(self, program, data, *arguments, listen="127.0.0.1:0", admin="127.0.0.1:0", env=None, wait=True,
+                 namespace=contextlib.nullcontext):
+        self.addresses = None  # Set once the node is ready.
+        self._namespace, self._ready_file = namespace, tempfile.mktemp(prefix="lockstep-ready-")
+        with namespace():
+            super().__init__(program, "serve", "--data", data, "--listen", listen, "--admin", admin,
+                             "--ready-file", self._ready_file, *arguments, env=env)
+        if wait:
+            self.wait_ready()
+
+    def ready(self):
+        if self.addresses is None and os.path.exists(self._ready_file):
+            with open(self._ready_file) as file:
+                self.addresses = json.load(file)
+            os.unlink(self._ready_file)
+        return self.addresses is not None
+
+    def wait_ready(self):
+        try:
+            self.wait("the node is ready", self.ready)
+        except BaseException:
+            self.kill()
+            raise
+
+    def port(self, name):
+        return int(self.addresses[name].rsplit(":", 1)[1])
+
+    def get(self, path, status=200):
+        """Returns the body of an admin HTTP endpoint."""
+        connection = http.client.HTTPConnection(self.addresses["admin"], timeout=timeout_s)
+        with self._namespace(), contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            body = response.read().decode()
+        if response.status != status:
+            raise http.client.HTTPException(f"GET {path} returned {response.status}, expected {status}: {body}")
+        return body
+
+    def status(self):
+        return json.loads(self.get("/status"))
+
+    def try_status(self):
+        """Returns the status, or {} while the admin endpoint is unavailable."""
+        try:
+            return self.status() if self.ready() else {}
+        except (OSError, http.client.HTTPException):
+            return {}
+
+    def metrics(self):
+        """Returns the Prometheus samples, keyed by name and labels."""
+        samples = (line.rsplit(" ", 1) for line in self.get("/metrics").splitlines() if not line.startswith("#"))
+        return {name: float(value) for name, value in samples}
+
+
+class ExactlyOnceClient(Process):
+    """Runs bank_clients/exactly_once_client. finish() fails unless every request executed exactly once."""
+
+    def __init__(self, program, ports, requests):
+        super().__init__(program, ",".join(map(str, ports)), str(requests))
+
+    def wait_sent(self, requests):
+        self.wait(f"{requests} requests are sent", lambda: max(map(int, self.output().split()), default=0) >= requests)
 
 
 class Redis:
-    """A RESP2 connection, as thin as a test needs it."""
+    """A minimal RESP2 client. Error replies are returned as RuntimeError objects, not raised."""
 
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=30)
+    def __init__(self, port, host="127.0.0.1", timeout=timeout_s):
+        self.socket = socket.create_connection((host, port), timeout=timeout)
         self.file = self.socket.makefile("rb")
+
+    def close(self):
+        self.file.close()
+        self.socket.close()
 
     @staticmethod
     def encode(*words):
@@ -105,10 +222,3 @@ class Redis:
     def ask(self, *words):
         self.send(self.encode(*words))
         return self.read()
-
-
-def run(*command, status=0):
-    """Runs a command to its end; its stdout. Its exit status must be `status`."""
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, timeout=120)
-    assert done.returncode == status, f"{' '.join(command)}: exit {done.returncode}\n{done.stdout}\n{done.stderr}"
-    return done.stdout

@@ -1,97 +1,78 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A message that crashes its program: after the second crash the node halts before it, stays up, answers queries and
-refuses requests; a skip passes over it, in the node as in every replay. An endless handler goes the same way.
+"""After a message crashes the program twice, the node halts before it, serves queries and rejects requests. `lockstep skip`
+makes the node and every replay skip the message. A handler that never returns is treated the same way.
 usage: poison_test.py POISON LOCKSTEP"""
 
 import json
 import signal
-import subprocess
 import sys
 import tempfile
-import urllib.request
 
+from cluster import write_config
 from node import Node, Redis, run
+from support import any_ports, node_settings, poison_total, run_json, with_resp
 
 poison, lockstep = sys.argv[1:]
 
 
 def serve(data):
-    return Node(poison, data, "--resp", "127.0.0.1:0", "--config", config)
+    return Node(poison, data, *with_resp, "--config", config)
 
 
-def status(node):
-    with urllib.request.urlopen(f"http://127.0.0.1:{node.port('admin')}/status", timeout=10) as page:
-        return json.load(page)
-
-
-def total(node):
-    return int(run(poison, "total", "127.0.0.1", str(node.port("listen"))))
-
-
-def crashing_start(data, expected):
-    """A start that dies while it executes history again."""
-    command = [poison, "serve", "--data", data, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--config", config]
-    done = subprocess.run(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, timeout=60)
-    assert done.returncode == -expected, f"exit {done.returncode}:\n{done.stderr}"
-
-
-def meet_poison(data, value, expected):
-    """Sends good values and the poison; the sequence number of the poison."""
+def crash_node(data, value, crash_signal):
+    """Sends valid values and then the poison value. Returns the sequence number of the poison message."""
     with serve(data) as node:
         redis = Redis(node.port("resp"))
         assert [redis.ask("ADD", i) for i in (1, 2, 3)] == [1, 3, 6]
         redis.send(Redis.encode("ADD", value) + Redis.encode("ADD", 10))
-        node.process.wait(timeout=60)
-        assert node.process.returncode == -expected, f"exit {node.process.returncode}:\n{node.log_text()}"
+        node.finish(status=-crash_signal)
     dump = run(lockstep, "journal", "dump", data, "--json")
     return next(json.loads(line)["seq"] for line in dump.splitlines()
                 if json.loads(line).get("body", {}).get("value") == value)
 
 
-def check(work, value, expected):
+def check(work, value, crash_signal):
     data = f"{work}/{value}"
-    seq = meet_poison(data, value, expected)
-    crashing_start(data, expected)
+    seq = crash_node(data, value, crash_signal)
+    run(poison, "serve", "--data", data, "--config", config, *any_ports, status=-crash_signal)  # Recovery crashes too.
 
-    with serve(data) as node:  # the third start halts instead
-        assert status(node)["halted"] == {"before_seq": seq, "crashes": 2}, status(node)
+    with serve(data) as node:  # The third start halts.
+        assert node.status()["halted"] == {"before_seq": seq, "crashes": 2}, node.status()
         assert f"lockstep skip {seq} --data {data}" in node.log_text(), node.log_text()
-        assert total(node) == 6
-        refused = Redis(node.port("resp")).ask("ADD", 1)
-        assert isinstance(refused, RuntimeError) and "halted" in str(refused), refused
+        assert poison_total(node) == 6
+        reply = Redis(node.port("resp")).ask("ADD", 1)
+        assert isinstance(reply, RuntimeError) and "halted" in str(reply), reply
         node.stop()
-    with serve(data) as node:  # and so does the fourth
-        assert status(node)["halted"]["before_seq"] == seq
-        assert total(node) == 6
-        run(lockstep, "skip", str(seq), "--data", data, status=7)  # the node holds the directory
+    with serve(data) as node:  # Later starts halt too.
+        assert node.status()["halted"]["before_seq"] == seq
+        assert poison_total(node) == 6
+        run(lockstep, "skip", str(seq), "--data", data, status=7)  # The node holds the directory lock.
         node.stop()
 
     run(lockstep, "skip", str(seq + 100), "--data", data, status=2)
-    run(lockstep, "skip", str(seq - 1), "--data", data, status=2)  # executed, and answered
-    order = json.loads(run(lockstep, "skip", str(seq), "--data", data, "--json"))
-    assert order["schema"] == "lockstep.skip/1" and order["skipped_seq"] == seq < order["skip_record_seq"], order
-    run(lockstep, "skip", str(seq), "--data", data, status=2)  # once is enough
+    run(lockstep, "skip", str(seq - 1), "--data", data, status=2)  # Already executed.
+    report = run_json(lockstep, "skip", str(seq), "--data", data)
+    assert report["schema"] == "lockstep.skip/1" and report["skipped_seq"] == seq < report["skip_record_seq"], report
+    run(lockstep, "skip", str(seq), "--data", data, status=2)  # Already skipped.
 
     with serve(data) as node:
-        assert "halted" not in status(node)
+        assert "halted" not in node.status()
         redis = Redis(node.port("resp"))
-        assert redis.ask("ADD", 4) in (10, 20)  # whether the 10 behind the poison was journaled in time is open
-        whole = total(node)
+        assert redis.ask("ADD", 4) in (10, 20)  # The ADD 10 may or may not have been journaled before the crash.
+        total = poison_total(node)
         node.stop()
     for executors in ("1", "3"):
-        verdict = json.loads(run(poison, "replay", "verify", "--data", data, "--executors", executors, "--json"))
+        verdict = run_json(poison, "replay", "verify", "--data", data, "--executors", executors)
         assert verdict["verdict"] == "equal" and verdict["traps"] == 1, verdict
     with serve(data) as node:
-        assert total(node) == whole
+        assert poison_total(node) == total
         run(lockstep, "skip", "2", "--data", data, status=7)
         node.stop()
-    run(lockstep, "skip", "2", "--data", data, status=2)  # executed long ago
+    run(lockstep, "skip", "2", "--data", data, status=2)  # Already executed.
 
 
 with tempfile.TemporaryDirectory() as work:
-    config = work + "/node.toml"
-    with open(config, "w") as file:
-        file.write("[threads]\nhandler_timeout_ms = 400\nlayout = 'dedicated'\nexecutors = 2\n")
+    config = write_config(work + "/node.toml", node_settings,
+                          {"threads.handler_timeout_ms": 1000, "threads.layout": "dedicated", "threads.executors": 2})
     check(work, 666, signal.SIGSEGV)
     check(work, 667, signal.SIGABRT)
-    print("poison met, halted before, and passed over")

@@ -1,49 +1,41 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An executor's thread makes no system call while it is busy: strace counts them over a million messages.
+"""A busy executor thread makes no system calls. strace counts them over a million messages.
 usage: quiet_executor_test.py BANK"""
 
-import json
-import os
 import re
 import signal
-import subprocess
 import sys
 import tempfile
-import time
+from pathlib import Path
 
-from node import Node, run
+from node import Node, Process, timeout_s, wait_until
+from support import load, skip
 
 bank = sys.argv[1]
 requests = 1_000_000
 
 
 def thread_named(pid, name):
-    deadline = time.monotonic() + 10
-    while time.monotonic() < deadline:
-        for task in os.listdir(f"/proc/{pid}/task"):
-            with open(f"/proc/{pid}/task/{task}/comm") as file:
-                if file.read().strip() == name:
-                    return task
-        time.sleep(0.01)
-    raise AssertionError(f"no thread {name}")
+    tasks = Path(f"/proc/{pid}/task").iterdir()
+    return next((task.name for task in tasks if (task / "comm").read_text().strip() == name), None)
 
 
 with tempfile.TemporaryDirectory() as work:
-    # Threads that spin never sleep, so nobody has to be woken; what is left is the work itself.
+    # Spinning threads never sleep, so no system calls are needed to wake them.
     with Node(bank, work + "/data", "--durability", "none", "--threads", "dedicated", "--executors", "1", "--spin-us",
               "1000000") as node:
         counts = work + "/counts"
-        strace = subprocess.Popen(["strace", "-c", "-o", counts, "-p", thread_named(node.process.pid, "executor-0")],
-                                  stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        time.sleep(0.5)
-        assert strace.poll() is None, "strace could not attach"
-        report = json.loads(run(bank, "bench", "--connect", node.addresses["listen"], "--requests", str(requests), "--json"))
-        strace.send_signal(signal.SIGINT)
-        strace.wait(timeout=20)
-        with open(counts) as file:
-            summary = file.read()
+        thread = wait_until("the executor starts", lambda: thread_named(node.process.pid, "executor-0"))
+        with Process("strace", "-c", "-o", counts, "-p", thread, env={"LC_ALL": "C"}) as strace:
+            wait_until("strace attaches", lambda: "attached" in strace.log_text() or not strace.running())
+            if "Operation not permitted" in strace.log_text():
+                skip("attaching with ptrace is not permitted")
+            strace.check_running()
+            load(node, requests)
+            strace.process.send_signal(signal.SIGINT)
+            strace.process.wait(timeout=timeout_s)
         node.stop()
-    assert report["replied"] == requests, report
+    summary = Path(counts).read_text()
     calls = sum(int(line.split()[3]) for line in summary.splitlines() if re.match(r"\s*[\d.]+\s+[\d.]+\s+\d+\s+\d+", line)
                 and not line.rstrip().endswith("total"))
     print(f"{calls} system calls over {requests} messages")

@@ -1,43 +1,42 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Snapshots of a live node: taken on request, named, verified, restored into directories that serve and replay."""
+"""Takes snapshots of a running node, then lists, verifies and restores them. Restored directories must serve and replay.
+usage: snapshot_test.py KV LOCKSTEP"""
 
 import glob
 import json
 import os
-import shutil
 import sys
 import tempfile
 
-from node import Node, Redis, run
+from node import Process, Redis, run
+from support import flip_bit, run_json, serve, with_resp
 
 kv, lockstep = sys.argv[1:3]
-scratch = tempfile.mkdtemp(prefix="lockstep-snapshot-")
-config = os.path.join(scratch, "node.toml")
-with open(config, "w") as file:
-    file.write("[snapshots]\nevery_bytes = 0\njournal_bytes = 0\n[journal]\nsegment_bytes = 16777216\n"
-               "[genesis]\ncheckpoint_interval = 64\nshards = 8\n")
+work = tempfile.TemporaryDirectory(prefix="lockstep-snapshot-")
+pipeline = 10
+keys = [f"key:{i}" for i in range(500)]
+settings = {"snapshots.every_bytes": 0, "snapshots.journal_bytes": 0, "genesis.checkpoint_interval": 64, "genesis.shards": 8}
 
 
 def load(redis, first, count):
-    for i in range(first, first + count):
-        assert redis.ask("SET", f"key:{i % 500}", f"value {i} " + "x" * (i % 300)) == "OK"
+    for start in range(first, first + count, pipeline):
+        redis.send(b"".join(Redis.encode("SET", keys[i % len(keys)], f"value {i} " + "x" * (i % 300))
+                            for i in range(start, start + pipeline)))
+        assert [redis.read() for _ in range(pipeline)] == ["OK"] * pipeline
 
 
 def take(node):
-    """Asks from another process while messages go on."""
-    import subprocess
-    asked = subprocess.Popen([lockstep, "snapshot", "take", node.addresses["admin"], "--json"], stdout=subprocess.PIPE,
-                             text=True)
+    """Takes a snapshot under load."""
+    request = Process(lockstep, "snapshot", "take", node.addresses["admin"], "--json")
     redis, i = Redis(node.port("resp")), 0
-    while asked.poll() is None:
+    while request.running():
         load(redis, i, 50)
         i += 50
-    assert asked.returncode == 0, asked.returncode
-    return json.loads(asked.stdout.read())
+    return json.loads(request.finish())
 
 
-data = os.path.join(scratch, "data")
-with Node(kv, data, "--resp", "127.0.0.1:0", "--config", config) as node:
+data = os.path.join(work.name, "data")
+with serve(kv, data, *with_resp, settings=settings) as node:
     redis = Redis(node.port("resp"))
     load(redis, 0, 300)
     first = take(node)
@@ -45,69 +44,69 @@ with Node(kv, data, "--resp", "127.0.0.1:0", "--config", config) as node:
     second = take(node)
     load(redis, 600, 300)
     redis.ask("SET", "last", "word")
-    expected = [redis.ask("GET", f"key:{i}") for i in range(500)]
-    # An idle node gets to a checkpoint by itself, but not at once.
-    run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "300", status=5)
+    expected = redis.ask("MGET", *keys)
+    # An idle node waits a second before it forces a checkpoint, so this request times out.
+    run(lockstep, "snapshot", "take", node.addresses["admin"], "--timeout-ms", "100", status=5)
     node.kill()
 assert second["batch"] > first["batch"]
+for path in glob.glob(data + "/snap-*.snp"):
+    if path > second["file"]:  # On a loaded machine, the timed-out request can complete before the kill.
+        os.unlink(path)
 
-listed = json.loads(run(lockstep, "snapshot", "list", data, "--json"))
+listed = run_json(lockstep, "snapshot", "list", data)
 assert [found["batch"] for found in listed["snapshots"]][:2] == [second["batch"], first["batch"]], listed
 run(lockstep, "snapshot", "verify", data)
 run(lockstep, "snapshot", "verify", second["file"])
 
 
-def check(directory, whole):
-    with Node(kv, directory, "--resp", "127.0.0.1:0", "--config", config) as node:
+def check(directory, has_all_writes):
+    with serve(kv, directory, *with_resp, settings=settings) as node:
         redis = Redis(node.port("resp"))
-        if whole:
-            assert [redis.ask("GET", f"key:{i}") for i in range(500)] == expected
+        if has_all_writes:
+            assert redis.ask("MGET", *keys) == expected
             assert redis.ask("GET", "last") == b"word"
-        for i in range(100):  # keys that nobody expects anything of
+        for i in range(100):  # These keys do not affect `expected`.
             assert redis.ask("SET", f"after:{i}", i) == "OK"
         node.stop()
 
 
-whole = json.loads(run(kv, "replay", "run", "--data", data, "--json"))
-assert whole["from_batch"] == 0
-check(data, True)
+replayed = run_json(kv, "replay", "run", "--data", data)
+assert replayed["from_batch"] == 0
+check(data, has_all_writes=True)
 
-# From the snapshot alone, and with the journal behind it.
-alone = os.path.join(scratch, "alone")
-run(lockstep, "snapshot", "restore", first["file"], "--data", alone)
-run(lockstep, "snapshot", "restore", first["file"], "--data", alone, status=2)
-compared = json.loads(run(lockstep, "hash", "compare", data, alone, "--json"))
+# Restore only a snapshot.
+snapshot_only = os.path.join(work.name, "snapshot_only")
+run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only)
+run(lockstep, "snapshot", "restore", first["file"], "--data", snapshot_only, status=2)
+compared = run_json(lockstep, "hash", "compare", data, snapshot_only)
 assert compared["verdict"] == "equal" and compared["batch"] == first["batch"], compared
-check(alone, False)
-check(alone, False)
-replayed = json.loads(run(kv, "replay", "verify", "--data", alone, "--json"))
+check(snapshot_only, has_all_writes=False)
+check(snapshot_only, has_all_writes=False)
+replayed = run_json(kv, "replay", "verify", "--data", snapshot_only)
 assert replayed["from_batch"] == first["batch"] and replayed["verdict"] == "equal", replayed
 
-behind = os.path.join(scratch, "behind")
-run(lockstep, "snapshot", "restore", second["file"], "--data", behind, "--journal", data)
-compared = json.loads(run(lockstep, "hash", "compare", data, behind, "--json"))
+# Restore a snapshot and the journal after it.
+with_journal = os.path.join(work.name, "with_journal")
+run(lockstep, "snapshot", "restore", second["file"], "--data", with_journal, "--journal", data)
+compared = run_json(lockstep, "hash", "compare", data, with_journal)
 assert compared["verdict"] == "equal" and compared["batch"] > second["batch"], compared
-check(behind, True)
-ends = [json.loads(run(kv, "replay", "verify", "--data", d, "--json")) for d in (data, behind)]
-assert ends[0]["verdict"] == ends[1]["verdict"] == "equal", ends
+check(with_journal, has_all_writes=True)
+reports = [run_json(kv, "replay", "verify", "--data", d) for d in (data, with_journal)]
+assert reports[0]["verdict"] == reports[1]["verdict"] == "equal", reports
 
-# Of an idle node it is taken at the very end: nothing is executed again behind it.
-with Node(kv, alone, "--resp", "127.0.0.1:0", "--config", config) as node:
-    last = json.loads(run(lockstep, "snapshot", "take", node.addresses["admin"], "--json"))
-    info = json.loads(run(lockstep, "journal", "info", alone, "--json"))
+# The snapshot of an idle node covers its whole journal.
+with serve(kv, snapshot_only, *with_resp, settings=settings) as node:
+    last = run_json(lockstep, "snapshot", "take", node.addresses["admin"])
+    info = run_json(lockstep, "journal", "info", snapshot_only)
     assert last["batch"] == info["last_batch"], (last, info)
     node.stop()
 
-# Damage: the newest is passed over, and verify says which.
-with open(second["file"], "r+b") as file:
-    file.seek(4096 + 600)
-    byte = file.read(1)
-    file.seek(4096 + 600)
-    file.write(bytes([byte[0] ^ 1]))
+# `snapshot verify` detects a corrupt snapshot. Startup falls back to an older one, or to the journal.
+flip_bit(second["file"], 4096 + 600)
 run(lockstep, "snapshot", "verify", data, status=3)
-check(data, True)
+check(data, has_all_writes=True)
 for path in glob.glob(os.path.join(data, "snap-*.snp")):
     os.unlink(path)
-check(data, True)
+check(data, has_all_writes=True)
 run(lockstep, "snapshot", "list", data, status=5)
-shutil.rmtree(scratch)
+work.cleanup()

@@ -1,74 +1,72 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Customers of the bank by the client library: runs the teller (bank_clients/history_client.cpp), which writes down what each of them
-asked and was told, and takes that into the history."""
+"""The bank workload. Runs bank_clients/history_client and adds its output to the history."""
 
 import dataclasses
 import json
-import signal
 import subprocess
 import threading
 
-from rounds import members
+from cluster import client_port
+from node import run, timeout_s
 from rounds.history import Operation, ok, unknown
 from rounds.linearizable import account
-from rounds.network import clients
+from rounds.network import clients, members
+
+pause_us = 2000  # Between the requests of one client.
 
 
 class BankLoad:
     model = staticmethod(account)
 
-    def __init__(self, network, history, seed, clients_count, pause_seconds, teller, directory):
-        self.network, self.history, self.directory = network, history, directory
-        self.addresses = ",".join(network.address(i, members.native) for i in members.numbers)
-        self.command = [teller, self.addresses, str(clients_count), str(seed), str(int(pause_seconds * 1e6))]
-        self.teller, self.process, self.complaint = teller, None, None
+    def __init__(self, network, history, options):
+        self.network, self.history, self.options, self.process = network, history, options, None
+        self.command = [f"{options.build}/tests/end_to_end/bank_clients/history_client",
+                        ",".join(network.address(i, client_port) for i in members)]
 
     def start(self):
-        self.process = self.launch(self.command)
-        self.reader = threading.Thread(target=self.take, daemon=True)
+        arguments = map(str, (self.options.clients, self.options.seed, pause_us))
+        with self.network.inside(clients):
+            self.process = subprocess.Popen([*self.command, *arguments], stdout=subprocess.PIPE, text=True)
+        self.reader = threading.Thread(target=self.record, daemon=True)
         self.reader.start()
 
-    def launch(self, command):
-        with self.network.inside(clients), open(f"{self.directory}/teller.log", "a") as log:
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=log, text=True)
-
-    def take(self):
+    def record(self):
         for line in self.process.stdout:
             self.history.add(self.operation(json.loads(line)))
 
     @staticmethod
-    def operation(told):
-        return Operation(told["client"], told["kind"], told["account"], told["amount"], told["invoked_ns"],
-                         told["completed_ns"] if told["outcome"] == ok else None, told["outcome"], told["result"],
-                         told["to"])
+    def operation(entry):
+        return Operation(entry["client"], entry["kind"], entry["account"], entry["amount"], entry["invoked_ns"],
+                         entry["completed_ns"] if entry["outcome"] == ok else None, entry["outcome"], entry["result"],
+                         entry["to"])
 
     def check(self):
-        assert self.process.poll() is None, (f"the teller ended early with {self.process.returncode}; its log is "
-                                             f"{self.directory}/teller.log")
+        assert self.process.poll() is None, f"history_client exited early with status {self.process.returncode}"
 
     def next_round(self, number):
         pass
 
     def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        status = self.process.wait(timeout=120)
+        self.process.terminate()
+        status = self.process.wait(timeout=timeout_s)
         self.reader.join()
-        assert status == 0, f"the teller ended with {status}; its log is {self.directory}/teller.log"
+        assert status == 0, f"history_client exited with status {status}"
 
     def end(self):
         if self.process is not None and self.process.poll() is None:
             self.process.kill()
             self.process.wait()
+            self.reader.join()
 
-    def read_all(self, leader):
-        """The balance of every account, from a member that has executed everything."""
-        process = self.launch([self.teller, self.network.address(leader, members.native), "balances"])
-        output, _ = process.communicate(timeout=60)
-        assert process.returncode == 0, f"the balances were not told; see {self.directory}/teller.log"
+    def read_all(self, _cluster):
+        """Reads the final balances and checks their sum."""
+        with self.network.inside(clients):
+            output = run(*self.command, "balances")
         self.balances = [self.operation(json.loads(line)) for line in output.splitlines()]
+        self.check_money_is_conserved()
 
     def operations(self):
-        """As objects that are one account each: a transfer is a debit and a credit, both between call and answer."""
+        """Returns single-account operations. A transfer becomes a debit and a credit with the same time interval."""
         halves = []
         for operation in self.history.operations:
             if operation.kind != "transfer":
@@ -79,8 +77,8 @@ class BankLoad:
                 halves.append(dataclasses.replace(operation, kind="credit", key=operation.to))
         return halves + self.balances
 
-    def conserved(self):
-        """What went in less what went out is there. Of what is unknown nobody can say."""
+    def check_money_is_conserved(self):
+        """The balances must sum to deposits minus withdrawals. Unknown outcomes widen the allowed range."""
         known, least, most = 0, 0, 0
         for operation in self.history.operations:
             sign = {"deposit": 1, "withdraw": -1}.get(operation.kind, 0)
@@ -88,8 +86,6 @@ class BankLoad:
                 known += sign * operation.value
             elif operation.outcome == unknown:
                 least, most = least + min(0, sign * operation.value), most + max(0, sign * operation.value)
-        there = sum(operation.result for operation in self.balances)
-        assert known + least <= there <= known + most, (
-            f"{known} went into the accounts on balance (between {known + least} and {known + most} with what is unknown), "
-            f"and {there} is there")
-        return f"the accounts hold the {there} that went in"
+        total = sum(operation.result for operation in self.balances)
+        assert known + least <= total <= known + most, (
+            f"the accounts hold {total}, expected between {known + least} and {known + most}")

@@ -1,214 +1,184 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The faults of a round: each begins, holds, and ends, after which the cluster must go on as if nothing had been.
+"""Process and network faults for cluster_rounds.py. Disk faults are in disks.py."""
 
-`silenced` are the members that can take no part in a decision meanwhile. While two of three are, nothing may be
-acknowledged; while one is, the others are to go on. `blind` says that clients may not reach the one that leads, so that
-nothing need be acknowledged either, and nothing is wrong if it is."""
-
+import concurrent.futures
 import threading
 import time
 
-from rounds.members import numbers
-from rounds.network import clients
+from rounds.network import clients, members
 
 
 class Fault:
-    silenced = ()
-    blind = False
+    """begin() injects the fault and returns a description, end() removes it, and settle() waits for restarts."""
+
+    weight = 6  # Relative frequency.
+    hold_seconds = (0.0, 0.5)  # The range of the fault's duration.
+    needs_namespaces = False
+    unavailable = ()  # Members that cannot take part in a quorum during the fault.
+    may_stall = False  # Whether clients may make no progress although a quorum exists.
+
+    def __init__(self, test, member, random):
+        self.test, self.member, self.random = test, member, random
+        self.cluster, self.network = test.cluster, test.cluster.network
+        self.others = [i for i in members if i != member]
+
+    def name(self, member=None):
+        return f"node {self.cluster.ids[self.member if member is None else member]}"
 
     def settle(self):
-        """Behind the end of it: waits for what it started."""
-
-    def __init__(self, scene, member, source):
-        """`scene` has members, network, load, tool, and the disk of the member that has one of its own."""
-        self.scene, self.member, self.source = scene, member, source
-        self.members, self.network = scene.members, scene.network
-
-    def others(self):
-        return [i for i in numbers if i != self.member]
+        for node in self.cluster.nodes:
+            node.wait_ready()
 
 
 class Kill(Fault):
-    """kill -9, and started again."""
-    hold_seconds = (0.0, 1.5)
+    """Sends SIGKILL, then restarts the member."""
+    weight, hold_seconds = 24, (0.0, 1.5)
 
     def begin(self):
-        self.silenced = (self.member,)
-        self.members.kill(self.member)
-        return f"kill {self.member}"
+        self.unavailable = (self.member,)
+        self.cluster.kill(self.member)
+        return f"kill {self.name()}"
 
     def end(self):
-        self.members.launch(self.member)
+        for i in self.unavailable:
+            self.cluster.launch(i)
 
-    def settle(self):
-        self.members.await_ready(self.member)
+
+class KillAll(Kill):
+    weight, hold_seconds = 3, (0.0, 0.5)
+
+    def begin(self):
+        self.unavailable = members
+        for i in members:
+            self.cluster.kill(i)
+        return "kill all nodes"
 
 
 class Stop(Fault):
-    """SIGSTOP, then SIGCONT: a machine that hangs, and goes on as if no time had passed."""
-    hold_seconds = (0.2, 3.0)
+    """Sends SIGSTOP, then SIGCONT."""
+    weight, hold_seconds = 16, (0.2, 3.0)
 
     def begin(self):
-        self.silenced = (self.member,)
-        self.members.pause(self.member)
-        return f"stop {self.member}"
+        self.unavailable = (self.member,)
+        self.cluster.pause(self.member)
+        return f"stop {self.name()}"
 
     def end(self):
-        self.members.resume(self.member)
+        self.cluster.resume(self.member)
 
 
-class Ways(Fault):
-    """Some ways of the network are cut."""
-    hold_seconds = (0.3, 3.0)
-    ways = ()
+class LinkFault(Fault):
+    hold_seconds, needs_namespaces = (0.3, 3.0), True
 
-    def cut(self, *ways):
-        self.ways = ways
-        self.network.cut(*ways)
+    def cut(self, inbound=(), outbound=()):
+        """Drops the member's packets from the `inbound` hosts and to the `outbound` hosts."""
+        self.links = [(self.member, host) for host in outbound] + [(host, self.member) for host in inbound]
+        self.network.cut(*self.links)
 
     def end(self):
-        self.network.mend(*self.ways)
+        self.network.heal(*self.links)
 
 
-class Partition(Ways):
-    """One member from both others; clients reach all."""
-
-    def begin(self):
-        self.silenced = (self.member,)
-        self.cut(*((self.member, i) for i in self.others()), *((i, self.member) for i in self.others()))
-        return f"partition {self.member}"
-
-
-class Deaf(Ways):
-    """What the others send does not reach one member; what it sends does."""
+class Partition(LinkFault):
+    """Separates a member from its peers. Clients still reach it."""
+    weight = 14
 
     def begin(self):
-        self.cut(*((i, self.member) for i in self.others()))
-        return f"deaf {self.member}"
+        self.unavailable = (self.member,)
+        self.cut(self.others, self.others)
+        return f"partition {self.name()}"
 
 
-class Mute(Ways):
-    """What one member sends does not reach the others; what they send does."""
+class DropInbound(LinkFault):
+    def begin(self):
+        self.cut(inbound=self.others)
+        return f"drop peer traffic to {self.name()}"
+
+
+class DropOutbound(LinkFault):
+    def begin(self):
+        self.cut(outbound=self.others)
+        return f"drop peer traffic from {self.name()}"
+
+
+class CutLink(LinkFault):
+    """Separates two members. Both still reach the third."""
 
     def begin(self):
-        self.cut(*((self.member, i) for i in self.others()))
-        return f"mute {self.member}"
+        other = self.random.choice(self.others)
+        self.cut([other], [other])
+        return f"cut the link between {self.name(other)} and {self.name()}"
 
 
-class Link(Ways):
-    """Two members do not hear each other; both hear the third."""
-
-    def begin(self):
-        self.other = self.source.choice(self.others())
-        self.cut((self.member, self.other), (self.other, self.member))
-        return f"link {self.member}-{self.other}"
-
-
-class Clients(Ways):
-    """No client reaches one member any more, and it reaches no client; the members hear each other."""
-    blind = True
+class CutClients(LinkFault):
+    weight, may_stall = 5, True
 
     def begin(self):
-        self.cut((self.member, clients), (clients, self.member))
-        return f"clients of {self.member}"
+        self.cut([clients], [clients])
+        return f"cut the clients off from {self.name()}"
 
 
-class Vanish(Ways):
-    """One member is cut off from everybody: a machine that lost power looks like that from outside."""
-    blind = True  # a client of it waits until it gives the connection up
+class Isolate(LinkFault):
+    """Separates a member from peers and clients, as a power failure would."""
+    may_stall = True  # Its clients wait until their connections time out.
 
     def begin(self):
-        self.silenced = (self.member,)
-        around = [clients, *self.others()]
-        self.cut(*((self.member, i) for i in around), *((i, self.member) for i in around))
-        return f"vanish {self.member}"
+        self.unavailable = (self.member,)
+        self.cut([clients, *self.others], [clients, *self.others])
+        return f"isolate {self.name()}"
 
 
 class Flap(Fault):
-    """Ways between members that come and go, some tens of milliseconds each."""
-    hold_seconds = (1.0, 3.0)
-    blind = True  # who leads may never be settled meanwhile
+    """Cuts random peer links, one at a time, for 10 to 150 ms each."""
+    weight, hold_seconds, needs_namespaces = 4, (1.0, 3.0), True
+    may_stall = True  # Elections may keep failing.
 
     def begin(self):
-        self.over, self.failure = threading.Event(), None
-        self.thread = threading.Thread(target=self.flap, daemon=True)
-        self.thread.start()
-        return "flap"
+        self.stopped = threading.Event()
+        self.flapping = concurrent.futures.ThreadPoolExecutor(1).submit(self.flap)
+        return "flap links"
 
     def flap(self):
-        try:
-            while not self.over.is_set():
-                way = tuple(self.source.sample(numbers, 2))
-                self.network.cut(way)
-                time.sleep(self.source.uniform(0.01, 0.15))
-                self.network.mend(way)
-        except Exception as error:  # noqa: BLE001: told where it is waited for
-            self.failure = error
+        deadline = time.monotonic() + self.hold_seconds[1]  # Bounds the thread if the test is interrupted.
+        while not self.stopped.is_set() and time.monotonic() < deadline:
+            link = self.random.sample(members, 2)
+            self.network.cut(link)
+            time.sleep(self.random.uniform(0.01, 0.15))
+            self.network.heal(link)
 
     def end(self):
-        self.over.set()
-        self.thread.join()
-        if self.failure is not None:
-            raise self.failure
+        self.stopped.set()
+        self.flapping.result()
 
 
 class Slow(Fault):
-    """What a member sends takes tens of milliseconds, and some of it is lost."""
-    hold_seconds = (1.0, 3.0)
+    """Adds delay and loss to a member's outgoing packets."""
+    weight, hold_seconds, needs_namespaces = 5, (1.0, 3.0), True
 
     def begin(self):
-        delay, loss = self.source.randint(5, 40), self.source.randint(0, 5)
+        delay, loss = self.random.randint(5, 40), self.random.randint(0, 5)
         self.network.delay(self.member, delay, loss)
-        return f"slow {self.member} ({delay} ms, {loss}% lost)"
+        return f"slow down {self.name()} ({delay} ms, {loss}% loss)"
 
     def end(self):
-        self.network.undelay(self.member)
+        self.network.remove_delay(self.member)
 
 
-class Two(Fault):
-    """Two members at once: a majority is down."""
-    hold_seconds = (0.2, 2.0)
+class LoseQuorum(Fault):
+    """Makes two members unavailable at once."""
+    weight, hold_seconds = 10, (0.2, 2.0)
 
     def begin(self):
-        kinds = [Kill, Stop, Partition] if self.network.can_cut else [Kill, Stop]
-        other = self.source.choice(self.others())
-        self.parts = [self.source.choice(kinds)(self.scene, member, self.source)
-                      for member in (self.member, other)]
-        text = " and ".join(part.begin() for part in self.parts)
-        self.silenced = tuple(part.member for part in self.parts)
-        return text
+        kinds = [Kill, Stop, Partition] if self.network.can_partition else [Kill, Stop]
+        self.unavailable = (self.member, self.random.choice(self.others))
+        self.parts = [self.random.choice(kinds)(self.test, member, self.random) for member in self.unavailable]
+        return " and ".join(part.begin() for part in self.parts)
 
     def end(self):
         for part in self.parts:
             part.end()
 
-    def settle(self):
-        for part in self.parts:
-            part.settle()
 
-
-class All(Fault):
-    """All members die at once."""
-    hold_seconds = (0.0, 0.5)
-
-    def begin(self):
-        self.silenced = numbers
-        for i in numbers:
-            self.members.kill(i)
-        return "kill all"
-
-    def end(self):
-        for i in numbers:
-            self.members.launch(i)
-
-    def settle(self):
-        for i in numbers:
-            self.members.await_ready(i)
-
-
-kinds = {"kill": Kill, "stop": Stop, "partition": Partition, "deaf": Deaf, "mute": Mute, "link": Link, "clients": Clients,
-         "vanish": Vanish, "flap": Flap, "slow": Slow, "two": Two, "all": All}
-need_network = {"partition", "deaf", "mute", "link", "clients", "vanish", "flap", "slow"}
-# Of a hundred rounds, if all can be done.
-weights = {"kill": 24, "stop": 16, "partition": 14, "deaf": 6, "mute": 6, "link": 6, "clients": 5, "vanish": 6, "flap": 4,
-           "slow": 5, "two": 10, "all": 3}
+kinds = {"kill": Kill, "stop": Stop, "partition": Partition, "inbound": DropInbound, "outbound": DropOutbound,
+         "link": CutLink, "clients": CutClients, "isolate": Isolate, "flap": Flap, "slow": Slow, "two": LoseQuorum,
+         "all": KillAll}

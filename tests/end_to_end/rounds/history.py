@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What clients asked and were told, in the order in which they were told: kept, and written to a file as it comes."""
+"""The client history: operations in completion order, kept in memory and written to a JSON Lines file."""
 
 import dataclasses
 import json
 import threading
-import time
 from typing import Any, Optional
 
-# Outcomes. What is unknown may have taken effect, may yet, or never will; what was refused has not and will not.
-ok, refused, unknown = "ok", "rejected", "unknown"
+# Outcomes. A rejected operation never takes effect. An unknown operation takes effect at most once, at any later time.
+ok, rejected, unknown = "ok", "rejected", "unknown"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -16,12 +15,12 @@ class Operation:
     client: str
     kind: str
     key: Any
-    value: Any  # what it was asked with
-    invoked_ns: int  # of the monotonic clock, which all processes of a machine share
-    completed_ns: Optional[int]  # None: nothing was heard
+    value: Any  # The argument.
+    invoked_ns: int  # CLOCK_MONOTONIC, which is comparable across processes.
+    completed_ns: Optional[int]  # None if no reply arrived.
     outcome: str
     result: Any = None
-    to: Any = None  # of a transfer
+    to: Any = None  # The destination account of a transfer.
 
 
 class History:
@@ -33,32 +32,22 @@ class History:
     def add(self, operation):
         with self.lock:
             self.operations.append(operation)
-            json.dump(dataclasses.asdict(operation), self.file)
-            self.file.write("\n")
+            self.file.write(json.dumps(vars(operation)) + "\n")
 
-    def count(self, outcome):
-        return sum(operation.outcome == outcome for operation in tuple(self.operations))
+    def summary(self):
+        outcomes = [operation.outcome for operation in tuple(self.operations)]
+        return ", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in (ok, unknown, rejected))
 
     def acknowledged(self, from_ns, until_ns=None):
-        """What was begun after `from_ns` and acknowledged (before `until_ns`)."""
+        """Returns the successful operations that were invoked after `from_ns` and completed before `until_ns`."""
         found = []
         for operation in reversed(tuple(self.operations)):
             if operation.completed_ns is not None and operation.completed_ns < from_ns:
-                break  # what is told later was added later, but for what threads did in the same moment
+                break  # The list is in completion order, apart from races between client threads.
             if (operation.outcome == ok and operation.invoked_ns >= from_ns
                     and (until_ns is None or operation.completed_ns <= until_ns)):
                 found.append(operation)
         return found
-
-    def await_acknowledged(self, from_ns, seconds):
-        """When the first that was begun after `from_ns` was acknowledged; None: none was in `seconds`."""
-        deadline = time.monotonic() + seconds
-        while time.monotonic() < deadline:
-            found = self.acknowledged(from_ns)
-            if found:
-                return min(operation.completed_ns for operation in found)
-            time.sleep(0.01)
-        return None
 
     def close(self):
         self.file.close()

@@ -1,17 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Whether a history is linearizable: whether each operation can be given a moment between its call and its answer so that,
-one after the other in the order of these moments, all answers are those of the object they were asked of.
+"""A linearizability checker: the search of Wing and Gong (1993) with the memoisation of Lowe (2017).
 
-The search of Wing and Gong (1993) with Lowe's memory (2017): of the operations that may come next, those called before any
-that is left was answered, one after the other is tried, and no configuration twice. An operation whose outcome is unknown
-may come at any time after its call, or never; of several of these that are alike only the first is tried. Keys are
-independent objects, so each has a search of its own."""
+A history is linearizable if each operation can be assigned an instant between its call and its reply, such that executing
+the operations in that order yields the observed replies. An operation with an unknown outcome may take effect at any time
+after its call, or never. Keys are independent objects and are checked separately."""
 
 import collections
 
-from rounds.history import ok, refused, unknown
+from rounds.history import ok, rejected, unknown
 
-largest_search = 2_000_000  # configurations
+max_configurations = 2_000_000
 
 
 class Violation(Exception):
@@ -19,18 +17,18 @@ class Violation(Exception):
 
 
 class Undecided(Exception):
-    """The search was given up. Never to be read as linearizable."""
+    """The search exceeded max_configurations. The history may or may not be linearizable."""
 
 
 def check(operations, model):
-    """`model(state, operation)` gives (whether the answer is right, the state after it); the first state is None. What was
-    refused has no effect, so it is left out; so is a read that was not answered, when the model says it has no effect."""
+    """Returns the number of keys checked, or raises Violation or Undecided. Ignores rejected operations.
+    `model(state, operation)` returns (whether the reply is valid, the next state). The initial state is None."""
     by_key = collections.defaultdict(list)
     for operation in operations:
-        if operation.outcome != refused:
+        if operation.outcome != rejected:
             by_key[operation.key].append(operation)
-    for key, of_key in by_key.items():
-        _check_object(key, of_key, model)
+    for key, key_operations in by_key.items():
+        _check_object(key, key_operations, model)
     return len(by_key)
 
 
@@ -39,34 +37,36 @@ class _Search:
         self.model = model
         by_call = sorted(operations, key=lambda operation: operation.invoked_ns)
         self.known = [operation for operation in by_call if operation.outcome == ok]
-        self.open = [operation for operation in by_call if operation.outcome == unknown]
+        self.pending = [operation for operation in by_call if operation.outcome == unknown]
 
-    def next_ones(self, done, ahead, used):
-        """Indices into `known`, and into `open`, of what may come next. `done`: all of `known` below it has come; `ahead`:
-        those beyond it that have; `used`: those of `open`."""
-        earliest_answer = None
+    def candidates(self, done, ahead, used):
+        """Returns the indexes into `known` and `pending` of the operations that may be linearized next. Of identical
+        pending operations, only the first is returned.
+
+        Already linearized are known[:done], the `known` indexes in `ahead` and the `pending` indexes in `used`."""
+        earliest_reply = None
         found = []
         for at in range(done, len(self.known)):
             operation = self.known[at]
-            if earliest_answer is not None and operation.invoked_ns > earliest_answer:
+            if earliest_reply is not None and operation.invoked_ns > earliest_reply:
                 break
             if at in ahead:
                 continue
             found.append(at)
-            if earliest_answer is None or operation.completed_ns < earliest_answer:
-                earliest_answer = operation.completed_ns
-        found = [at for at in found if self.known[at].invoked_ns <= earliest_answer]
+            if earliest_reply is None or operation.completed_ns < earliest_reply:
+                earliest_reply = operation.completed_ns
+        found = [at for at in found if self.known[at].invoked_ns <= earliest_reply]
         found.sort(key=lambda at: self.known[at].completed_ns)
-        maybe, seen = [], set()
-        for at, operation in enumerate(self.open):
-            alike = (operation.kind, operation.value)
-            if at in used or alike in seen:
+        optional, seen = [], set()
+        for at, operation in enumerate(self.pending):
+            signature = (operation.kind, operation.value)
+            if at in used or signature in seen:
                 continue
-            if operation.invoked_ns > earliest_answer:
+            if operation.invoked_ns > earliest_reply:
                 break
-            seen.add(alike)
-            maybe.append(at)
-        return found, maybe
+            seen.add(signature)
+            optional.append(at)
+        return found, optional
 
     def after_known(self, at, done, ahead):
         ahead = ahead | {at}
@@ -77,14 +77,14 @@ class _Search:
 
     def steps(self, configuration):
         done, ahead, used, state = configuration
-        found, maybe = self.next_ones(done, ahead, used)
+        found, optional = self.candidates(done, ahead, used)
         for at in found:
-            right, after = self.model(state, self.known[at])
-            if right:
+            valid, after = self.model(state, self.known[at])
+            if valid:
                 yield (*self.after_known(at, done, ahead), used, after)
-        for at in maybe:
-            _, after = self.model(state, self.open[at])
-            if after != state:  # else it is as if it had never come
+        for at in optional:
+            _, after = self.model(state, self.pending[at])
+            if after != state:  # A no-op is equivalent to never taking effect.
                 yield (done, ahead, used | {at}, after)
 
 
@@ -104,8 +104,8 @@ def _check_object(key, operations, model):
         if configuration[0] == len(search.known):
             return
         seen.add(configuration)
-        if len(seen) > largest_search:
-            raise Undecided(f"key {key}: no order was found among {largest_search} configurations, and more are left")
+        if len(seen) > max_configurations:
+            raise Undecided(f"key {key}: search abandoned after {max_configurations} configurations")
         if configuration[0] > furthest[0]:
             furthest = configuration
         path.append(search.steps(configuration))
@@ -114,18 +114,18 @@ def _check_object(key, operations, model):
 
 def _explain(key, search, furthest):
     done, ahead, used, state = furthest
-    lines = [f"the history of key {key} is not linearizable: behind {done} answered operations, with the value {state}, "
-             "none of these fits:"]
-    found, maybe = search.next_ones(done, ahead, used)
+    lines = [f"the history of key {key} is not linearizable: after {done} completed operations, in state {state}, "
+             "none of these is valid:"]
+    found, optional = search.candidates(done, ahead, used)
     lines += [f"  {search.known[at]}" for at in found]
-    lines += [f"  (outcome unknown) {search.open[at]}" for at in maybe]
-    lines.append("the last ones before them:")
+    lines += [f"  (outcome unknown) {search.pending[at]}" for at in optional]
+    lines.append("preceding operations:")
     lines += [f"  {operation}" for operation in search.known[max(0, done - 5):done]]
     return "\n".join(lines)
 
 
 def register(state, operation):
-    """A key of the store: "set", "get", and "incr" by one, on whole numbers."""
+    """Models an integer key with "set", "get" and "incr"."""
     if operation.kind == "set":
         return True, operation.value
     if operation.kind == "get":
@@ -137,18 +137,18 @@ def register(state, operation):
 
 
 def account(state, operation):
-    """An account of the bank. "deposit" and "withdraw" tell the balance they led to; "debit" and "credit" are the two
-    halves of a transfer, which tell none; "balance" reads. The result "rejected": there was not as much."""
+    """Models a bank account. "balance", "deposit" and "withdraw" return the resulting balance. "debit" and "credit" are
+    the halves of a transfer and return no balance. The result "rejected" means insufficient funds."""
     balance = state or 0
-    amount, result, told = operation.value, operation.result, operation.outcome == ok
+    amount, result, replied = operation.value, operation.result, operation.outcome == ok
     if operation.kind == "balance":
-        return not told or result == balance, state
+        return not replied or result == balance, state
     if operation.kind in ("deposit", "credit"):
         after = balance + amount
-        return not told or operation.kind == "credit" or result == after, after
+        return not replied or operation.kind == "credit" or result == after, after
     if operation.kind in ("withdraw", "debit"):
         if balance < amount:
-            return not told or result == "rejected", state
+            return not replied or result == "rejected", state
         after = balance - amount
-        return not told or (result != "rejected" and (operation.kind == "debit" or result == after)), after
+        return not replied or (result != "rejected" and (operation.kind == "debit" or result == after)), after
     raise ValueError(operation.kind)

@@ -1,30 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The network of a cluster under test: each member in a network namespace of its own, the clients in one that has the
-bridge, and between any two of them, one way or both, packets can be made to vanish.
+"""A network that can be partitioned. Each member has its own network namespace, and a bridge in the clients' namespace
+connects them. The namespaces are anonymous, so they disappear with the test and concurrent tests cannot collide.
 
-Namespaces have no names: they are held by open files and by the processes in them, so nothing is left of them when these
-are gone, however the test ends, and two tests do not meet. The machine's own network is not touched.
-
-A way is cut by the sender's entry for its neighbour: the address it then has is nobody's, the bridge delivers to nobody, and
-neither side is told, which is what a broken switch looks like. A blackhole route would give the sender an error; a link
-that is down takes its routes along; iptables and nft need not be installed. Delay and loss by `tc netem`, where the kernel
-has it.
-
-Without root, `in_namespaces()` goes into a user namespace first. Where that is forbidden too, or `ip` is missing, `Loopback`
-serves: nothing can be cut on it, since all members know each by the one address that stands in the history, so that no proxy
-can stand between them."""
+To cut a link, the sender's neighbour entry is set to an unused MAC address. Packets are then dropped silently, as by a
+faulty switch. A blackhole route would report an error to the sender, and iptables may not be installed."""
 
 import contextlib
 import ctypes
 import os
 import shutil
-import socket
 import subprocess
 import sys
 
-clients = 0  # the place where clients are; members are at 1, 2, 3
-clone_newns, clone_newnet = 0x00020000, 0x40000000
-nobody = "02:00:00:00:de:ad"
+from support import private_mounts
+
+members, clients = (0, 1, 2), 3  # Host indexes. All clients share one host.
+clone_newnet = 0x40000000
+unused_mac = "02:00:00:00:de:ad"
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
@@ -38,168 +30,110 @@ def _own_namespace():
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
-def in_namespaces():
-    """Makes this process one that can make namespaces and mounts which end with it: started anew as root of a user
-    namespace where it is not root. Says why not, or returns None."""
+def _new_namespace():
+    original = _own_namespace()
+    _call(_libc.unshare, clone_newnet)
+    created = _own_namespace()
+    _call(_libc.setns, original, clone_newnet)
+    os.close(original)
+    return created
+
+
+def enable_namespaces():
+    """Prepares this process to create namespaces and private mounts. A non-root process re-executes itself in a user
+    namespace. Returns None on success, otherwise the reason for the failure."""
     if shutil.which("ip") is None:
-        return "there is no ip (package iproute2)"
+        return "ip (package iproute2) is missing"
     if os.geteuid() != 0:
         wrap = ["unshare", "--user", "--map-root-user", "--net", "--mount"]
         if shutil.which("unshare") is None or subprocess.run([*wrap, "true"], stderr=subprocess.DEVNULL).returncode != 0:
-            return "this is not root, and user namespaces are forbidden"
+            return "user namespaces are unavailable and the user is not root"
         os.execvp(wrap[0], [*wrap, sys.executable, *sys.argv])
+    if not private_mounts():
+        return "cannot create a mount namespace"
     try:
-        _call(_libc.unshare, clone_newns)
-        subprocess.run(["mount", "--make-rprivate", "/"], check=True, stderr=subprocess.DEVNULL)
-        home = _own_namespace()
-        _call(_libc.unshare, clone_newnet)
-        _call(_libc.setns, home, clone_newnet)
-        os.close(home)
-    except (OSError, subprocess.CalledProcessError) as error:
-        return f"namespaces cannot be made here: {error}"
+        os.close(_new_namespace())
+    except OSError as error:
+        return f"cannot create a network namespace: {error}"
     return None
 
 
 class Namespaces:
-    can_cut = True
+    can_partition = True
 
-    def __init__(self, members=3):
-        self.places = range(members + 1)
-        self.files = [self._make() for _ in self.places]
+    def __init__(self):
+        self.hosts = (*members, clients)
+        self.files = [_new_namespace() for _ in self.hosts]
         self._ip(clients, "link add bridge type bridge", f"link set bridge address {self._mac(clients)}")
-        for member in self.places[1:]:
+        for member in members:
             port = f"/proc/{os.getpid()}/fd/{self.files[member]}"
             self._ip(clients, f"link add port{member} type veth peer name wire netns {port}",
                      f"link set port{member} master bridge up")
             self._ip(member, f"link set wire address {self._mac(member)}")
-        for place in self.places:
-            device = self._device(place)
-            self._ip(place, "link set lo up", f"link set {device} up", f"addr add {self.host(place)}/24 dev {device}",
-                     *(self._neighbour(place, other, self._mac(other)) for other in self.places if other != place))
-        self.cuts = set()
-        self.slow = set()
+        for host in self.hosts:
+            device = self._device(host)
+            self._ip(host, "link set lo up", f"link set {device} up", f"addr add {self._ip_address(host)}/24 dev {device}",
+                     *(self._neighbour(host, other, self._mac(other)) for other in self.hosts if other != host))
 
     @staticmethod
-    def host(place):
-        return f"10.77.0.{place + 1}"
+    def _ip_address(host):
+        return f"10.77.0.{host + 1}"
 
     @staticmethod
-    def address(place, port):
-        return f"{Namespaces.host(place)}:{port}"
+    def address(host, port):
+        return f"{Namespaces._ip_address(host)}:{port}"
 
     @contextlib.contextmanager
-    def inside(self, place):
-        """This thread is at `place`: sockets and processes that it makes are there for good."""
-        home = _own_namespace()
-        _call(_libc.setns, self.files[place], clone_newnet)
+    def inside(self, host):
+        """Moves the calling thread to `host`. Sockets and processes created meanwhile stay in that namespace."""
+        original = _own_namespace()
+        _call(_libc.setns, self.files[host], clone_newnet)
         try:
             yield
         finally:
-            _call(_libc.setns, home, clone_newnet)
-            os.close(home)
+            _call(_libc.setns, original, clone_newnet)
+            os.close(original)
 
-    def cut(self, *ways):
-        """Of each way, (from, to), nothing arrives any more."""
-        for sender, receiver in ways:
-            self._ip(sender, self._neighbour(sender, receiver, nobody))
-            self.cuts.add((sender, receiver))
+    def cut(self, *links):
+        """Drops all packets on each (sender, receiver) link."""
+        for sender, receiver in links:
+            self._ip(sender, self._neighbour(sender, receiver, unused_mac))
 
-    def mend(self, *ways):
-        for sender, receiver in ways:
+    def heal(self, *links):
+        for sender, receiver in links:
             self._ip(sender, self._neighbour(sender, receiver, self._mac(receiver)))
-            self.cuts.discard((sender, receiver))
 
-    def has_delay(self):
+    def supports_delay(self):
         if shutil.which("tc") is None:
             return False
         try:
             self.delay(1, 1, 0)
         except subprocess.CalledProcessError:
             return False
-        self.undelay(1)
+        self.remove_delay(1)
         return True
 
     def delay(self, member, milliseconds, loss_percent):
-        """What `member` sends is late and some of it lost."""
+        """Adds delay, jitter and loss to the member's outgoing packets."""
         with self.inside(member):
             subprocess.run(["tc", "qdisc", "replace", "dev", "wire", "root", "netem", "delay", f"{milliseconds}ms",
                             f"{milliseconds // 2}ms", "loss", f"{loss_percent}%"], check=True, stderr=subprocess.DEVNULL)
-        self.slow.add(member)
 
-    def undelay(self, member):
+    def remove_delay(self, member):
         with self.inside(member):
             subprocess.run(["tc", "qdisc", "del", "dev", "wire", "root"], check=True)
-        self.slow.discard(member)
-
-    def mend_all(self):
-        self.mend(*tuple(self.cuts))
-        for member in tuple(self.slow):
-            self.undelay(member)
-
-    def connect(self, place, host, port, timeout):
-        with self.inside(place):
-            made = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
-        try:
-            made.settimeout(timeout)
-            made.connect((host, port))
-        except BaseException:
-            made.close()
-            raise
-        return made
 
     @staticmethod
-    def _make():
-        home = _own_namespace()
-        _call(_libc.unshare, clone_newnet)
-        made = _own_namespace()
-        _call(_libc.setns, home, clone_newnet)
-        os.close(home)
-        return made
+    def _mac(host):
+        return f"02:00:00:00:00:{host + 1:02x}"
 
     @staticmethod
-    def _mac(place):
-        return f"02:00:00:00:00:{place + 1:02x}"
+    def _device(host):
+        return "bridge" if host == clients else "wire"
 
-    @staticmethod
-    def _device(place):
-        return "bridge" if place == clients else "wire"
+    def _neighbour(self, host, other, mac):
+        return f"neigh replace {self._ip_address(other)} lladdr {mac} dev {self._device(host)} nud permanent"
 
-    def _neighbour(self, place, other, mac):
-        return f"neigh replace {self.host(other)} lladdr {mac} dev {self._device(place)} nud permanent"
-
-    def _ip(self, place, *commands):
-        with self.inside(place):
+    def _ip(self, host, *commands):
+        with self.inside(host):
             subprocess.run(["ip", "-batch", "-"], input="\n".join(commands) + "\n", text=True, check=True)
-
-
-class Loopback:
-    can_cut = False
-
-    def __init__(self):
-        self.ports = {}
-
-    @staticmethod
-    def host(place):
-        return "127.0.0.1"
-
-    def address(self, place, port):
-        """The same for the same two; a port that was free when it was first asked for."""
-        if (place, port) not in self.ports:
-            probes = [socket.socket() for _ in range(2)]  # two at once, so that the kernel does not give the same again
-            for probe in probes:
-                probe.bind(("127.0.0.1", 0))
-            self.ports[place, port] = probes[1].getsockname()[1]
-            for probe in probes:
-                probe.close()
-        return f"127.0.0.1:{self.ports[place, port]}"
-
-    @contextlib.contextmanager
-    def inside(self, place):
-        yield
-
-    def mend_all(self):
-        pass
-
-    @staticmethod
-    def connect(place, host, port, timeout):
-        return socket.create_connection((host, port), timeout=timeout)

@@ -1,0 +1,105 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Helpers shared by the end-to-end tests."""
+
+import ctypes
+import json
+import os
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from cluster import write_config
+from node import Node, Redis, capture, run
+
+# Every start preallocates segments, so the minimum size saves most of a test's disk traffic.
+node_settings = {"journal.segment_bytes": 16 << 20}
+# Scheduling delays on a loaded machine must not trigger elections.
+cluster_settings = node_settings | {"cluster.election_ms": 1000}
+any_ports = ("--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0")
+with_resp = ("--resp", "127.0.0.1:0")
+
+
+def skip(reason):
+    print(f"skipped: {reason}")
+    sys.exit(77)  # Meson reports this status as SKIP.
+
+
+def private_mounts():
+    """Moves this process into its own mount namespace, so that its mounts end with it and concurrent tests cannot keep
+    them busy. Returns whether it succeeded."""
+    clone_newns = 0x00020000
+    return ctypes.CDLL(None).unshare(clone_newns) == 0 and capture("mount", "--make-rprivate", "/").returncode == 0
+
+
+def run_cases(*cases):
+    for case in cases:
+        started = time.monotonic()
+        case()
+        print(f"{case.__name__}: ok ({time.monotonic() - started:.1f} s)", flush=True)
+
+
+def serve(program, data, *arguments, settings=None, **options):
+    """Starts a standalone node with node_settings and `settings`."""
+    with tempfile.NamedTemporaryFile(suffix=".toml") as config:
+        write_config(config.name, node_settings, settings or {})
+        return Node(program, data, "--config", config.name, *arguments, **options)
+
+
+def run_json(*command, status=0):
+    return json.loads(run(*command, "--json", status=status))
+
+
+def fails(status, phrases, *command):
+    """Requires the command to exit with `status` and to print each of `phrases`."""
+    done = capture(*command, status=status)
+    for phrase in phrases:
+        assert phrase in done.stdout + done.stderr, f"{command}: expected '{phrase}' in\n{done.stdout}{done.stderr}"
+
+
+def load(node, requests, *arguments):
+    """Runs the `bench` command of the node's program, and requires a reply to every request."""
+    program = node.process.args[0]
+    report = run_json(program, "bench", "--connect", node.addresses["listen"], "--requests", str(requests), *arguments)
+    assert report["replied"] == requests and report["lost"] == 0, report
+    return report
+
+
+def contents(directory):
+    return {path.name: path.read_bytes() for path in Path(directory).iterdir()}
+
+
+def flip_bit(path, offset):
+    with open(path, "r+b") as file:
+        byte, = os.pread(file.fileno(), 1, offset)
+        os.pwrite(file.fileno(), bytes([byte ^ 1]), offset)
+
+
+def patched_build(program, build_id, path, *replacements):
+    """Copies an executable to `path` with a different GNU build ID, and applies (old, new) byte replacements."""
+    image, build = Path(program).read_bytes(), bytes.fromhex(build_id)
+    for old, new in ((b"GNU\0" + build, b"GNU\0" + bytes(byte ^ 0xFF for byte in build)), *replacements):
+        assert old in image, f"{program} does not contain {old}"
+        image = image.replace(old, new)
+    Path(path).write_bytes(image)
+    os.chmod(path, 0o700)
+    return path
+
+
+def poison_total(node):
+    """Returns the local sum of a node that runs poison/poison.cpp."""
+    return int(run(node.process.args[0], "total", "127.0.0.1", str(node.port("listen"))))
+
+
+def poison_add(cluster, value, times=1):
+    """Adds `value` repeatedly through the leader and returns the sum."""
+    redis = None
+    while times > 0:
+        redis = redis or Redis(cluster.nodes[cluster.leader()].port("resp"))
+        total = redis.ask("ADD", value)
+        if isinstance(total, int):
+            times -= 1
+        else:
+            assert "not the leader" in str(total), total
+            redis = None
+    return total

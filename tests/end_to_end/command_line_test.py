@@ -10,7 +10,9 @@ import struct
 import sys
 import tempfile
 import time
+from pathlib import Path
 
+from journal_reader import batch_block, blocks
 from node import Process, Redis, capture, free_ports, run, wait_until
 from support import any_ports, contents, fails, flip_bit, load, run_cases, run_json, serve, with_resp
 
@@ -274,10 +276,8 @@ def corrupt_hash_log_is_incomplete():
 def zero_from_batch(segment, batch):
     """Zeroes a segment from the given batch onwards."""
     with open(segment, "r+b") as file:
-        content, at = file.read(), 4096
-        while struct.unpack_from("<Q", content, at + 88)[0] < batch:
-            assert content[at + 16:at + 24] == b"LKSTBLK1", (segment, batch)
-            at += struct.unpack_from("<I", content, at + 80)[0]
+        content = file.read()
+        at = next(block.offset for block in blocks(content) if block.index >= batch)
         file.seek(at)
         file.write(bytes(len(content) - at))
 
@@ -345,7 +345,7 @@ def wrong_hash_log_is_divergence():
     mixed = work + "/mixed"
     shutil.copytree(work + "/copy", mixed)
     shutil.copyfile(work + "/first/hashlog", mixed + "/hashlog")
-    fails(1, ["replay diverged"], bank, "replay", "verify", "--data", mixed)
+    fails(1, ["the last equal checkpoint is batch"], bank, "replay", "verify", "--data", mixed)
     fails(3, ["the hash log"], bank, "serve", "--data", mixed, *any_ports)
 
 
@@ -353,11 +353,9 @@ def corrupt_journal_is_rejected():
     corrupt = work + "/corrupt"
     shutil.copytree(work + "/first", corrupt)
     segment = sorted(name for name in os.listdir(corrupt) if name.endswith(".jnl"))[0]
-    with open(f"{corrupt}/{segment}", "r+b") as file:
-        file.seek(3 * 4096 + 300)
-        byte = file.read(1)
-        file.seek(3 * 4096 + 300)
-        file.write(bytes([byte[0] ^ 1]))
+    path = Path(corrupt, segment)
+    batches = [block for block in blocks(path.read_bytes()) if block.kind == batch_block]
+    flip_bit(path, batches[2].offset + 300)
     fails(3, [segment, "CORRUPT"], lockstep, "journal", "verify", corrupt)
     fails(3, [segment], bank, "serve", "--data", corrupt, *any_ports)
     fails(3, [segment], bank, "replay", "run", "--data", corrupt)

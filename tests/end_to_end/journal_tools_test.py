@@ -107,6 +107,7 @@ def cut_after_snapshot(work):
             load(node, 500)
         request.finish()
         load(node, 3000)
+        load(node, 100)  # Ensures that the range below ends before the last batch.
         node.stop()
     last = info(data)["last_seq"]
     cut = run_json(lockstep, "journal", "cut", data, f"{last - 1500}..{last - 500}", "-o", out, "--with-snapshot")

@@ -31,7 +31,7 @@ if get_option('cluster')
   }
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'procedures', 'quiet_executor', 'snapshot']
+long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'procedures', 'quiet_executor']
 foreach name, programs : end_to_end
   test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,
     priority: name in long_tests ? 10 : 0)

@@ -65,8 +65,8 @@ def check(directory, has_all_writes):
         if has_all_writes:
             assert redis.ask("MGET", *keys) == expected
             assert redis.ask("GET", "last") == b"word"
-        for i in range(100):  # These keys do not affect `expected`.
-            assert redis.ask("SET", f"after:{i}", i) == "OK"
+        redis.send(b"".join(Redis.encode("SET", f"after:{i}", i) for i in range(100)))  # Not part of `expected`.
+        assert [redis.read() for _ in range(100)] == ["OK"] * 100
         node.stop()
 
 

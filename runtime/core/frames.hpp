@@ -11,6 +11,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <span>
 
 namespace lockstep {
 
@@ -74,6 +75,12 @@ inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 }
 [[nodiscard]] constexpr std::uint8_t perimeter_of(std::uint64_t route) {
   return static_cast<std::uint8_t>(route >> 32);
+}
+
+/// Returns the header at the start of `bytes`, which must be suitably aligned.
+template <class Frame>
+[[nodiscard]] const Frame& frame_at(std::span<const std::byte> bytes) {
+  return *reinterpret_cast<const Frame*>(bytes.data());
 }
 
 }  // namespace lockstep

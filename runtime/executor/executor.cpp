@@ -2,57 +2,38 @@
 #include "runtime/executor/executor.hpp"
 
 #include <algorithm>
-#include <cstring>
 
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
-namespace {
-
-template <class Frame>
-const Frame& frame_at(std::span<const std::byte> bytes) {
-  return *reinterpret_cast<const Frame*>(bytes.data());
-}
-
-}  // namespace
 
 Executor::Executor(const Options& options)
     : options_(options),
       host_(*options.application, options.genesis, options.index, options.executors),
       session_manager_(host_, options.genesis),
-      synchronizes_rounds_(options.executors > 1 && options.application->has_sends()) {
-  const std::size_t longest = effect_bytes(options.genesis.message_bytes);
-  for (const ByteRing* ring : options_.replies) {
-    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "reply ring must fit the largest message");
-  }
-  if (!synchronizes_rounds_) return;
-  LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == options_.executors,
-                  "executors that exchange messages require message rings");
-  for (std::uint32_t index = 0; index < options_.executors; ++index) {
-    if (index == options_.index) continue;
-    peers_.push_back({.index = index,
-                      .inbound = &options_.message_rings->ring(index, options_.index),
-                      .outbound = &options_.message_rings->ring(options_.index, index)});
-    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest, "message ring must fit the largest message");
-  }
-}
+      router_({.index = options.index,
+               .executors = options.executors,
+               .has_sends = options.application->has_sends(),
+               .message_rings = options.message_rings,
+               .replies = options.replies},
+              options.genesis, session_manager_) {}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
-    if (!flush()) return false;  // A query reply may still be pending.
+    if (!router_.flush()) return false;  // A query reply may still be pending.
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  while (flush() && advance()) {
+  while (router_.flush() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
-    publish();
+    router_.publish();
     for (const ByteRing* ring : options_.replies) ring->prefetch_next();
     return true;
   }
-  publish();
-  take_inbound();
+  router_.publish();
+  router_.take_inbound();
   return false;
 }
 
@@ -125,7 +106,8 @@ void Executor::run_timers() {
   if (!timer) return;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
-  deliver(*timer, home_of(timer->target, options_.genesis.shards));
+  const Home home = home_of(timer->target, options_.genesis.shards);
+  router_.post({deliver(*timer, home), home.shard});
 }
 
 bool Executor::run_records() {
@@ -136,7 +118,7 @@ bool Executor::run_records() {
         break;
       case RecordKind::session_open:
       case RecordKind::session_close:
-        outbox_ = session_manager_.apply_record(*record);
+        router_.post({session_manager_.apply_record(*record)});
         break;
       case RecordKind::skip:
         LOCKSTEP_ASSERT(is_skipped(record->header->key),
@@ -147,7 +129,7 @@ bool Executor::run_records() {
       case RecordKind::membership:
         break;
     }
-    if (!flush()) return false;
+    if (!router_.flush()) return false;
   }
   phase_ = Phase::close_round;
   return true;
@@ -159,8 +141,7 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
   if (!host_.owns(home.shard)) return;
   const bool durable = is_durable(header.session);
   if (durable && !session_manager_.admit(header, home.shard)) {
-    outbox_ = session_manager_.admission_reply();
-    outbox_shard_ = home.shard;
+    router_.post({session_manager_.admission_reply(), home.shard});
     return;
   }
   const Delivery delivery{.target = target,
@@ -171,67 +152,51 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
                           .session = header.session,
                           .request = header.request,
                           .origin = home.shard};
-  deliver(delivery, home);
+  std::span<const std::byte> effects = deliver(delivery, home);
   if (durable) {
-    outbox_ = session_manager_.settle(delivery, outbox_);
-  } else if (outbox_.empty()) {
-    send_empty_reply(header.session, header.request);
+    effects = session_manager_.settle(delivery, effects);
+  } else if (effects.empty()) {
+    effects = empty_reply(header.session, header.request);
   }
+  router_.post({effects, home.shard});
 }
 
 bool Executor::run_messages() {
-  Mailbox& messages = mailboxes_[(round_ - 1) % 2];
-  while (next_message_ < messages.entries().size()) {
-    const EffectHeader& effect = *messages.entries()[next_message_++].effect;
+  const std::span<const Mailbox::Entry> entries = router_.received();
+  while (next_message_ < entries.size()) {
+    const EffectHeader& effect = *entries[next_message_++].effect;
     deliver_frame({reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length)}, effect.cause_time_ns);
-    if (!flush()) return false;
+    if (!router_.flush()) return false;
   }
-  messages.clear();
+  router_.clear_received();
   phase_ = Phase::close_round;
   return true;
 }
 
 bool Executor::close_round() {
-  for (; next_marker_ < peers_.size(); ++next_marker_) {
-    const std::span<std::byte> buffer = peers_[next_marker_].outbound->claim(sizeof(RoundMarker));
-    if (buffer.empty()) return false;
-    const RoundMarker marker{round_, sent_ ? 1U : 0U};
-    std::memcpy(buffer.data(), &marker, sizeof marker);
-    ++progress_;
-  }
-  publish();
-  next_marker_ = 0;
+  if (!router_.close_round()) return false;
   phase_ = Phase::await_peers;
   return true;
 }
 
 bool Executor::await_peers() {
-  take_inbound();
-  bool any_sent = sent_;
-  for (const Peer& peer : peers_) {
-    if (peer.rounds_closed <= round_) return false;
-    any_sent = any_sent || peer.sent[round_ % 2];
-  }
-  Mailbox& messages = mailboxes_[round_ % 2];
-  ++round_;
+  const EffectRouter::Round round = router_.finish_round();
+  if (round == EffectRouter::Round::open) return false;
   ++batch_round_;
-  sent_ = false;
   next_message_ = 0;
-  if (!any_sent) {
+  if (round == EffectRouter::Round::empty) {
     phase_ = Phase::settle;
-    return true;
+  } else {
+    phase_ = batch_round_ < options_.genesis.max_rounds ? Phase::messages : Phase::defer;
   }
-  messages.sort();
-  phase_ = batch_round_ < options_.genesis.max_rounds ? Phase::messages : Phase::defer;
   return true;
 }
 
 /// Stores the messages left after the last round in shard state. Messages beyond shard_deferred_bytes become traps.
 void Executor::defer() {
-  Mailbox& messages = mailboxes_[(round_ - 1) % 2];
-  const std::span<const Mailbox::Entry> entries = messages.entries();
+  const std::span<const Mailbox::Entry> entries = router_.received();
   if (next_deferred_ == entries.size()) {
-    messages.clear();
+    router_.clear_received();
     next_deferred_ = 0;
     phase_ = Phase::checkpoint;
     return;
@@ -251,17 +216,18 @@ void Executor::defer() {
     next_deferred_ = end;
     return;
   }
-  outbox_ = host_.drop(*entries[next_deferred_++].effect, number, TrapKind::shard_budget);
-  outbox_shard_ = number;
+  router_.post({.effects = host_.drop(*entries[next_deferred_++].effect, number, TrapKind::shard_budget),
+                .shard = number,
+                .after_last_round = true});
 }
 
 /// Completes outstanding requests with an empty reply. No actor messages remain, so no other reply can arrive.
 void Executor::settle() {
-  outbox_ = session_manager_.next_outstanding();
-  if (outbox_.empty()) {
+  const std::span<const std::byte> reply = session_manager_.next_outstanding();
+  if (reply.empty()) {
     phase_ = Phase::checkpoint;
   } else {
-    outbox_shard_ = frame_at<EffectHeader>(outbox_).origin;
+    router_.post({reply, frame_at<EffectHeader>(reply).origin});
   }
 }
 
@@ -308,30 +274,30 @@ int Executor::serve_queries() {
   if (phase_ != Phase::idle) return 0;
   int replied = 0;
   for (ByteRing* ring : options_.queries) {
-    while (flush()) {
+    while (router_.flush()) {
       const std::span<const std::byte> frame = ring->peek();
       if (frame.empty()) break;
       const auto& query = frame_at<QueryFrame>(frame);
       const Address target{query.actor_type, 0, query.key};
-      outbox_ = host_.reply({.target = target,
-                             .message_type = query.message_type,
-                             .payload = frame.subspan(sizeof(QueryFrame), query.length),
-                             .cause_seq = executed_seq_,
-                             .stamp_ns = executed_ns_,
-                             .session = query.route,
-                             .request = query.request},
-                            home_of(target, options_.genesis.shards));
-      if (outbox_.empty()) {
-        send_empty_reply(query.route, query.request);
+      const auto effects = host_.reply({.target = target,
+                                        .message_type = query.message_type,
+                                        .payload = frame.subspan(sizeof(QueryFrame), query.length),
+                                        .cause_seq = executed_seq_,
+                                        .stamp_ns = executed_ns_,
+                                        .session = query.route,
+                                        .request = query.request},
+                                       home_of(target, options_.genesis.shards));
+      if (effects.empty()) {
+        router_.post({empty_reply(query.route, query.request)});
       } else {  // Only the first reply to a query is sent.
-        outbox_ = outbox_.first(effect_bytes(frame_at<EffectHeader>(outbox_).length));
+        router_.post({effects.first(effect_bytes(frame_at<EffectHeader>(effects).length))});
       }
       ring->release();
       ++replied;
     }
     ring->flush();
   }
-  publish();
+  router_.publish();
   return replied;
 }
 
@@ -345,45 +311,42 @@ void Executor::digest_shards(std::span<ShardDigests> shards) {
 void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns) {
   const auto& effect = frame_at<EffectHeader>(frame);
   if (effect.kind != EffectKind::send) {
-    outbox_ = session_manager_.accept_forwarded_reply(effect);
-    outbox_shard_ = effect.origin;
+    router_.post({session_manager_.accept_forwarded_reply(effect), effect.origin});
     ++progress_;
     return;
   }
-  deliver({.target = effect.target(),
-           .message_type = effect.message_type,
-           .payload = effect_payload(effect),
-           .cause_seq = effect.cause_seq,
-           .stamp_ns = stamp_ns,
-           .sender = effect.sender(),
-           .session = effect.session,
-           .request = effect.request,
-           .origin = effect.origin},
-          home_of(effect.target(), options_.genesis.shards));
+  const Delivery delivery{.target = effect.target(),
+                          .message_type = effect.message_type,
+                          .payload = effect_payload(effect),
+                          .cause_seq = effect.cause_seq,
+                          .stamp_ns = stamp_ns,
+                          .sender = effect.sender(),
+                          .session = effect.session,
+                          .request = effect.request,
+                          .origin = effect.origin};
+  const Home home = home_of(effect.target(), options_.genesis.shards);
+  router_.post({deliver(delivery, home), home.shard});
 }
 
-void Executor::deliver(const Delivery& delivery, const Home& home) {
-  outbox_shard_ = home.shard;
-  if (is_skipped(delivery.cause_seq)) {
-    outbox_ = host_.reject(delivery, home, TrapKind::skipped);
-    ++progress_;
-    return;
-  }
+/// Runs the handler and returns its effects.
+std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Home& home) {
+  ++progress_;
+  if (is_skipped(delivery.cause_seq)) return host_.reject(delivery, home, TrapKind::skipped);
   if (options_.crash_marker != nullptr) options_.crash_marker->enter(delivery.cause_seq);
-  outbox_ = host_.deliver(delivery, home, batch_.index);
+  const std::span<const std::byte> effects = host_.deliver(delivery, home, batch_.index);
   if (options_.crash_marker != nullptr) options_.crash_marker->leave();
   ++handlers_run_;
-  ++progress_;
+  return effects;
 }
 
 bool Executor::is_skipped(std::uint64_t seq) const {
   return !options_.skips.empty() && std::ranges::binary_search(options_.skips, seq);
 }
 
-/// Sends an empty reply, because the client expects a reply to every request.
-void Executor::send_empty_reply(std::uint64_t route, std::uint64_t request) {
+/// Returns an empty reply, because the client expects a reply to every request.
+std::span<const std::byte> Executor::empty_reply(std::uint64_t route, std::uint64_t request) {
   empty_reply_ = {.kind = EffectKind::nothing, .session = route, .request = request};
-  outbox_ = object_bytes(empty_reply_);
+  return object_bytes(empty_reply_);
 }
 
 }  // namespace lockstep

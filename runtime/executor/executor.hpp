@@ -8,12 +8,8 @@
 ///     later rounds:  messages of the previous round ─▶ close round ─▶ await peers
 ///     end of batch:  defer remaining messages, or complete outstanding requests ─▶ checkpoint
 ///
-/// To close a round, an executor sends each peer a marker that indicates whether it sent any message. It then waits for
-/// all peers' markers, so all executors agree on whether another round follows. Applications that send no actor
-/// messages skip this barrier.
-///
-/// A handler's effects are delivered before the next handler runs. If a ring is full, the executor drains its inbound
-/// rings before returning, which prevents deadlock.
+/// The EffectRouter delivers a handler's effects before the next handler runs. If a ring is full, the executor drains
+/// its inbound rings before returning, which prevents deadlock.
 ///
 /// State and effects are independent of the number of executors. Use from one thread at a time; the other end of each
 /// ring may be on another thread.
@@ -32,6 +28,7 @@
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/crash_marker.hpp"
+#include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -93,7 +90,7 @@ class Executor {
   [[nodiscard]] std::uint64_t handlers_run() const { return handlers_run_; }
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
-  [[nodiscard]] std::uint64_t progress() const { return progress_; }
+  [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
   [[nodiscard]] std::uint64_t traps() const { return host_.traps(); }
 
  private:
@@ -108,15 +105,6 @@ class Executor {
     defer,
     settle,
     checkpoint
-  };
-
-  /// Rings and round progress of another executor.
-  struct Peer {
-    std::uint32_t index = 0;
-    ByteRing* inbound = nullptr;
-    ByteRing* outbound = nullptr;
-    std::uint64_t rounds_closed = 0;
-    bool sent[2] = {};  ///< RoundMarker::sent, indexed by round mod 2.
   };
 
   void begin(const BatchView& batch);
@@ -134,23 +122,15 @@ class Executor {
   void finish();
   void publish_due();
 
-  void deliver(const Delivery& delivery, const Home& home);
+  [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home);
   [[nodiscard]] bool is_skipped(std::uint64_t seq) const;
   void deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns);
-  void send_empty_reply(std::uint64_t route, std::uint64_t request);
-  [[nodiscard]] bool flush();
-  [[nodiscard]] bool put(const EffectHeader& effect);
-  [[nodiscard]] bool put_session_reply(const EffectHeader& effect);
-  [[nodiscard]] bool put_frame(const SessionManager::Recipient& to, const EffectHeader& effect);
-  [[nodiscard]] bool put_message(const EffectHeader& effect);
-  void publish();
-  void take_inbound();
+  [[nodiscard]] std::span<const std::byte> empty_reply(std::uint64_t route, std::uint64_t request);
 
   Options options_;
   ActorHost host_;
   SessionManager session_manager_;
-  bool synchronizes_rounds_;
-  std::vector<Peer> peers_;
+  EffectRouter router_;
 
   // State of the current batch.
   Phase phase_ = Phase::idle;
@@ -162,20 +142,11 @@ class Executor {
   std::span<const std::byte> frames_;          // Remaining deferred messages of the current shard.
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
-
-  // Messages sent in round n are buffered in mailbox n mod 2 and delivered in round n + 1.
-  std::uint64_t round_ = 0;
-  Mailbox mailboxes_[2] = {Mailbox(options_.genesis), Mailbox(options_.genesis)};
   std::size_t next_message_ = 0;
-  bool sent_ = false;
-  std::size_t next_marker_ = 0;
   std::size_t next_deferred_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that defer messages to the next batch.
 
   EffectHeader empty_reply_;
-  std::span<const std::byte> outbox_;  // Undelivered effects of the last handler call.
-  std::uint32_t outbox_shard_ = 0;     // Shard that produced outbox_.
-  std::uint32_t unpublished_ = 0;
   std::int64_t executed_ns_ = 0;
   std::uint64_t executed_seq_ = 0;
   std::uint64_t handlers_run_ = 0;

@@ -10,6 +10,7 @@
 #include "base/log.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {
@@ -17,10 +18,6 @@ namespace {
 /// Poll intervals when idle and during a snapshot.
 constexpr std::int64_t idle_ns = 100'000'000;
 constexpr std::int64_t busy_ns = 1'000'000;
-
-const CaptureFrame& frame_at(std::span<const std::byte> bytes) {
-  return *reinterpret_cast<const CaptureFrame*>(bytes.data());
-}
 
 }  // namespace
 
@@ -111,7 +108,7 @@ Result<int> SnapshotAgent::take() {
 
 /// Processes one frame. The frame that follows a shard's last page stays in the ring, to be read again later.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
-  const CaptureFrame& frame = frame_at(bytes);
+  const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {
     case CaptureFrame::Kind::begin:
       if (stage_ == Stage::requested) {
@@ -149,7 +146,7 @@ Result<int> SnapshotAgent::wait() {
     ByteRing& ring = execution_.capture_ring(i);
     // An executor without shards sends only `begin` and `end`.
     while (!ended_[i] && !ring.peek().empty()) {
-      const CaptureFrame::Kind kind = frame_at(ring.peek()).kind;
+      const CaptureFrame::Kind kind = frame_at<CaptureFrame>(ring.peek()).kind;
       LOCKSTEP_ASSERT(kind == CaptureFrame::Kind::begin || kind == CaptureFrame::Kind::end,
                       "no snapshot data may follow the last shard");
       ring.release();
@@ -232,7 +229,7 @@ int SnapshotAgent::drain(std::int64_t now_ns) {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
     ByteRing& ring = execution_.capture_ring(i);
     while (!ended_[i] && !ring.peek().empty()) {
-      ended_[i] = frame_at(ring.peek()).kind == CaptureFrame::Kind::end;
+      ended_[i] = frame_at<CaptureFrame>(ring.peek()).kind == CaptureFrame::Kind::end;
       ring.release();
       ++drained;
     }

@@ -1,21 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routes effects to perimeters, other executors and the local mailbox, and receives messages from other executors.
+#include "runtime/executor/effect_router.hpp"
+
 #include <cstring>
 #include <new>
 
+#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
-#include "runtime/executor/executor.hpp"
 
 namespace lockstep {
 namespace {
 
 /// Rings are published after this many effects, and at the end of every step.
 constexpr std::uint32_t publish_interval = 32;
-
-template <class Frame>
-const Frame& effect_frame_at(std::span<const std::byte> bytes) {
-  return *reinterpret_cast<const Frame*>(bytes.data());
-}
 
 Outcome outcome_of(EffectKind kind) {
   switch (kind) {
@@ -41,19 +37,38 @@ bool replies_to_frame(SessionEvent event) {
 
 }  // namespace
 
-/// Delivers the last handler's effects. Returns false if a ring is full; the caller must retry.
-bool Executor::flush() {
-  while (!outbox_.empty()) {
-    const auto& effect = effect_frame_at<EffectHeader>(outbox_);
+EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager)
+    : options_(options),
+      shards_(genesis.shards),
+      session_manager_(session_manager),
+      mailboxes_{Mailbox(genesis), Mailbox(genesis)} {
+  const std::size_t longest = effect_bytes(genesis.message_bytes);
+  for (const ByteRing* ring : options_.replies) {
+    LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "reply ring must fit the largest message");
+  }
+  if (options_.executors == 1 || !options_.has_sends) return;
+  LOCKSTEP_ASSERT(options_.message_rings != nullptr && options_.message_rings->executors() == options_.executors,
+                  "executors that exchange messages require message rings");
+  for (std::uint32_t index = 0; index < options_.executors; ++index) {
+    if (index == options_.index) continue;
+    peers_.push_back({.inbound = &options_.message_rings->ring(index, options_.index),
+                      .outbound = &options_.message_rings->ring(options_.index, index)});
+    LOCKSTEP_ASSERT(peers_.back().outbound->max_frame_bytes() >= longest, "message ring must fit the largest message");
+  }
+}
+
+bool EffectRouter::flush() {
+  while (!outbox_.effects.empty()) {
+    const auto& effect = frame_at<EffectHeader>(outbox_.effects);
     if (!put(effect)) return false;
     ++progress_;
-    outbox_ = outbox_.subspan(effect_bytes(effect.length));
+    outbox_.effects = outbox_.effects.subspan(effect_bytes(effect.length));
     if (++unpublished_ == publish_interval) publish();
   }
   return true;
 }
 
-bool Executor::put(const EffectHeader& effect) {
+bool EffectRouter::put(const EffectHeader& effect) {
   if (effect.kind == EffectKind::send) return put_message(effect);
   if (effect.kind == EffectKind::session) {
     const bool is_solicited = replies_to_frame(static_cast<SessionEvent>(effect.detail));
@@ -64,11 +79,11 @@ bool Executor::put(const EffectHeader& effect) {
 }
 
 /// Routes a reply through the shard that received the request. Only that shard replies to the client.
-bool Executor::put_session_reply(const EffectHeader& effect) {
-  if (effect.origin != outbox_shard_) {
+bool EffectRouter::put_session_reply(const EffectHeader& effect) {
+  if (effect.origin != outbox_.shard) {
     // A trap for a message dropped after the last round cannot be forwarded. The request is completed by the next batch
     // that defers no messages.
-    return phase_ == Phase::defer || put_message(effect);
+    return outbox_.after_last_round || put_message(effect);
   }
   const SessionManager::Recipient* const to = session_manager_.recipient(effect);
   if (to == nullptr) return true;
@@ -77,7 +92,7 @@ bool Executor::put_session_reply(const EffectHeader& effect) {
   return true;
 }
 
-bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
+bool EffectRouter::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
   if (to.route == 0 || options_.replies.empty()) return true;
   std::size_t perimeter = perimeter_of(to.route);
   if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // Perimeter count differs.
@@ -99,9 +114,9 @@ bool Executor::put_frame(const SessionManager::Recipient& to, const EffectHeader
   return true;
 }
 
-bool Executor::put_message(const EffectHeader& effect) {
+bool EffectRouter::put_message(const EffectHeader& effect) {
   const std::span frame(reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length));
-  const std::uint32_t shard = receiving_shard(effect, options_.genesis.shards);
+  const std::uint32_t shard = receiving_shard(effect, shards_);
   const std::uint32_t owner = executor_of(shard, options_.executors);
   sent_ = true;
   if (owner == options_.index) {
@@ -115,20 +130,20 @@ bool Executor::put_message(const EffectHeader& effect) {
   return true;
 }
 
-void Executor::publish() {
+void EffectRouter::publish() {
   for (ByteRing* ring : options_.replies) ring->publish();
   for (const Peer& peer : peers_) peer.outbound->publish();
   unpublished_ = 0;
 }
 
-void Executor::take_inbound() {
+void EffectRouter::take_inbound() {
   for (Peer& peer : peers_) {
     for (auto frame = peer.inbound->peek(); !frame.empty(); frame = peer.inbound->peek()) {
       if (frame.size() == sizeof(RoundMarker)) {
-        peer.sent[peer.rounds_closed % 2] = effect_frame_at<RoundMarker>(frame).sent != 0;
+        peer.sent[peer.rounds_closed % 2] = frame_at<RoundMarker>(frame).sent != 0;
         ++peer.rounds_closed;
       } else {
-        const std::uint32_t shard = receiving_shard(effect_frame_at<EffectHeader>(frame), options_.genesis.shards);
+        const std::uint32_t shard = receiving_shard(frame_at<EffectHeader>(frame), shards_);
         mailboxes_[peer.rounds_closed % 2].add(shard, frame);
       }
       peer.inbound->release();
@@ -136,6 +151,32 @@ void Executor::take_inbound() {
     }
     peer.inbound->flush();
   }
+}
+
+bool EffectRouter::close_round() {
+  for (; next_marker_ < peers_.size(); ++next_marker_) {
+    const std::span<std::byte> buffer = peers_[next_marker_].outbound->claim(sizeof(RoundMarker));
+    if (buffer.empty()) return false;
+    const RoundMarker marker{round_, sent_ ? 1U : 0U};
+    std::memcpy(buffer.data(), &marker, sizeof marker);
+    ++progress_;
+  }
+  publish();
+  next_marker_ = 0;
+  return true;
+}
+
+EffectRouter::Round EffectRouter::finish_round() {
+  take_inbound();
+  bool any_sent = sent_;
+  for (const Peer& peer : peers_) {
+    if (peer.rounds_closed <= round_) return Round::open;
+    any_sent = any_sent || peer.sent[round_ % 2];
+  }
+  if (any_sent) mailboxes_[round_ % 2].sort();
+  ++round_;
+  sent_ = false;
+  return any_sent ? Round::has_messages : Round::empty;
 }
 
 }  // namespace lockstep

@@ -1,0 +1,99 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Routes one executor's effects: replies to the perimeters, and actor messages to other executors or the local
+/// mailbox. It also receives the other executors' messages.
+///
+/// To close a round, an executor sends each peer a marker that indicates whether it sent any message. It then waits for
+/// all peers' markers, so all executors agree on whether another round follows. Applications that send no actor
+/// messages skip this barrier.
+///
+/// No call blocks. Executor thread only.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+#include "runtime/core/genesis.hpp"
+#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/session_manager.hpp"
+#include "runtime/ring/byte_ring.hpp"
+
+namespace lockstep {
+
+class EffectRouter {
+ public:
+  struct Options {
+    std::uint32_t index = 0;
+    std::uint32_t executors = 1;
+    bool has_sends = false;  ///< The application sends actor messages.
+    MessageRings* message_rings = nullptr;
+    std::vector<ByteRing*> replies = {};
+  };
+
+  /// Effects that wait for delivery.
+  struct Outbox {
+    std::span<const std::byte> effects = {};
+    std::uint32_t shard = 0;  ///< The producing shard. Only replies to durable sessions need it.
+    bool after_last_round = false;
+  };
+
+  enum class Round : std::uint8_t {
+    open,          ///< A peer has not closed the round yet.
+    empty,         ///< No executor sent a message.
+    has_messages,  ///< Some executor sent a message, though received() may be empty.
+  };
+
+  EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager);
+
+  /// Queues effects, which must stay valid until flush() returns true. The previous effects must have been flushed.
+  void post(const Outbox& outbox) { outbox_ = outbox; }
+  /// Delivers the posted effects. Returns false if a ring is full; the caller must retry.
+  [[nodiscard]] bool flush();
+  /// Makes the delivered effects visible to other threads.
+  void publish();
+  /// Drains the peers' rings into the mailboxes.
+  void take_inbound();
+
+  /// Sends the round marker to every peer. Returns false if a ring is full; the caller must retry.
+  [[nodiscard]] bool close_round();
+  /// Returns the state of the closed round, and starts the next round once all peers have closed it too.
+  [[nodiscard]] Round finish_round();
+  /// Returns the previous round's messages in delivery order. Clear them before closing the current round.
+  [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(round_ - 1) % 2].entries(); }
+  void clear_received() { mailboxes_[(round_ - 1) % 2].clear(); }
+
+  /// Returns the number of effects and markers sent or received.
+  [[nodiscard]] std::uint64_t progress() const { return progress_; }
+
+ private:
+  /// Rings and round progress of another executor.
+  struct Peer {
+    ByteRing* inbound = nullptr;
+    ByteRing* outbound = nullptr;
+    std::uint64_t rounds_closed = 0;
+    bool sent[2] = {};  ///< RoundMarker::sent, indexed by round mod 2.
+  };
+
+  [[nodiscard]] bool put(const EffectHeader& effect);
+  [[nodiscard]] bool put_session_reply(const EffectHeader& effect);
+  [[nodiscard]] bool put_frame(const SessionManager::Recipient& to, const EffectHeader& effect);
+  [[nodiscard]] bool put_message(const EffectHeader& effect);
+
+  Options options_;
+  std::uint32_t shards_;
+  SessionManager& session_manager_;
+  std::vector<Peer> peers_;
+  Outbox outbox_;
+  std::uint32_t unpublished_ = 0;
+  std::uint64_t progress_ = 0;
+
+  // Messages sent in round n are buffered in mailbox n mod 2 and delivered in round n + 1.
+  std::uint64_t round_ = 0;
+  Mailbox mailboxes_[2];
+  bool sent_ = false;
+  std::size_t next_marker_ = 0;
+};
+
+}  // namespace lockstep

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// json_text() serialises a JSON value on one line. It replaces invalid UTF-8, which paths may contain, with U+FFFD
-/// instead of throwing.
+/// Conversions between JSON values and text. Use them instead of dump() and parse(), which are slow to compile.
 
 #include <nlohmann/json.hpp>
 #include <string>
+#include <string_view>
 
 namespace lockstep {
 
-template <class Json>
-[[nodiscard]] std::string json_text(const Json& value) {
-  return value.dump(-1, ' ', false, Json::error_handler_t::replace);
-}
+/// Serialises `value` on one line. Invalid UTF-8, which paths may contain, becomes U+FFFD.
+[[nodiscard]] std::string json_text(const nlohmann::json& value);
+
+/// Parses `text`. If it is invalid, is_discarded() is true for the result.
+[[nodiscard]] nlohmann::json parse_json(std::string_view text);
 
 }  // namespace lockstep

@@ -16,12 +16,13 @@ base_sources = files(
   'clock.cpp',
   'digest.cpp',
   'histogram.cpp',
+  'json_text.cpp',
   'log.cpp',
   'state_digest.cpp',
   'system_error.cpp',
 )
 base_deps = [root_dep, fmt_dep, thread_dep]
-base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, xxhash_dep, pch_dep],
+base_lib = static_library('lockstep_base', base_sources, dependencies: [base_deps, json_dep, xxhash_dep, pch_dep],
   link_with: bulk_hash_libs)
 base_dep = declare_dependency(link_with: base_lib, dependencies: base_deps)
 

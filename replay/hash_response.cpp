@@ -49,7 +49,7 @@ std::string print_hash_page(const HashPage& page) {
 }
 
 Result<HashPage> parse_hash_page(const std::string& body) {
-  const json page = json::parse(body, nullptr, false);
+  const json page = parse_json(body);
   const auto reject = [] { return fail(ErrorCode::incomplete, "the reply is not valid lockstep.hash/2 JSON"); };
   if (!page.is_object() || page.value("schema", json()) != page_schema) return reject();
   const auto listed = page.find("checkpoints");

@@ -1,34 +1,42 @@
 # SPDX-License-Identifier: Apache-2.0
 tools_sources = files(
-  'cli/bench_command.cpp',
+  # The sources that use JSON are adjacent, so that one unit of a unity build instantiates its templates.
   'cli/cluster_change_command.cpp',
   'cli/cluster_command.cpp',
-  'cli/cluster_unfence_command.cpp',
-  'cli/force_reconfigure_command.cpp',
   'cli/cluster_status.cpp',
-  'cli/command_line.cpp',
-  'cli/doctor/host_report.cpp',
-  'cli/doctor/host_tuning.cpp',
+  'cli/cluster_unfence_command.cpp',
   'cli/doctor_command.cpp',
+  'cli/force_reconfigure_command.cpp',
   'cli/hash_command.cpp',
   'cli/journal_command.cpp',
-  'cli/journal_dump_command.cpp',
   'cli/journal_repair_command.cpp',
   'cli/output.cpp',
-  'cli/program.cpp',
-  'cli/progress.cpp',
   'cli/query_command.cpp',
   'cli/replay_command.cpp',
   'cli/serve_command.cpp',
   'cli/skip_command.cpp',
   'cli/snapshot_command.cpp',
+  'load/load_report.cpp',
+
+  'cli/bench_command.cpp',
+  'cli/command_line.cpp',
+  'cli/doctor/host_report.cpp',
+  'cli/doctor/host_tuning.cpp',
+  'cli/journal_dump_command.cpp',
+  'cli/program.cpp',
+  'cli/progress.cpp',
   'load/load.cpp',
   'load/load_connection.cpp',
-  'load/load_report.cpp',
   'load/load_worker.cpp',
 )
-tools_deps = [server_dep, clients_dep]
-tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, cli11_dep, pch_dep],
+
+# Optimising CLI11 takes a long time, and its code runs only once.
+parser_lib = static_library('lockstep_parser', 'cli/parser.cpp', dependencies: [root_dep, fmt_dep, cli11_dep],
+  override_options: 'optimization=0')
+parser_dep = declare_dependency(link_with: parser_lib)
+
+tools_deps = [server_dep, clients_dep, parser_dep]
+tools_lib = static_library('lockstep_tools', tools_sources, dependencies: [tools_deps, pch_dep],
   cpp_args: '-DLOCKSTEP_VERSION="@0@"'.format(meson.project_version()))
 tools_dep = declare_dependency(link_with: tools_lib, dependencies: tools_deps)
 

@@ -8,20 +8,15 @@
 
 namespace matching {
 
-CLI::Validator integer_at_least(std::uint64_t lowest) {
-  return {[=](const std::string& text) {
-            std::uint64_t number = 0;
-            const char* const end = text.data() + text.size();
-            const auto [rest, error] = std::from_chars(text.data(), end, number);
-            if (error == std::errc{} && rest == end && number >= lowest) return std::string();
-            return fmt::format("must be a whole number of at least {}, not '{}'", lowest, text);
-          },
-          "", "whole"};
+void BookOptions::add_to(lockstep::cli::Command command) {
+  command.text("--connect", &connect, "HOST:PORT of the node's native listener").required();
+  command.integer("--symbol", &symbol, "Symbol id of the book").show_default();
 }
 
-void BookOptions::add_to(CLI::App& app) {
-  app.add_option("--connect", connect, "HOST:PORT of the node's native listener")->required();
-  app.add_option("--symbol", symbol, "Symbol id of the book")->check(integer_at_least(0))->capture_default_str();
+int parse_and_run(lockstep::cli::Parser& parser, int argc, char** argv, const std::function<int()>& run) {
+  parser.root().set_action([&] { return static_cast<lockstep::ExitCode>(run()); });
+  const auto code = parser.run(argc, argv);
+  return code ? static_cast<int>(*code) : report(code.error());
 }
 
 int report(const lockstep::Error& error) {

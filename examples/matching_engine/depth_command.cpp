@@ -58,16 +58,17 @@ int print_depth(const BookOptions& at, std::uint32_t levels, bool json) {
 }  // namespace
 
 int depth_command(int argc, char** argv) {
-  CLI::App app{"Print the best prices of a node's book", "matching_engine depth"};
+  lockstep::cli::Parser parser("Print the best prices of a node's book", "matching_engine depth");
+  lockstep::cli::Command command = parser.root();
   BookOptions at;
   std::uint32_t levels = 5;
   bool json = false;
-  at.add_to(app);
-  app.add_option("--levels", levels, "Number of price levels per side")
-      ->check(CLI::Range(1U, max_depth_levels))
-      ->capture_default_str();
-  app.add_flag("--json", json, "Print the result as JSON");
-  return parse_and_run(app, argc, argv, [&] { return print_depth(at, levels, json); });
+  at.add_to(command);
+  command.integer("--levels", &levels, "Number of price levels per side", 1, max_depth_levels)
+      .show_range(fmt::format("UINT in [1 - {}]", max_depth_levels))
+      .show_default();
+  command.json_flag(&json);
+  return parse_and_run(parser, argc, argv, [&] { return print_depth(at, levels, json); });
 }
 
 }  // namespace matching

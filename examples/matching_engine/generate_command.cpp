@@ -36,16 +36,15 @@ int write_flow(const std::string& path, std::uint64_t seed, std::uint64_t lines)
 }  // namespace
 
 int generate_command(int argc, char** argv) {
-  CLI::App app{"Write a synthetic LOBSTER message file", "matching_engine generate"};
+  lockstep::cli::Parser parser("Write a synthetic LOBSTER message file", "matching_engine generate");
+  lockstep::cli::Command command = parser.root();
   std::string path;
   std::uint64_t seed = 1;
   std::uint64_t lines = 100'000;
-  app.add_option("--out", path, "Output file (default: standard output)");
-  app.add_option("--seed", seed, "Random seed. The same seed produces the same file.")
-      ->check(integer_at_least(0))
-      ->capture_default_str();
-  app.add_option("--lines", lines, "Number of lines to write")->check(integer_at_least(1))->capture_default_str();
-  return parse_and_run(app, argc, argv, [&] { return write_flow(path, seed, lines); });
+  command.text("--out", &path, "Output file (default: standard output)");
+  command.integer("--seed", &seed, "Random seed. The same seed produces the same file.").show_default();
+  command.integer("--lines", &lines, "Number of lines to write", 1).show_default();
+  return parse_and_run(parser, argc, argv, [&] { return write_flow(path, seed, lines); });
 }
 
 }  // namespace matching

@@ -176,15 +176,16 @@ constexpr const char* mapping =
 }  // namespace
 
 int import_command(int argc, char** argv) {
-  CLI::App app{"Send a LOBSTER message file to a node's book", "matching_engine import"};
+  lockstep::cli::Parser parser("Send a LOBSTER message file to a node's book", "matching_engine import");
+  lockstep::cli::Command command = parser.root();
   std::string path;
   BookOptions to;
   bool json = false;
-  app.add_option("FILE", path, "TICKER_DATE_..._message_LEVEL.csv, or the output of `generate`")->required();
-  to.add_to(app);
-  app.add_flag("--json", json, "Print the result as JSON");
-  app.footer(mapping);
-  return parse_and_run(app, argc, argv, [&] { return import_file(path, to, json); });
+  command.text("FILE", &path, "TICKER_DATE_..._message_LEVEL.csv, or the output of `generate`").required();
+  to.add_to(command);
+  command.json_flag(&json);
+  command.set_footer(mapping);
+  return parse_and_run(parser, argc, argv, [&] { return import_file(path, to, json); });
 }
 
 }  // namespace matching

@@ -9,7 +9,7 @@ matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matchi
 
 matching_engine = executable('matching_engine', 'matching_engine.cpp', 'commands.cpp', 'depth_command.cpp',
   'generate_command.cpp', 'import_command.cpp',
-  dependencies: [matching_dep, clients_dep, tools_dep, cli11_dep, pch_dep])
+  dependencies: [matching_dep, clients_dep, tools_dep, pch_dep])
 matching_sample = files('sample_message.csv')
 
 matching_engine_tests = files(

@@ -1,16 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/bench_command.hpp"
+
 #include <fmt/format.h>
 
 #include <cstdio>
 #include <memory>
 
 #include "server/admin/admin_server.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/load/load.hpp"
 #include "tools/load/load_report.hpp"
 
 namespace lockstep {
 namespace {
+
+struct BenchOptions {
+  Program program;
+  std::string connect;    ///< HOST:PORT.
+  LoadOptions load;       ///< Host and port are taken from `connect`.
+  std::string hgrm_file;  ///< Optional HdrHistogram output file.
+  bool json = false;
+};
 
 /// Adapts Program::load to the load generator.
 class ProgramWorkload final : public Workload {
@@ -39,8 +50,6 @@ Result<void> write_hgrm(const std::string& path, const LoadResult& result) {
   return {};
 }
 
-}  // namespace
-
 ExitCode bench_command(const BenchOptions& options) {
   const auto at = parse_endpoint(options.connect);
   if (!at) return report(at.error());
@@ -57,6 +66,25 @@ ExitCode bench_command(const BenchOptions& options) {
     if (const auto written = write_hgrm(options.hgrm_file, *result); !written) return report(written.error());
   if (result->disconnected) return ExitCode::failed;
   return result->complete() && result->rejected == 0 ? ExitCode::equal : ExitCode::incomplete;
+}
+
+}  // namespace
+
+void add_bench(cli::Command parent, const Program& program) {
+  auto options = std::make_shared<BenchOptions>();
+  cli::Command command = parent.add("bench", "Send this program's workload to a node and print latency percentiles",
+                                    [options] { return bench_command(*options); });
+  options->program = program;
+  options->load.requests = 1'000'000;
+  command.text("--connect", &options->connect, "Client HOST:PORT of the node or cluster leader").required();
+  command.integer("--requests", &options->load.requests, "Number of requests", 1);
+  command.rate("--rate", &options->load.rate, "Requests per second (open loop); 0 sends as fast as replies arrive");
+  command.integer("--connections", &options->load.connections, "Number of connections", 1, 10'000);
+  command.integer("--depth", &options->load.depth, "Requests in flight per connection", 1, 4096);
+  command.integer("--threads", &options->load.threads, "Number of sending threads", 1, 64);
+  command.integer("--warmup", &options->load.warmup, "Number of initial requests to exclude from the results");
+  command.text("--hgrm", &options->hgrm_file, "Write the latency distribution to this file");
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

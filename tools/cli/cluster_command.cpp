@@ -1,17 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/cluster_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <array>
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
 #include "tools/cli/cluster_status.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct ClusterStatusOptions {
+  std::vector<std::string> admins;
+  int timeout_ms = 2000;
+  bool json = false;
+};
 
 using Line = std::array<std::string, 12>;
 
@@ -100,8 +108,7 @@ void print_json(const ClusterReport& summary) {
   print_json_line(out);
 }
 
-}  // namespace
-
+/// Succeeds if a quorum and a leader are reachable and no state has diverged.
 ExitCode cluster_status_command(const ClusterStatusOptions& options) {
   const ClusterReport summary = query_cluster(options.admins, options.timeout_ms);
   if (options.json) {
@@ -110,6 +117,21 @@ ExitCode cluster_status_command(const ClusterStatusOptions& options) {
     print_text(summary);
   }
   return summary.verdict;
+}
+
+}  // namespace
+
+void add_cluster(cli::Command parent) {
+  cli::Command group = parent.add("cluster", "Inspect and manage a cluster");
+  auto options = std::make_shared<ClusterStatusOptions>();
+  cli::Command status = group.add("status", "Show each member's role, progress and state hash",
+                                  [options] { return cluster_status_command(*options); });
+  status.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of one or more members").required();
+  status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
+  status.json_flag(&options->json);
+  add_cluster_changes(group);
+  add_cluster_unfence(group);
+  add_force_reconfigure(group);
 }
 
 }  // namespace lockstep

@@ -9,6 +9,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/json_text.hpp"
 #include "server/admin/admin_server.hpp"
 
 namespace lockstep {
@@ -199,7 +200,7 @@ void detect_data_loss(std::vector<ClusterRow>& rows, int timeout_ms) {
 }  // namespace
 
 Result<ClusterRow> read_cluster_row(const std::string& admin, const std::string& body) {
-  const json page = json::parse(body, nullptr, false);
+  const json page = parse_json(body);
   if (!page.is_object() || text_in(page, "schema") != "lockstep.status/1")
     return fail(ErrorCode::incomplete, "the reply is not valid lockstep.status/1 JSON");
   const auto cluster = page.find("cluster");

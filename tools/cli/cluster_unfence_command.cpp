@@ -1,15 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
 
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "journal/disk/posix_disk.hpp"
 #include "server/unfence.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/cluster_command.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
+namespace {
 
+struct ClusterUnfenceOptions {
+  std::string data;
+  bool json = false;
+};
+
+/// See server/unfence.hpp.
 ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
   PosixDisk disk;
   const auto unfenced = cluster::unfence(disk, options.data);
@@ -34,6 +42,16 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
              unfenced->from_snapshot == 0 ? std::string("the first batch")
                                           : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_cluster_unfence(cli::Command parent) {
+  auto options = std::make_shared<ClusterUnfenceOptions>();
+  cli::Command command = parent.add("unfence", "Let a fenced or halted member execute again",
+                                    [options] { return cluster_unfence_command(*options); });
+  command.text("--data", &options->data, "Data directory of the stopped member").required();
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

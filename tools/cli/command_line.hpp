@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Command-line parsing for lockstep programs and the standalone `lockstep` tool.
+/// The command line of lockstep programs and the standalone `lockstep` tool. Each *_command.cpp declares and implements
+/// its own commands; command_line.cpp lists them.
 
 #include "lockstep/application.hpp"
 #include "lockstep/run.hpp"

@@ -1,19 +1,27 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/doctor_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <filesystem>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <string_view>
 #include <utility>
 #include <vector>
 
 #include "runtime/io/io_caps.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/doctor/host_report.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
+namespace {
+
+struct DoctorOptions {
+  std::string data;  ///< Directory whose disk is checked; empty for the current one.
+  bool json = false;
+};
 
 ExitCode doctor_command(const DoctorOptions& options) {
   std::error_code ignored;
@@ -52,6 +60,16 @@ ExitCode doctor_command(const DoctorOptions& options) {
   }
   fmt::print("{} of {} checks passed\n", rows.size() - failures, rows.size());
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_doctor(cli::Command parent) {
+  auto options = std::make_shared<DoctorOptions>();
+  cli::Command command = parent.add("doctor", "Check the host configuration and suggest improvements",
+                                    [options] { return doctor_command(*options); });
+  command.text("--data", &options->data, "Check the disk of this directory (default: the current directory)");
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

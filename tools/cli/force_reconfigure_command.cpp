@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <fmt/format.h>
 
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <string>
 
@@ -8,11 +9,20 @@
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "runtime/cluster/membership/force_reconfigure.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/cluster_command.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
+namespace {
 
+struct ForceReconfigureOptions {
+  std::string data;          ///< Directory of a stopped member.
+  std::string address;       ///< New peer address; empty keeps the old one.
+  bool accept_tail = false;  ///< Truncate a corrupt tail.
+  bool json = false;
+};
+
+/// Makes a member the sole member after permanent quorum loss.
 ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
   PosixDisk disk;
   std::vector<Finding> findings;
@@ -43,6 +53,21 @@ ExitCode force_reconfigure_command(const ForceReconfigureOptions& options) {
         "members\n",
         left_out);
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_force_reconfigure(cli::Command parent) {
+  auto options = std::make_shared<ForceReconfigureOptions>();
+  cli::Command command = parent.add(
+      "force-reconfigure",
+      "Make a stopped member the sole member after permanent quorum loss. Writes missing from its log are lost",
+      [options] { return force_reconfigure_command(*options); });
+  command.text("--data", &options->data, "Data directory of the stopped member").required();
+  command.text("--address", &options->address, "New peer address (HOST:PORT), if it has changed");
+  command.flag("--accept-tail", &options->accept_tail,
+               "Truncate a corrupt journal tail. This can discard acknowledged writes");
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

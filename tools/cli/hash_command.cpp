@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/hash_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <filesystem>
 #include <map>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <system_error>
 
@@ -19,11 +22,17 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_server.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct HashCompareOptions {
+  std::vector<std::string> sources;
+  std::optional<std::uint64_t> at_batch;
+  int timeout_ms = 2000;
+  bool json = false;
+};
 
 /// Reads the genesis from the first batch or a snapshot. If neither is readable, only the cluster ID is set.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
@@ -214,20 +223,6 @@ Result<Checkpoint> choose_checkpoint(const HashSource& source, std::optional<std
                           source.name, source.checkpoints.front().batch, source.checkpoints.back().batch));
 }
 
-}  // namespace
-
-HashSource load_hash_source(const std::string& name, int timeout_ms) {
-  const auto admin = parse_admin_address(name);
-  if (!admin && looks_like_address(name)) {
-    HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = admin.error(), .lost = {}, .origin = {}};
-    return source;
-  }
-  HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
-  if (!source.error && source.checkpoints.empty())
-    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet" : source.lost};
-  return source;
-}
-
 ExitCode hash_compare_command(const HashCompareOptions& options) {
   if (const auto two = check_sources(options.sources); !two) return report(two.error());
   std::vector<HashSource> sources;
@@ -252,6 +247,7 @@ ExitCode hash_compare_command(const HashCompareOptions& options) {
   return ExitCode::incomplete;
 }
 
+/// Prints a checkpoint of the single source in `options.sources`.
 ExitCode hash_show_command(const HashCompareOptions& options) {
   const HashSource source = load_hash_source(options.sources.front(), options.timeout_ms);
   if (source.error) return report({source.error->code, fmt::format("{}: {}", source.name, source.error->message)});
@@ -268,6 +264,38 @@ ExitCode hash_show_command(const HashCompareOptions& options) {
   }
   if (source.lost.empty()) return ExitCode::equal;
   return report({ErrorCode::incomplete, source.lost});
+}
+
+}  // namespace
+
+HashSource load_hash_source(const std::string& name, int timeout_ms) {
+  const auto admin = parse_admin_address(name);
+  if (!admin && looks_like_address(name)) {
+    HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = admin.error(), .lost = {}, .origin = {}};
+    return source;
+  }
+  HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
+  if (!source.error && source.checkpoints.empty())
+    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet" : source.lost};
+  return source;
+}
+
+void add_hash(cli::Command parent) {
+  cli::Command group = parent.add("hash", "Show or compare state hashes");
+  const auto add = [&](const char* name, const char* help, const char* source_help, const char* at_help,
+                       ExitCode (*handler)(const HashCompareOptions&)) {
+    auto options = std::make_shared<HashCompareOptions>();
+    cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
+    cli::Option source = command.list("SOURCE", &options->sources, source_help).required();
+    if (handler == hash_show_command) source.single();
+    command.integer("--at", &options->at_batch, at_help, 1);
+    command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each node", 1, 600'000);
+    command.json_flag(&options->json);
+  };
+  add("compare", "Compare nodes or data directories at their latest common checkpoint",
+      "Two or more admin addresses (HOST:PORT) or data directories", "Compare at this batch", hash_compare_command);
+  add("show", "Print the latest checkpoint of a node or data directory", "Admin address (HOST:PORT) or data directory",
+      "Show the checkpoint at this batch", hash_show_command);
 }
 
 }  // namespace lockstep

@@ -1,17 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/journal_command.hpp"
+
 #include <fmt/format.h>
 
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/repair/inspect.hpp"
 #include "replay/record_printer.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct JournalInspectOptions {
+  std::string data;
+  bool json = false;
+};
 
 nlohmann::json finding_json(const Finding& finding) {
   return {{"file", finding.file},   {"offset", finding.offset},       {"block", finding.block},
@@ -51,9 +58,7 @@ void print_findings(const JournalInfo& info) {
   for (const Finding& finding : info.findings) fmt::print("{}\n", describe(finding));
 }
 
-}  // namespace
-
-ExitCode journal_info_command(const JournalOptionsCli& options) {
+ExitCode journal_info_command(const JournalInspectOptions& options) {
   PosixDisk disk;
   const auto info = inspect_journal(disk, options.data, InspectDepth::blocks);
   if (!info) return report(info.error());
@@ -79,7 +84,7 @@ ExitCode journal_info_command(const JournalOptionsCli& options) {
   return info->valid() ? ExitCode::equal : ExitCode::corrupt;
 }
 
-ExitCode journal_verify_command(const JournalOptionsCli& options) {
+ExitCode journal_verify_command(const JournalInspectOptions& options) {
   PosixDisk disk;
   const auto info = inspect_journal(disk, options.data, InspectDepth::state);
   if (!info) return report(info.error());
@@ -98,6 +103,23 @@ ExitCode journal_verify_command(const JournalOptionsCli& options) {
     fmt::print("{}\n", !info->valid() ? "CORRUPT" : info->findings.empty() ? "ok" : "ok, with notes");
   }
   return info->valid() ? ExitCode::equal : ExitCode::corrupt;
+}
+
+}  // namespace
+
+void add_journal(cli::Command parent) {
+  cli::Command group = parent.add("journal", "Inspect, copy or repair a journal");
+  auto options = std::make_shared<JournalInspectOptions>();
+  const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalInspectOptions&)) {
+    cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
+    command.text("DIR", &options->data, "Data directory").required();
+    command.json_flag(&options->json);
+  };
+  add("info", "Show segments, batch ranges and the state of the tail", journal_info_command);
+  add("verify", "Verify checksums, the hash chain, sequence numbers and timestamps", journal_verify_command);
+  add_journal_readers(group);
+  add_journal_cut(group);
+  add_journal_repair(group);
 }
 
 }  // namespace lockstep

@@ -3,23 +3,33 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <memory>
 
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
 #include "replay/journal_range.hpp"
 #include "replay/record_printer.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/journal_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
 
 namespace lockstep {
 namespace {
 
+struct JournalDumpOptions {
+  std::string data;
+  std::string range;         ///< See parse_seq_range().
+  std::string message_type;  ///< Substring filter on the type name.
+  std::uint64_t limit = 0;   ///< 0 means no limit.
+  std::uint64_t last = 10;   ///< Existing messages that `follow` prints first.
+  bool json = false;
+};
+
 /// Prints matching journal records, up to a limit.
 class RecordLines {
  public:
-  RecordLines(const JournalOptionsCli& options, const SeqRange& range)
+  RecordLines(const JournalDumpOptions& options, const SeqRange& range)
       : printer_(options.message_type, options.json), range_(range), limit_(options.limit) {}
 
   /// Returns false at the limit or the end of the range.
@@ -39,7 +49,7 @@ class RecordLines {
   }
 
   /// Fails if the requested type or range is not in the journal. Call after reading.
-  [[nodiscard]] Result<void> check_filters(const JournalOptionsCli& options) const {
+  [[nodiscard]] Result<void> check_filters(const JournalDumpOptions& options) const {
     if (first_seq_ == 0) return {};
     if (const auto type = printer_.check_type(); !type) return type;
     if (in_range_) return {};
@@ -117,7 +127,7 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
   }
 }
 
-Result<ExitCode> dump(const JournalOptionsCli& options) {
+Result<ExitCode> dump(const JournalDumpOptions& options) {
   constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Substitute for `end` that avoids a scan.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
@@ -136,7 +146,7 @@ Result<ExitCode> dump(const JournalOptionsCli& options) {
   return ExitCode::equal;
 }
 
-Result<ExitCode> follow(const JournalOptionsCli& options) {
+Result<ExitCode> follow(const JournalDumpOptions& options) {
   constexpr long poll_interval_ms = 20;
   constexpr int batches_per_signal_check = 256;
   const StopSignals signals;
@@ -163,14 +173,35 @@ ExitCode exit_of(const Result<ExitCode>& done) {
   return done ? *done : report(done.error());
 }
 
-}  // namespace
-
-ExitCode journal_dump_command(const JournalOptionsCli& options) {
+ExitCode journal_dump_command(const JournalDumpOptions& options) {
   return exit_of(dump(options));
 }
 
-ExitCode journal_follow_command(const JournalOptionsCli& options) {
+/// Prints new records until SIGINT or SIGTERM.
+ExitCode journal_follow_command(const JournalDumpOptions& options) {
   return exit_of(follow(options));
+}
+
+}  // namespace
+
+void add_journal_readers(cli::Command parent) {
+  auto options = std::make_shared<JournalDumpOptions>();
+  const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalDumpOptions&)) {
+    cli::Command command = parent.add(name, help, [options, handler] { return handler(*options); });
+    command.text("DIR", &options->data, "Data directory").required();
+    command.flag("--json", &options->json, "Print one JSON object per line");
+    return command;
+  };
+  cli::Command dump_command = add("dump", "Print decoded messages", journal_dump_command);
+  dump_command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
+  dump_command.text("--range", &options->range, "Same as RANGE; required for -N..end");
+  dump_command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
+  dump_command.integer("--limit", &options->limit, "Stop after this many messages", 1);
+  cli::Command follow_command =
+      add("follow", "Print messages as they are appended, like tail -f", journal_follow_command);
+  follow_command.integer("--last", &options->last, "Start this many messages before the end (default 10)");
+  follow_command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
+  follow_command.integer("--limit", &options->limit, "Stop after this many messages", 1);
 }
 
 }  // namespace lockstep

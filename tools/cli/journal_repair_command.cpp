@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/decimal.hpp"
@@ -11,11 +12,25 @@
 #include "journal/repair/repair.hpp"
 #include "journal/repair/slice.hpp"
 #include "replay/journal_range.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/journal_command.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct JournalRepairOptions {
+  std::string data;
+  bool accept_tail = false;  ///< Truncate a corrupt tail that may have been acknowledged.
+  bool json = false;
+};
+
+struct JournalCutOptions {
+  std::string from;
+  std::string to;
+  std::string range;
+  bool with_snapshot = false;
+  bool json = false;
+};
 
 nlohmann::json gap_json(const Gap& gap) {
   return {{"segment", gap.segment_id},
@@ -91,8 +106,6 @@ Result<Slice> cut(const JournalCutOptions& options) {
   return slice;
 }
 
-}  // namespace
-
 ExitCode journal_repair_command(const JournalRepairOptions& options) {
   const auto repaired = repair(options);
   if (!repaired) return report(repaired.error());
@@ -132,6 +145,31 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
                                : std::string("from the first batch"));
   }
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_journal_cut(cli::Command parent) {
+  auto options = std::make_shared<JournalCutOptions>();
+  cli::Command command = parent.add("cut", "Copy a range of the journal to a new data directory",
+                                    [options] { return journal_cut_command(*options); });
+  command.text("DIR", &options->from, "Source data directory; not modified").required();
+  command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
+  command.text("--range", &options->range, "Same as RANGE; required for -N..end");
+  command.text("-o,--out", &options->to, "Directory to create").required();
+  command.flag("--with-snapshot", &options->with_snapshot, "Include the newest snapshot before A and start from it");
+  command.json_flag(&options->json);
+}
+
+void add_journal_repair(cli::Command parent) {
+  auto options = std::make_shared<JournalRepairOptions>();
+  cli::Command command =
+      parent.add("repair", "Rebuild corrupt journal metadata on a stopped node; originals are kept as *.bad",
+                 [options] { return journal_repair_command(*options); });
+  command.text("DIR", &options->data, "Data directory").required();
+  command.flag("--accept-tail", &options->accept_tail,
+               "Truncate a corrupt journal tail. This can discard acknowledged writes");
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

@@ -18,6 +18,12 @@ void print_json_line(const nlohmann::json& value) {
   fmt::print("{}\n", json_text(value));
 }
 
+ExitCode report(const Error& error) {
+  // fmt::print would throw if stderr is unwritable, and the exit code would be lost.
+  std::fputs(fmt::format("lockstep: {}\n", error.message).c_str(), stderr);
+  return exit_code_of(error.code);
+}
+
 Error stdout_error(int error) {
   const std::string why = error == 0 ? std::string() : fmt::format(": {}", errno_text(error));
   return {ErrorCode::io, fmt::format("cannot write to stdout{}; the output is incomplete", why)};

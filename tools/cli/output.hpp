@@ -1,17 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Helpers for stdout. A failed write throws std::system_error; flush_stdout() detects lost buffered output. A closed
-/// pipe terminates the process with SIGPIPE. Single-threaded.
+/// Commands print results to stdout, and errors and progress to stderr. A failed write to stdout throws
+/// std::system_error; flush_stdout() detects lost buffered output. A closed pipe terminates the process with SIGPIPE.
+/// Single-threaded.
 
 #include <nlohmann/json_fwd.hpp>
 
 #include "base/error.hpp"
+#include "tools/cli/exit_code.hpp"
 
 namespace lockstep {
 
 /// Prints one line. Invalid UTF-8 becomes U+FFFD.
 void print_json_line(const nlohmann::json& value);
+
+/// Prints an error to stderr and returns its exit code.
+ExitCode report(const Error& error);
 
 /// Builds the error for a failed write. `error` is an errno, or 0 if unknown.
 [[nodiscard]] Error stdout_error(int error);

@@ -1,20 +1,33 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/query_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <chrono>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <sstream>
 
 #include "base/decimal.hpp"
+#include "base/json_text.hpp"
 #include "lockstep/client.hpp"
 #include "replay/message_decoder.hpp"
 #include "runtime/io/endpoint.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct QueryOptions {
+  std::string connect;        ///< Comma-separated HOST:PORT list.
+  std::string actor;          ///< For example, bank.Branch/3.
+  std::string message;        ///< For example, bank.GetBalance.
+  std::string fields = "{}";  ///< A JSON object.
+  int timeout_ms = 10'000;
+  bool stale = false;  ///< Allow a stale read from any member.
+  bool json = false;
+};
 
 Result<ClientOptions> client_options(const QueryOptions& options) {
   ClientOptions made;
@@ -97,18 +110,35 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
   const std::string name = reply->is_empty() ? "" : schema.name(reply->message_type());
   const auto fields =
       LOCKSTEP_TRY(reply->is_empty() ? std::string("null") : schema.json(reply->message_type(), reply->payload()));
-  if (options.json)
-    print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", nlohmann::json::parse(fields)}});
-  else
+  if (!options.json) {
     fmt::print("{}\n", reply->is_empty() ? "no reply" : fmt::format("{} {}", name, fields));
+    return {};
+  }
+  const nlohmann::json body = parse_json(fields);
+  if (body.is_discarded()) return fail(ErrorCode::io, fmt::format("cannot print the reply as JSON: {}", fields));
+  print_json_line({{"schema", "lockstep.query/1"}, {"type", name}, {"body", body}});
   return {};
 }
-
-}  // namespace
 
 ExitCode query_command(const Application& application, const QueryOptions& options) {
   const auto done = ask(application, options);
   return done ? ExitCode::equal : report(done.error());
+}
+
+}  // namespace
+
+void add_query(cli::Command parent, const Application& application) {
+  auto options = std::make_shared<QueryOptions>();
+  cli::Command command = parent.add("query", "Send a read-only query to an actor and print the reply",
+                                    [options, &application] { return query_command(application, *options); });
+  command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
+  command.text("MESSAGE", &options->message, "Query type, such as bank.GetBalance").required();
+  command.text("FIELDS", &options->fields, "Message fields as a JSON object (default: empty)");
+  command.text("--connect", &options->connect, "Client HOST:PORT of the node, or a comma-separated list of members")
+      .required();
+  command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");
+  command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the reply", 1, 600'000);
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/replay_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/clock.hpp"
@@ -14,12 +17,22 @@
 #include "replay/replay_start.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
+
+struct ReplayCommandOptions {
+  enum class Mode { run, until, verify };
+  Mode mode = Mode::run;
+  std::string data;
+  std::uint32_t executors = 1;
+  std::string threads = "dedicated";
+  std::uint64_t stop_before_seq = 0;
+  std::string log_file;  ///< Optional file for Context::log() output.
+  bool json = false;
+};
 
 struct Replayed {
   ReplayResult run;
@@ -147,7 +160,7 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   Progress progress("replaying", "messages",
                     options.stop_before_seq != 0 ? options.stop_before_seq - 1 : measured.last_seq);
   ReplaySettings run_options;
-  run_options.own_threads = options.own_threads;
+  run_options.own_threads = options.threads == "dedicated";
   run_options.from = start.position;
   run_options.stop_before_seq = options.stop_before_seq;
   run_options.on_checkpoint = [&](const Checkpoint& checkpoint) { return recorded.compare(checkpoint); };
@@ -185,7 +198,7 @@ void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
                with_separators(replayed.from.index));
   fmt::print("replayed {} batches, {} messages on {} executors{} in {:.2f} s ({:.2f} M/s), {} traps\n",
              with_separators(run.last.index - replayed.from.index), with_separators(run.end.seq - replayed.from.seq),
-             options.executors, options.own_threads ? "" : " (one thread)", replayed.seconds,
+             options.executors, options.threads == "dedicated" ? "" : " (one thread)", replayed.seconds,
              static_cast<double>(run.handlers) / std::max(replayed.seconds, 1e-9) / 1e6, run.traps);
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.final_state.root.short_hex(),
              run.final_state.effects.short_hex(), run.final_state.chain.short_hex(), run.final_state.batch);
@@ -228,8 +241,6 @@ void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
   print_json_line(out);
 }
 
-}  // namespace
-
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
   const auto replayed = replay(application, options);
   if (!replayed) {
@@ -247,6 +258,30 @@ ExitCode replay_command(const Application& application, const ReplayCommandOptio
   }
   const bool incomplete = options.mode == ReplayCommandOptions::Mode::verify && !replayed->not_compared.empty();
   return incomplete ? ExitCode::incomplete : ExitCode::equal;
+}
+
+}  // namespace
+
+void add_replay(cli::Command parent, const Application& application) {
+  cli::Command group = parent.add("replay", "Replay a journal offline");
+  const auto add = [&](const char* name, const char* help, ReplayCommandOptions::Mode mode) {
+    auto options = std::make_shared<ReplayCommandOptions>();
+    cli::Command command =
+        group.add(name, help, [options, &application] { return replay_command(application, *options); });
+    options->mode = mode;
+    command.text("--data", &options->data, "Data directory").required();
+    command.integer("--executors", &options->executors, "Number of executors; does not affect the result", 1, 64);
+    command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
+                   {"dedicated", "one"});
+    command.text("--log", &options->log_file, "Append cx.log() output to this file");
+    command.json_flag(&options->json);
+    if (mode == ReplayCommandOptions::Mode::until)
+      command.integer("SEQ", &options->stop_before_seq, "Stop before the batch that contains this sequence number", 1)
+          .required();
+  };
+  add("run", "Replay the journal and print the final hashes", ReplayCommandOptions::Mode::run);
+  add("until", "Replay up to a sequence number", ReplayCommandOptions::Mode::until);
+  add("verify", "Replay the journal and compare with the recorded hashes", ReplayCommandOptions::Mode::verify);
 }
 
 }  // namespace lockstep

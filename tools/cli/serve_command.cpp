@@ -1,4 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/serve_command.hpp"
+
 #include <fmt/format.h>
 #include <unistd.h>
 
@@ -6,6 +8,8 @@
 #include <csignal>
 #include <cstdio>
 #include <filesystem>
+#include <map>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
@@ -13,16 +17,24 @@
 #include <utility>
 
 #include "base/clock.hpp"
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
+#include "server/config.hpp"
 #include "server/node.hpp"
-#include "tools/cli/commands.hpp"
+#include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/cli/stop_signals.hpp"
 
 namespace lockstep {
 namespace {
+
+struct ServeOptions {
+  Program program;
+  NodeConfig config;
+  std::string ready_file;  ///< Receives the node's addresses once it is serving.
+};
 
 /// Signals that the node is serving. The file is opened before startup so that a bad path fails early. It is published
 /// by rename, so readers never see partial content.
@@ -73,7 +85,7 @@ std::string ready_page(const Node& node) {
                             {"listen", node.native_endpoint().text()},
                             {"resp", node.resp_endpoint().port == 0 ? "" : node.resp_endpoint().text()},
                             {"admin", node.admin_endpoint().port == 0 ? "" : node.admin_endpoint().text()}};
-  return page.dump() + "\n";
+  return json_text(page) + "\n";
 }
 
 std::string addresses(const Node& node) {
@@ -168,8 +180,7 @@ Result<void> NodeSupervisor::stop() {
   return node_->stop();
 }
 
-}  // namespace
-
+/// Runs until SIGTERM, SIGINT or a fatal error.
 ExitCode serve_command(const Application& application, const ServeOptions& options) {
   const StopSignals signals;
   std::signal(SIGPIPE, SIG_IGN);
@@ -190,6 +201,67 @@ ExitCode serve_command(const Application& application, const ServeOptions& optio
   if (!done) return report(done.error());
   log(LogLevel::info, "node", "stopped");
   return ExitCode::equal;
+}
+
+/// Flags override the configuration file, regardless of argument order.
+struct ServeFlags {
+  std::string config_file;
+  bool dump_config = false;
+  ServeOptions options;
+  struct Override {
+    std::string flag;
+    std::string value;
+  };
+  std::map<std::string, Override> overrides;  ///< Flag values by TOML key.
+};
+
+/// Validates the configuration as `serve` does, except that the data directory is optional, and prints it.
+ExitCode print_config(const NodeConfig& config) {
+  NodeConfig checked = config;
+  if (checked.data.empty()) checked.data = ".";
+  if (const auto valid = validate(checked); !valid) return report(valid.error());
+  const std::string text = dump_config(config);
+  if (!parse_config(text, "as TOML", checked) || checked.data != config.data)
+    return report({ErrorCode::usage, "cannot print the configuration as TOML: the data directory path is not UTF-8"});
+  fmt::print("{}", text);
+  return ExitCode::equal;
+}
+
+ExitCode configure_and_serve(const Application& application, ServeFlags& flags) {
+  NodeConfig& config = flags.options.config;
+  if (!flags.config_file.empty())
+    if (const auto loaded = load_config(flags.config_file, config); !loaded) return report(loaded.error());
+  for (const auto& [key, given] : flags.overrides)
+    if (const auto set = set_config(key, given.value, given.flag, config); !set) return report(set.error());
+  return flags.dump_config ? print_config(config) : serve_command(application, flags.options);
+}
+
+}  // namespace
+
+void add_serve(cli::Command parent, const Application& application, const Program& program) {
+  auto flags = std::make_shared<ServeFlags>();
+  cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
+                                    [flags, &application] { return configure_and_serve(application, *flags); });
+  flags->options.program = program;
+  command.text("--config", &flags->config_file, "TOML configuration file; flags override it");
+  command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
+  command.text("--ready-file", &flags->options.ready_file,
+               "Write the node's addresses to this file once it is serving");
+  const auto setting = [&](const char* name, const char* key, const char* help) {
+    command.text(name, [flags, name, key](const std::string& value) { flags->overrides[key] = {name, value}; }, help);
+  };
+  setting("--data", "node.data", "Data directory; created if missing");
+  setting("--listen", "node.listen",
+          "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
+  setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
+  setting("--admin", "node.admin", "Loopback HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
+  setting("--durability", "node.durability", "Journal durability required before replying: fsync, write or none");
+  setting("--io", "node.io", "I/O backend: auto, uring or epoll");
+  setting("--executors", "threads.executors", "Number of executors, which run actors; 0 uses all remaining cores");
+  setting("--perimeters", "threads.perimeters", "Number of client I/O threads");
+  setting("--threads", "threads.layout", "Thread layout: auto, one or dedicated");
+  setting("--spin-us", "threads.spin_us",
+          "Microseconds an idle thread polls before sleeping; -1 chooses automatically");
 }
 
 }  // namespace lockstep

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/skip_command.hpp"
+
 #include <fmt/format.h>
 
+#include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/clock.hpp"
@@ -9,11 +12,16 @@
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/executor/crash_markers.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
+
+struct SkipOptions {
+  std::string data;
+  std::uint64_t seq = 0;
+  bool json = false;
+};
 
 /// Returns the sequence number of the poison message, if any.
 Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::string& directory) {
@@ -24,8 +32,7 @@ Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::stri
   return poison ? std::optional(poison->seq) : std::nullopt;
 }
 
-}  // namespace
-
+/// Appends a skip record to a stopped node's journal.
 ExitCode skip_command(const SkipOptions& options) {
   PosixDisk disk;
   const auto poison_seq = find_poison_seq(disk, options.data);
@@ -44,6 +51,17 @@ ExitCode skip_command(const SkipOptions& options) {
   fmt::print("{}: seq {} and all its effects will be skipped; the skip record is at seq {}\n", options.data,
              options.seq, *seq);
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_skip(cli::Command parent) {
+  auto options = std::make_shared<SkipOptions>();
+  cli::Command command = parent.add("skip", "Permanently skip a message that crashes the program",
+                                    [options] { return skip_command(*options); });
+  command.integer("SEQ", &options->seq, "Sequence number reported by the halted node", 1).required();
+  command.text("--data", &options->data, "Data directory of the stopped node").required();
+  command.json_flag(&options->json);
 }
 
 }  // namespace lockstep

@@ -1,24 +1,45 @@
 // SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/snapshot_command.hpp"
+
 #include <fmt/format.h>
 
 #include <algorithm>
 #include <chrono>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <thread>
 
 #include "base/decimal.hpp"
+#include "base/json_text.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "server/admin/admin_server.hpp"
-#include "tools/cli/commands.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 
 namespace lockstep {
 namespace {
+
+struct SnapshotOptions {
+  std::string at;  ///< Data directory or snapshot file.
+  bool json = false;
+};
+
+struct SnapshotTakeOptions {
+  std::string admin;  ///< HOST:PORT.
+  int timeout_ms = 60'000;
+  bool json = false;
+};
+
+struct SnapshotRestoreOptions {
+  std::string snapshot;  ///< Snapshot file.
+  std::string data;      ///< Directory to create.
+  std::string journal;   ///< Optional data directory with later batches.
+  bool json = false;
+};
 
 constexpr const char* schema = "lockstep.snapshot/1";
 
@@ -110,7 +131,7 @@ ExitCode show(const SnapshotOptions& options, Found (*look)(Disk&, const std::st
 
 Result<nlohmann::json> parse_page(const Result<std::string>& body, const std::string& at) {
   if (!body) return std::unexpected(body.error());
-  auto page = nlohmann::json::parse(*body, nullptr, false);
+  auto page = parse_json(*body);
   if (!page.is_object() || page.value("schema", "") != schema)
     return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not from a lockstep node", at));
   return page;
@@ -139,8 +160,6 @@ Result<nlohmann::json> take(const SnapshotTakeOptions& options) {
   return page;
 }
 
-}  // namespace
-
 ExitCode snapshot_list_command(const SnapshotOptions& options) {
   return show(options, inspect_snapshot, "not verified");
 }
@@ -149,6 +168,7 @@ ExitCode snapshot_verify_command(const SnapshotOptions& options) {
   return show(options, verify, "ok");
 }
 
+/// Requests a snapshot and waits for it.
 ExitCode snapshot_take_command(const SnapshotTakeOptions& options) {
   const auto page = take(options);
   if (!page) return report(page.error());
@@ -184,6 +204,35 @@ ExitCode snapshot_restore_command(const SnapshotRestoreOptions& options) {
                restore.journal ? ", plus the later journal batches" : "");
   }
   return ExitCode::equal;
+}
+
+}  // namespace
+
+void add_snapshot(cli::Command parent) {
+  cli::Command group = parent.add("snapshot", "Take, list, verify or restore snapshots");
+  const auto add_inspect = [&](const char* name, const char* help, ExitCode (*handler)(const SnapshotOptions&)) {
+    auto options = std::make_shared<SnapshotOptions>();
+    cli::Command command = group.add(name, help, [options, handler] { return handler(*options); });
+    command.text("PATH", &options->at, "Data directory or snapshot file (*.snp)").required();
+    command.json_flag(&options->json);
+  };
+  add_inspect("list", "List snapshots, newest first, without verifying them", snapshot_list_command);
+  add_inspect("verify", "Verify snapshot contents against their state hashes", snapshot_verify_command);
+
+  auto taken = std::make_shared<SnapshotTakeOptions>();
+  cli::Command take = group.add("take", "Take a snapshot at a running node's next checkpoint",
+                                [taken] { return snapshot_take_command(*taken); });
+  take.text("ADMIN", &taken->admin, "Admin address (HOST:PORT) of the node").required();
+  take.integer("--timeout-ms", &taken->timeout_ms, "Time to wait for the snapshot", 1, 86'400'000);
+  take.json_flag(&taken->json);
+
+  auto restored = std::make_shared<SnapshotRestoreOptions>();
+  cli::Command restore = group.add("restore", "Create a data directory from a snapshot",
+                                   [restored] { return snapshot_restore_command(*restored); });
+  restore.text("FILE", &restored->snapshot, "Snapshot file").required();
+  restore.text("--data", &restored->data, "Target directory; must be missing or empty").required();
+  restore.text("--journal", &restored->journal, "Copy later batches from this data directory of a stopped node");
+  restore.json_flag(&restored->json);
 }
 
 }  // namespace lockstep

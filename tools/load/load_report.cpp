@@ -44,27 +44,27 @@ std::string load_text(const LoadOptions& options, const LoadResult& result) {
 }
 
 std::string load_json(const LoadOptions& options, const LoadResult& result) {
-  nlohmann::ordered_json latency;
+  nlohmann::json latency;
   for (const Percentile& p : percentiles) latency[p.name] = result.latency_ns.percentile(p.percent);
   latency["max"] = result.latency_ns.max();
   latency["mean"] = result.latency_ns.mean();
-  const nlohmann::ordered_json report{{"schema", "lockstep.bench/1"},
-                                      {"requests", options.requests},
-                                      {"planned_rate", options.rate},
-                                      {"rate", result.rate()},
-                                      {"connections", options.connections},
-                                      {"depth", options.depth},
-                                      {"threads", options.threads},
-                                      {"sent", result.sent},
-                                      {"replied", result.replied},
-                                      {"unsent", result.unsent},
-                                      {"rejected", result.rejected},
-                                      {"trapped", result.trapped},
-                                      {"lost", result.lost},
-                                      {"elapsed_ns", result.elapsed_ns},
-                                      {"latency_ns", latency},
-                                      {"first_error", result.first_error},
-                                      {"ended_by", result.ended_by}};
+  const nlohmann::json report{{"schema", "lockstep.bench/1"},
+                              {"requests", options.requests},
+                              {"planned_rate", options.rate},
+                              {"rate", result.rate()},
+                              {"connections", options.connections},
+                              {"depth", options.depth},
+                              {"threads", options.threads},
+                              {"sent", result.sent},
+                              {"replied", result.replied},
+                              {"unsent", result.unsent},
+                              {"rejected", result.rejected},
+                              {"trapped", result.trapped},
+                              {"lost", result.lost},
+                              {"elapsed_ns", result.elapsed_ns},
+                              {"latency_ns", latency},
+                              {"first_error", result.first_error},
+                              {"ended_by", result.ended_by}};
   return json_text(report);
 }
 

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include "tools/cli/parser.hpp"
+
+namespace lockstep {
+
+void add_journal(cli::Command parent);
+
+/// Subcommands that add_journal() adds to its group.
+void add_journal_readers(cli::Command parent);
+void add_journal_cut(cli::Command parent);
+void add_journal_repair(cli::Command parent);
+
+}  // namespace lockstep

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Declares and parses a command line. This interface hides CLI11, which takes ten seconds to compile in every source
+/// that uses it. Command and Option are handles into a Parser. Option targets must outlive Parser::run().
+///
+///     auto options = std::make_shared<SkipOptions>();
+///     cli::Command command = parent.add("skip", "Skip a message", [options] { return skip_command(*options); });
+///     command.integer("SEQ", &options->seq, "Sequence number", 1).required();
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "base/error.hpp"
+#include "tools/cli/exit_code.hpp"
+
+namespace CLI {
+class App;
+class Option;
+}  // namespace CLI
+
+namespace lockstep::cli {
+
+using Action = std::function<ExitCode()>;
+
+class Option {
+ public:
+  explicit Option(CLI::Option* option) : option_(option) {}
+
+  Option required();
+  /// Limits a list to one value.
+  Option single();
+  /// Shows the target's initial value in the help text.
+  Option show_default();
+  /// Describes the valid values of an integer in the help text.
+  Option show_range(const std::string& range);
+
+ private:
+  CLI::Option* option_;
+};
+
+class Command {
+ public:
+  using Integer = std::variant<int*, std::uint32_t*, std::uint64_t*, std::optional<std::uint64_t>*>;
+
+  Command(CLI::App* app, Action* selected) : app_(app), selected_(selected) {}
+
+  /// Adds a subcommand. Omit `action` for a group of further subcommands.
+  Command add(const char* name, const char* help, Action action = {});
+  void set_action(Action action);
+  /// Sets the end of the help text. Subcommands added later inherit it.
+  void set_footer(const std::string& footer);
+  void set_version(const char* version);
+
+  /// These functions add an option, or a positional argument if `name` does not start with a dash.
+  Option text(const char* name, std::string* target, const char* help);
+  Option text(const char* name, const std::function<void(const std::string&)>& store, const char* help);
+  Option list(const char* name, std::vector<std::string>* target, const char* help);
+  Option choice(const char* name, std::string* target, const char* help, const std::vector<std::string>& values);
+  Option integer(const char* name, Integer target, const char* help, std::uint64_t lowest = 0,
+                 std::uint64_t highest = UINT64_MAX);
+  Option rate(const char* name, double* per_second, const char* help);
+  void flag(const char* name, bool* target, const char* help);
+  void json_flag(bool* target) { flag("--json", target, "Print the result as JSON"); }
+
+ private:
+  CLI::App* app_;
+  Action* selected_;
+};
+
+class Parser {
+ public:
+  /// An empty `name` stands for argv[0].
+  explicit Parser(const char* description, const char* name = "");
+  ~Parser();
+
+  [[nodiscard]] Command root() { return {app_.get(), &selected_}; }
+  /// Runs the selected command's action, or prints the help text or version. Fails if the arguments are invalid.
+  [[nodiscard]] Result<ExitCode> run(int argc, char** argv);
+
+ private:
+  std::unique_ptr<CLI::App> app_;
+  Action selected_;
+};
+
+}  // namespace lockstep::cli

@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cmath>
-#include <iterator>
 
 namespace lockstep {
 
@@ -31,7 +30,6 @@ std::uint64_t Histogram::percentile(double percent) const {
 
 std::string Histogram::hgrm(double unit) const {
   std::string text = "       Value     Percentile TotalCount 1/(1-Percentile)\n\n";
-  const auto out = std::back_inserter(text);
   const double total = static_cast<double>(count_);
   // Like HdrHistogram, print five lines each time the distance to 100% halves.
   constexpr double lines_per_half = 5;
@@ -45,16 +43,16 @@ std::string Histogram::hgrm(double unit) const {
     squares += static_cast<double>(counts_[i]) * (value - mean() / unit) * (value - mean() / unit);
     const double reached = static_cast<double>(seen) / total;
     while (reached >= next_percentile && next_percentile < 1 && seen < count_) {
-      fmt::format_to(out, "{:12.3f} {:.12f} {:10} {:14.2f}\n", value, next_percentile, seen, 1 / (1 - next_percentile));
+      text += fmt::format("{:12.3f} {:.12f} {:10} {:14.2f}\n", value, next_percentile, seen, 1 / (1 - next_percentile));
       const double halves = std::floor(std::log2(1 / (1 - next_percentile))) + 1;
       next_percentile += 1 / (lines_per_half * std::exp2(halves));
     }
   }
-  fmt::format_to(out, "{:12.3f} {:.12f} {:10}\n", static_cast<double>(max_) / unit, 1.0, count_);
-  fmt::format_to(out, "#[Mean    = {:12.3f}, StdDeviation   = {:12.3f}]\n", mean() / unit,
-                 std::sqrt(count_ == 0 ? 0 : squares / total));
-  fmt::format_to(out, "#[Max     = {:12.3f}, Total count    = {:12}]\n", static_cast<double>(max_) / unit, count_);
-  fmt::format_to(out, "#[Buckets = {:12}, SubBuckets     = {:12}]\n", counts_.size() / steps, steps);
+  text += fmt::format("{:12.3f} {:.12f} {:10}\n", static_cast<double>(max_) / unit, 1.0, count_);
+  text += fmt::format("#[Mean    = {:12.3f}, StdDeviation   = {:12.3f}]\n", mean() / unit,
+                      std::sqrt(count_ == 0 ? 0 : squares / total));
+  text += fmt::format("#[Max     = {:12.3f}, Total count    = {:12}]\n", static_cast<double>(max_) / unit, count_);
+  text += fmt::format("#[Buckets = {:12}, SubBuckets     = {:12}]\n", counts_.size() / steps, steps);
   return text;
 }
 

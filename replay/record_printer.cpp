@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "replay/record_printer.hpp"
 
-#include <fmt/chrono.h>
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <ctime>
@@ -20,9 +18,11 @@
 namespace lockstep {
 
 std::string time_text(std::int64_t time_ns) {
-  const std::int64_t seconds = time_ns / 1'000'000'000;
-  return fmt::format("{:%Y-%m-%dT%H:%M:%S}.{:09}Z", fmt::gmtime(static_cast<std::time_t>(seconds)),
-                     time_ns % 1'000'000'000);
+  const std::time_t seconds = time_ns / 1'000'000'000;
+  std::tm utc{};
+  char date[32];
+  std::strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", gmtime_r(&seconds, &utc));
+  return fmt::format("{}.{:09}Z", date, time_ns % 1'000'000'000);
 }
 
 namespace {
@@ -94,8 +94,9 @@ Result<void> RecordPrinter::check_type() const {
   if (std::ranges::any_of(all, named)) return {};
   std::ranges::sort(all, {}, [&](const std::string& name) { return std::pair(spelling_distance(type_, name), name); });
   all.resize(std::min(all.size(), shown));
-  return fail(ErrorCode::usage,
-              fmt::format("no type in this journal matches '{}'; similar types: {}", type_, fmt::join(all, ", ")));
+  std::string similar;
+  for (const std::string& name : all) similar += (similar.empty() ? "" : ", ") + name;
+  return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_, similar));
 }
 
 bool RecordPrinter::matches(const RecordView& record) const {

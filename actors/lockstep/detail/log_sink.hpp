@@ -10,12 +10,10 @@
 
 #include <fmt/format.h>
 
-#include <algorithm>
 #include <array>
 #include <cstddef>
 #include <cstdint>
 #include <string_view>
-#include <utility>
 
 #include "lockstep/address.hpp"
 
@@ -39,13 +37,7 @@ class LogLine {
   /// Appends formatted text, or a placeholder if formatting throws. Enabling the log must never cause a trap.
   template <class... Args>
   void add(fmt::format_string<Args...> format, Args&&... args) {
-    const std::size_t available = max_log_line_bytes - 1 - size_;
-    try {
-      const auto added = fmt::format_to_n(bytes_.data() + size_, available, format, std::forward<Args>(args)...);
-      finish_text(added.size);
-    } catch (...) {
-      finish_text(fmt::format_to_n(bytes_.data() + size_, available, "(formatting failed)").size);
-    }
+    append(format, fmt::make_format_args(args...));
   }
 
   /// Returns the line with its newline. Call it after the last add().
@@ -55,17 +47,9 @@ class LogLine {
   }
 
  private:
-  /// Sanitises the text just appended and marks any truncation. `bytes` is its untruncated size.
-  void finish_text(std::size_t bytes) {
-    constexpr std::string_view ellipsis = "...";
-    const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);
-    std::replace_if(
-        bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
-        [](char byte) { return static_cast<unsigned char>(byte) < ' '; }, ' ');
-    if (end != size_ + bytes)
-      std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
-    size_ = end;
-  }
+  /// Not inline, because it instantiates fmt's whole formatter.
+  void append(fmt::string_view format, fmt::format_args args);
+  void finish_text(std::size_t bytes);
 
   std::array<char, max_log_line_bytes> bytes_;
   std::size_t size_ = 0;

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/log_sink.hpp"
+
+#include <algorithm>
+
+namespace lockstep {
+
+void LogLine::append(fmt::string_view format, fmt::format_args args) {
+  const std::size_t available = max_log_line_bytes - 1 - size_;
+  try {
+    const auto added = fmt::vformat_to_n(bytes_.data() + size_, available, format, args);
+    finish_text(added.size);
+  } catch (...) {
+    finish_text(fmt::format_to_n(bytes_.data() + size_, available, "(formatting failed)").size);
+  }
+}
+
+/// Sanitises the text just appended and marks any truncation. `bytes` is its untruncated size.
+void LogLine::finish_text(std::size_t bytes) {
+  constexpr std::string_view ellipsis = "...";
+  const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);
+  std::replace_if(
+      bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
+      [](char byte) { return static_cast<unsigned char>(byte) < ' '; }, ' ');
+  if (end != size_ + bytes)
+    std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
+  size_ = end;
+}
+
+}  // namespace lockstep

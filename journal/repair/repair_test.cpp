@@ -289,8 +289,10 @@ TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair i
   const auto rejected = recover(journal.disk, {.directory = directory});
   REQUIRE_FALSE(rejected);
   CHECK(rejected.error().code == ErrorCode::corrupt);
+  journal.disk.watch_lock(directory);
   const auto report = repair_journal(journal.disk, directory, false);
   REQUIRE_MESSAGE(report, report.error().message);
+  CHECK(journal.disk.lock_was_held());
   CHECK(report->done.size() == 1);
   CHECK(report->left.empty());
   const auto again = repair_journal(journal.disk, directory, false);

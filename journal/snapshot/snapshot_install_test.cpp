@@ -47,8 +47,10 @@ struct Member {
 
 /// Applies any pending install, runs recovery and returns the last batch index.
 std::uint64_t start(MemoryDisk& disk) {
+  disk.watch_lock(directory);
   const auto installed = apply_pending_install(disk, directory);
   REQUIRE_MESSAGE(installed, installed.error().message);
+  if (*installed) CHECK(disk.lock_was_held());
   const auto recovered = recover(disk, {.directory = directory, .seed = 3});
   REQUIRE_MESSAGE(recovered, recovered.error().message);
   return recovered->position.index;

@@ -73,6 +73,18 @@ TEST_CASE("a directory restored without a journal resumes after the snapshot") {
   check_resumes(from.disk, from.history, 20, 20);
 }
 
+TEST_CASE("restore holds the directory locks") {
+  Source from(20);
+  SUBCASE("the target is locked throughout") {
+    from.disk.watch_lock(target);
+  }
+  SUBCASE("the source is locked while segments are copied") {
+    from.disk.watch_lock(source, segment_name(1).substr(segment_name(1).rfind('.')));
+  }
+  REQUIRE(restore_directory(from.disk, from.request(true)));
+  CHECK(from.disk.lock_was_held());
+}
+
 TEST_CASE("a pruned journal without a valid snapshot is corrupt until the snapshot is copied back") {
   Source from(20);
   REQUIRE(restore_directory(from.disk, from.request(true)));

@@ -64,7 +64,14 @@ void MemoryDisk::apply(std::map<std::string, FilePointer>& names, const NameChan
   }
 }
 
+void MemoryDisk::note_change(const std::string& path) {
+  if (watch_.directory.empty() || !path.contains(watch_.part)) return;
+  const bool locked = locked_files_.contains(directory_identity_[watch_.directory].get());
+  ++(locked ? watch_.locked_changes : watch_.unlocked_changes);
+}
+
 void MemoryDisk::change_name(NameChange change) {
+  note_change(change.path);
   if (const auto before = names_.find(change.path); before != names_.end()) release(before->second->view().size());
   apply(names_, change);
   name_changes_.push_back(std::move(change));
@@ -172,6 +179,7 @@ Result<void> MemoryDisk::write(FileId file, std::uint64_t offset, std::span<cons
   auto handle = LOCKSTEP_TRY(handle_of(file, "write"));
   LOCKSTEP_TRY(check_direct(*handle, offset, bytes.size(), bytes.data()));
   MemoryFile& target = *handle->file;
+  note_change(handle->path);
   const bool was_dead = faults_.dead();
   const auto fault = faults_.next(Operation::write);
   const auto reject = [&](int error) {

@@ -45,6 +45,11 @@ class MemoryDisk final : public Disk {
   /// Stalls submitted calls on files whose path contains `part`. An empty string ends the stall.
   void hold_files(std::string part) { held_ = std::move(part); }
 
+  /// Starts checking that `directory` is locked during each write to, or name change of, a path that contains `part`.
+  void watch_lock(std::string directory, std::string part = "") { watch_ = {std::move(directory), std::move(part)}; }
+  /// Returns true if there were such changes since watch_lock(), and the lock was held during all of them.
+  [[nodiscard]] bool lock_was_held() const { return watch_.locked_changes > 0 && watch_.unlocked_changes == 0; }
+
   /// Returns a random disk state that a power cut could leave now, without locks or open files.
   [[nodiscard]] MemoryDisk after_power_cut(std::uint64_t seed) const;
   /// Returns the number of pieces that a power cut could independently keep or lose. Directory changes are numbered
@@ -105,6 +110,12 @@ class MemoryDisk final : public Disk {
     bool direct = false;
     bool buffered = false;
   };
+  struct LockWatch {
+    std::string directory;
+    std::string part;
+    int locked_changes = 0;
+    int unlocked_changes = 0;
+  };
   struct Submission {
     enum class Kind { write, sync, background } kind = Kind::write;
     std::uint64_t token = 0;
@@ -123,6 +134,7 @@ class MemoryDisk final : public Disk {
   [[nodiscard]] Result<void> step_or_fail(const std::string& operation, const std::string& path);
   FileId add_handle(Handle handle);
   void put_shared(const std::string& path, SharedBytes content);
+  void note_change(const std::string& path);
   void change_name(NameChange change);
   static void apply(std::map<std::string, FilePointer>& names, const NameChange& change);
   /// Returns the distinct files that could survive a power cut.
@@ -146,6 +158,7 @@ class MemoryDisk final : public Disk {
   std::set<const void*> locked_files_;
   std::map<std::int32_t, const void*> locks_;
   std::map<std::string, std::shared_ptr<int>> directory_identity_;
+  LockWatch watch_;
   std::int32_t next_handle_ = 1;
 
   std::vector<Submission> submitted_;

@@ -241,15 +241,32 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
 
 // Appending a skip record to a stopped journal.
 
+bool skip_first_record(MemoryDisk& disk) {
+  return append_skip(disk, data_directory, 1, 1, 1'000'000, small_journal).has_value();
+}
+
+/// Creates the hash log, which append_skip() requires. Fails if an uninterrupted skip would be rejected.
+bool prepare_skip(ScenarioState& context) {
+  if (!prepare_killed(context)) return false;
+  const auto state = load_hard_state(context.disk, data_directory);
+  if (!state || !HashLog::open(context.disk, data_directory, state->cluster_id, state->replica_id, 0)) return false;
+  MemoryDisk trial = context.disk.copy();
+  return skip_first_record(trial);
+}
+
 void skip(ScenarioState& context) {
-  static_cast<void>(append_skip(context.disk, data_directory, 1, 1, 1'000'000, small_journal));
+  context.done = skip_first_record(context.disk);
 }
 
 /// Checks the invariants, allowing one extra batch for the skip record.
 Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
   Expectations expected = context.expected;
   expected.unknown_batches = 1;
-  return check_restart(left, expected);
+  auto verdict = check_restart(left, expected);
+  if (!verdict || !context.done) return verdict;
+  const auto skips = LOCKSTEP_TRY(read_skips(left, data_directory));
+  if (skips.empty()) return violation("an acknowledged skip record was lost");
+  return verdict;
 }
 
 // Replacing hash log entries after the journal was truncated.
@@ -316,7 +333,7 @@ constexpr Scenario table[] = {
     {"repair from a peer", prepare_gap, fill, check_filled},
     {"pruning", prepare_long, prune, check_invariants},
     {"storing a vote", prepare_killed, vote, check_vote},
-    {"appending a skip record", prepare_killed, skip, check_skip},
+    {"appending a skip record", prepare_skip, skip, check_skip},
     {"rewriting the hash log", prepare_hash_log, follow_hash_log, check_hash_log},
 };
 

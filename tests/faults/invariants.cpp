@@ -93,8 +93,19 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expect
   return verdict + *remedy;
 }
 
+/// Appends the recovered batches that Expectations::unknown_batches allows to `history`.
+Result<void> adopt_unknown_batches(MemoryDisk& disk, std::vector<BatchHeader>& history) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data_directory, 0));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return {};
+    if (batch->header->index > history.size()) history.push_back(*batch->header);
+  }
+}
+
 /// Checks that the recovered journal accepts new batches and keeps them across another restart.
 Result<void> check_further_appends(MemoryDisk& disk, Expectations expected, std::uint64_t recovered) {
+  if (recovered > expected.history.size()) LOCKSTEP_TRY(adopt_unknown_batches(disk, expected.history));
   {
     auto run = JournalRun::start(disk, data_directory, expected.history, 95);
     if (!run) return violation("third recovery failed: " + run.error().message);

@@ -191,7 +191,9 @@ TEST_CASE("unfencing is crash-safe and can be retried") {
   cluster.crash_member(wrong, SimulatedMembers::Crash::process_dies);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
+  whole.watch_lock("/node");
   REQUIRE(cluster::unfence(whole, "/node"));
+  CHECK(whole.lock_was_held());
   CHECK_FALSE(cluster::read_fence(whole, "/node").value());
   const auto right = read_hash_log(whole, "/node");
   REQUIRE(right);

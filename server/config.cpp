@@ -17,7 +17,7 @@
 #include "base/decimal.hpp"
 #include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "server/admin/admin_server.hpp"
+#include "runtime/io/endpoint.hpp"
 
 namespace lockstep {
 namespace {

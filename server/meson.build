@@ -1,21 +1,25 @@
 # SPDX-License-Identifier: Apache-2.0
 server_sources = files(
+  'admin/admin_api.cpp',
+  'admin/admin_client.cpp',
   'admin/admin_server.cpp',
-  'admin/bounded_http_server.cpp',
+  'admin/http_server.cpp',
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
-  'config.cpp',
   'cluster_services.cpp',
-  'unfence.cpp',
+  'commit_log.cpp',
+  'config.cpp',
   'node.cpp',
-  'node_cluster.cpp',
-  'node_history.cpp',
-  'node_repair.cpp',
-  'node_status.cpp',
-  'node_log_only.cpp',
+  'node_recovery.cpp',
+  'repair_node.cpp',
+  'serving_node.cpp',
+  'state_machine.cpp',
+  'thread_layout.cpp',
+  'unfence.cpp',
 )
 server_deps = [replay_dep]
-server_lib = static_library('lockstep_server', server_sources, dependencies: [server_deps, prometheus_dep, httplib_dep, toml_dep, pch_dep])
+server_lib = static_library('lockstep_server', server_sources,
+  dependencies: [server_deps, prometheus_dep, httplib_dep, microhttpd_dep, toml_dep, pch_dep])
 server_dep = declare_dependency(link_with: server_lib, dependencies: server_deps)
 
 server_tests = files(

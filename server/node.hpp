@@ -2,12 +2,11 @@
 #pragma once
 
 /// A complete node: journal, executors, perimeters, sequencer and their threads. The clock and I/O are injected, so the
-/// same code runs in simulation.
+/// same code runs in simulation. open() calls recover_node() and returns a ServingNode or a RepairNode.
 ///
 /// One thread must open, start, poll, stop and destroy the node. failed(), wants_reopening() and the admin endpoints
 /// are thread-safe.
 
-#include <atomic>
 #include <cstdint>
 #include <functional>
 #include <memory>
@@ -24,6 +23,8 @@
 
 namespace lockstep {
 
+class DataDirectory;
+struct NodeEnvironment;
 namespace cluster {
 class MembershipChanger;
 }
@@ -44,49 +45,52 @@ class Node {
                                                           const NodeConfig& config, Clock& clock,
                                                           const ReactorFactory& make_reactor,
                                                           const StartProgress& progress = {});
-  ~Node();
+  virtual ~Node();
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
   /// Polls each agent once on the calling thread and returns the work count. Simulators use this instead of start().
   /// Requires the layout "one".
-  int poll_once();
+  virtual int poll_once() = 0;
 
-  void start();
+  virtual void start() = 0;
   /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
   /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed.
-  [[nodiscard]] Result<void> stop();
+  [[nodiscard]] virtual Result<void> stop() = 0;
 
   /// Returns true after a fatal error such as a failed write. The node acknowledges nothing more and should be stopped.
-  [[nodiscard]] bool failed() const;
-  [[nodiscard]] const Error& failure() const;
+  [[nodiscard]] virtual bool failed() const = 0;
+  [[nodiscard]] virtual const Error& failure() const = 0;
 
   /// Returns true if the node must restart to continue, for example after a journal repair. Stop and destroy it, then
   /// open a new Node on the same directory.
-  [[nodiscard]] bool wants_reopening() const;
+  [[nodiscard]] virtual bool wants_reopening() const = 0;
 
-  [[nodiscard]] const io::Endpoint& native_endpoint() const;
+  [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
   /// Port 0 when RESP is not served.
-  [[nodiscard]] const io::Endpoint& resp_endpoint() const;
+  [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
   /// Port 0 when there is no admin address.
-  [[nodiscard]] io::Endpoint admin_endpoint() const;
+  [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
 
   /// Returns true if this member diverged from the majority. A fenced member stores the log and votes but does not
   /// execute.
-  [[nodiscard]] bool is_fenced() const;
+  [[nodiscard]] virtual bool is_fenced() const = 0;
   /// Returns the Raft status, or nullopt on a standalone node. On a log-only member, the applied index advances
   /// although nothing is executed.
-  [[nodiscard]] std::optional<consensus::Status> consensus_status() const;
+  [[nodiscard]] virtual std::optional<consensus::Status> consensus_status() const = 0;
   /// Returns null if consensus_status() is empty. Thread-safe.
-  [[nodiscard]] cluster::MembershipChanger* membership_changer() const;
+  [[nodiscard]] virtual cluster::MembershipChanger* membership_changer() const = 0;
 
   /// Returns a log line with the recovered position and the thread layout.
-  [[nodiscard]] std::string summary() const;
+  [[nodiscard]] virtual std::string summary() const = 0;
+
+ protected:
+  Node();
 
  private:
-  struct Parts;
-  explicit Node(std::unique_ptr<Parts> parts);
-  std::unique_ptr<Parts> parts_;
+  // The base class owns these, so they outlive every component of the derived class.
+  std::unique_ptr<NodeEnvironment> environment_;
+  std::unique_ptr<DataDirectory> directory_;
 };
 
 }  // namespace lockstep

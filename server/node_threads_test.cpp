@@ -23,7 +23,7 @@
 #include "lockstep/client.hpp"
 #include "replay/recorded_roots.hpp"
 #include "replay/replay.hpp"
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 #include "server/node.hpp"
 
 namespace lockstep::node_threads_test {

@@ -14,10 +14,11 @@
 
 #include "base/error.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "server/admin/http_server.hpp"
 
 namespace lockstep {
 
-/// Handles a membership request such as "add". An empty verb queries the last request. See membership_page.hpp.
+/// Handles a membership request such as "add". An empty verb queries the last request. See membership_endpoint.hpp.
 using ClusterHandler =
     std::function<std::string(const std::string& verb, const std::map<std::string, std::string>& parameters)>;
 
@@ -26,31 +27,20 @@ struct AdminHandlers {
   std::function<std::string()> metrics;
   std::function<std::string()> status;
   std::function<std::string()> hash;
-  std::function<std::string(bool ask)> snapshot;  ///< If true, requests a snapshot first.
-  ClusterHandler cluster = {};                    ///< Empty disables /cluster.
+  std::function<std::string(bool request)> snapshot;  ///< If true, requests a snapshot first.
+  ClusterHandler cluster = {};                        ///< Empty disables /cluster.
 };
 
 class AdminServer {
  public:
   /// Binds and starts serving. Port 0 picks a free port.
   [[nodiscard]] static Result<std::unique_ptr<AdminServer>> start(const io::Endpoint& at, AdminHandlers handlers);
-  ~AdminServer();
   [[nodiscard]] const io::Endpoint& endpoint() const { return endpoint_; }
 
  private:
-  struct Server;
-  AdminServer();
-  std::unique_ptr<Server> server_;
+  AdminServer() = default;
+  std::unique_ptr<HttpServer> http_;
   io::Endpoint endpoint_;
 };
-
-/// Sends a GET and returns the response body. `timeout_ms` applies separately to connecting and reading.
-[[nodiscard]] Result<std::string> admin_get(const io::Endpoint& at, const std::string& path, int timeout_ms);
-
-/// Like admin_get(), but sends an empty POST.
-[[nodiscard]] Result<std::string> admin_post(const io::Endpoint& at, const std::string& path, int timeout_ms);
-
-/// Like parse_endpoint(), but also accepts "http://HOST:PORT" with an optional trailing slash.
-[[nodiscard]] Result<io::Endpoint> parse_admin_address(const std::string& text);
 
 }  // namespace lockstep

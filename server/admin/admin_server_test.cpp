@@ -3,15 +3,20 @@
 
 #include <arpa/inet.h>
 #include <doctest/doctest.h>
+#include <poll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
 #include <chrono>
+#include <stdexcept>
 #include <string>
 #include <thread>
 #include <vector>
 
+#include "base/descriptor.hpp"
 #include "base/metrics.hpp"
+#include "runtime/io/sockets.hpp"
+#include "server/admin/admin_client.hpp"
 #include "server/admin/prometheus_text.hpp"
 
 namespace lockstep::admin_server_test {
@@ -70,6 +75,82 @@ TEST_CASE("idle connections do not delay other requests") {
   for (const int client : quiet) ::close(client);
 }
 
+/// Starts a server whose /hash throws and whose /cluster echoes the request.
+std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
+  const auto page = [](auto...) { return std::string("x"); };
+  const auto broken = []() -> std::string { throw std::runtime_error("broken"); };
+  const auto echo = [](std::string text, const std::map<std::string, std::string>& parameters) {
+    for (const auto& [name, value] : parameters) text += "," + name + "=" + value;
+    return text;
+  };
+  return AdminServer::start(at, {page, page, broken, page, echo}).value();
+}
+
+bool becomes_readable(const Descriptor& client, int timeout_ms) {
+  pollfd polled{client.get(), POLLIN, 0};
+  return ::poll(&polled, 1, timeout_ms) == 1;
+}
+
+TEST_CASE("dripping and silent clients delay no other request and are disconnected after two seconds") {
+  using namespace std::chrono_literals;
+  const auto server = echo_server();
+  const auto begun = std::chrono::steady_clock::now();
+  const auto elapsed = [&] { return std::chrono::steady_clock::now() - begun; };
+  const Descriptor silent(idle_client(server->endpoint(), ""));
+  const Descriptor in_body(idle_client(server->endpoint(), "POST /snapshot HTTP/1.0\r\nContent-Length: 999\r\n\r\n"));
+  const Descriptor in_header(idle_client(server->endpoint(), "GET /status HTTP/1.0\r\nX-Slow: "));
+  while (elapsed() < 5s && !becomes_readable(in_header, 100)) {
+    for (const Descriptor* client : {&in_body, &in_header}) ::send(client->get(), "a", 1, MSG_NOSIGNAL);
+    CHECK(admin_get(server->endpoint(), "/status", 1500).value_or("") == "x");
+  }
+  CHECK(elapsed() >= 2s);
+  CHECK(elapsed() < 4s);
+  for (const Descriptor* client : {&silent, &in_body, &in_header}) {
+    REQUIRE(becomes_readable(*client, 1000));
+    char byte = 0;
+    CHECK(::recv(client->get(), &byte, 1, 0) <= 0);
+  }
+}
+
+TEST_CASE("a connection beyond the limit waits until another one closes") {
+  const auto server = echo_server();
+  std::vector<Descriptor> idle;
+  for (int i = 0; i < 64; ++i) idle.emplace_back(idle_client(server->endpoint(), ""));
+  const Descriptor waiting(idle_client(server->endpoint(), "GET /status HTTP/1.0\r\n\r\n"));
+  CHECK_FALSE(becomes_readable(waiting, 100));
+  idle.pop_back();
+  REQUIRE(becomes_readable(waiting, 1500));
+  char byte = 0;
+  CHECK(::recv(waiting.get(), &byte, 1, 0) == 1);
+}
+
+TEST_CASE("the admin server decodes parameters and reports errors by status code") {
+  const auto server = echo_server();
+  const auto reply_to = [&](const std::string& request, const std::string& form = "") {
+    const std::string headers =
+        "Host: x\r\nContent-Type: application/x-www-form-urlencoded\r\nContent-Length: " + std::to_string(form.size());
+    const Descriptor client(idle_client(server->endpoint(), request + " HTTP/1.1\r\n" + headers + "\r\n\r\n" + form));
+    char reply[1024] = {};
+    REQUIRE(::recv(client.get(), reply, sizeof reply - 1, MSG_WAITALL) > 0);
+    return std::string(reply);
+  };
+  CHECK(reply_to("POST /cluster/add?a=%5B+1&b", "c=%3A+2&d").ends_with("add,a=[ 1,b=,c=: 2,d="));
+  CHECK(reply_to("POST /cluster/add?a=1&a=2").starts_with("HTTP/1.1 400"));
+  CHECK(reply_to("POST /cluster/add?a=1", "a=1").starts_with("HTTP/1.1 400"));
+  CHECK(reply_to("POST /cluster/Add").starts_with("HTTP/1.1 404"));
+  CHECK(reply_to("POST /status").starts_with("HTTP/1.1 404"));
+  CHECK(reply_to("POST /snapshot", std::string(4096, 'a')).starts_with("HTTP/1.1 200"));
+  CHECK(reply_to("POST /snapshot", std::string(4097, 'a')).starts_with("HTTP/1.1 413"));
+  CHECK(reply_to("GET /hash").starts_with("HTTP/1.1 500"));
+  CHECK(reply_to("HEAD /status").starts_with("HTTP/1.1 200"));
+}
+
+TEST_CASE("the admin server listens on a host name and on IPv6") {
+  CHECK(admin_get(echo_server({"localhost", 0})->endpoint(), "/status", 2000).has_value());
+  const bool has_ipv6 = io::open_listener({"::1", 0}).has_value();
+  if (has_ipv6) CHECK(admin_get(echo_server({"::1", 0})->endpoint(), "/status", 2000).has_value());
+}
+
 TEST_CASE("idle connections do not delay shutdown") {
   const auto page = [] { return std::string("x"); };
   auto server = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
@@ -86,7 +167,7 @@ TEST_CASE("idle connections do not delay shutdown") {
   std::this_thread::sleep_for(std::chrono::milliseconds(50));  // Let the server accept the connection.
   const auto begun = std::chrono::steady_clock::now();
   server->reset();
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));  // Stock httplib takes 1.5 to 5 s.
+  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));
   ::close(client);
 }
 

@@ -6,7 +6,7 @@
 #include <cstdio>
 #include <memory>
 
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 #include "tools/load/load.hpp"

@@ -9,7 +9,7 @@
 #include <thread>
 
 #include "base/json_text.hpp"
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/cluster_command.hpp"
 #include "tools/cli/output.hpp"
 

@@ -10,7 +10,7 @@
 #include <utility>
 
 #include "base/json_text.hpp"
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 
 namespace lockstep {
 namespace {

@@ -21,7 +21,7 @@
 #include "replay/replay.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {

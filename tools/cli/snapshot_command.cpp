@@ -16,7 +16,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshot_restore.hpp"
 #include "journal/snapshot/snapshots.hpp"
-#include "server/admin/admin_server.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
 

@@ -1,0 +1,247 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/admin/admin_api.hpp"
+
+#include <functional>
+#include <nlohmann/json.hpp>
+#include <vector>
+
+#include "base/json_text.hpp"
+#include "base/metrics.hpp"
+#include "replay/hash_response.hpp"
+#include "runtime/cluster/member_metrics.hpp"
+#include "runtime/core/frames.hpp"
+#include "server/admin/membership_endpoint.hpp"
+#include "server/admin/prometheus_text.hpp"
+
+namespace lockstep {
+namespace {
+
+void add_perimeter_samples(AdminApi::Perimeters perimeters, std::vector<Sample>& all) {
+  using Kind = Sample::Kind;
+  const auto add = [&](Kind kind, const char* name, const char* help, const Counter PerimeterMetrics::* counter) {
+    double sum = 0;
+    for (const auto& perimeter : perimeters) sum += static_cast<double>((perimeter->metrics().*counter).value());
+    all.push_back({kind, name, help, sum, {}});
+  };
+  using M = PerimeterMetrics;
+  add(Kind::gauge, "lockstep_connections", "Open client connections.", &M::connections);
+  add(Kind::counter, "lockstep_connections_total", "Client connections accepted.", &M::connections_total);
+  add(Kind::counter, "lockstep_connections_rejected_total", "Client connections rejected at the connection limit.",
+      &M::connections_rejected_total);
+  add(Kind::counter, "lockstep_client_timeouts_total", "Clients that timed out during a handshake or a frame.",
+      &M::overdue_total);
+  add(Kind::counter, "lockstep_slow_clients_closed_total", "Clients disconnected for not reading replies.",
+      &M::cut_off_total);
+  add(Kind::counter, "lockstep_received_bytes_total", "Bytes received from clients.", &M::received_bytes_total);
+  add(Kind::counter, "lockstep_sent_bytes_total", "Bytes sent to clients.", &M::sent_bytes_total);
+  add(Kind::counter, "lockstep_requests_total", "Requests sequenced.", &M::requests_total);
+  add(Kind::counter, "lockstep_queries_total", "Queries accepted.", &M::queries_total);
+  add(Kind::counter, "lockstep_session_records_total", "Session open, resume and close records sequenced.",
+      &M::session_records_total);
+  add(Kind::counter, "lockstep_replies_total", "Replies sent.", &M::replies_total);
+  add(Kind::counter, "lockstep_replies_orphaned_total", "Replies dropped because the client had disconnected.",
+      &M::orphans_total);
+  add(Kind::counter, "lockstep_connection_pauses_total", "Times a connection was paused for backpressure.",
+      &M::holds_total);
+}
+
+void add_rejection_samples(AdminApi::Perimeters perimeters, std::vector<Sample>& all) {
+  for (std::size_t i = 1; i < wire::wire_error_count; ++i) {  // Error codes start at 1.
+    double sum = 0;
+    for (const auto& perimeter : perimeters) sum += static_cast<double>(perimeter->metrics().errors_total[i].value());
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_rejections_total",
+                   "Requests rejected before sequencing, by reason.",
+                   sum,
+                   {{"reason", std::string(rejection_text(static_cast<wire::WireError>(i)))}}});
+  }
+}
+
+void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {
+  using C = io::ReactorCounters;
+  const auto add = [&](const char* name, const char* help, std::uint64_t C::* counter) {
+    double sum = 0;
+    for (const auto& reactor : reactors) sum += static_cast<double>(reactor->counters().*counter);
+    all.push_back({Sample::Kind::counter, name, help, sum, {}});
+  };
+  add("lockstep_completion_queue_overflows_total",
+      "Poll iterations that detected an io_uring completion queue overflow.", &C::queue_overflows);
+  add("lockstep_receive_buffer_shortages_total", "Times a client waited for a receive buffer.", &C::buffer_shortages);
+  add("lockstep_receives_rearmed_total", "Multishot receives rearmed.", &C::receives_rearmed);
+  add("lockstep_accept_pauses_total", "Times accepting was paused for lack of file descriptors or memory.",
+      &C::accept_pauses);
+}
+
+void add_snapshot_samples(const SnapshotMetrics& metrics, std::vector<Sample>& all) {
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, double value) {
+    all.push_back({kind, name, help, value, {}});
+  };
+  using enum Sample::Kind;
+  const auto value = [](const Counter& from) { return static_cast<double>(from.value()); };
+  add(counter, "lockstep_snapshots_total", "Snapshots taken.", value(metrics.taken_total));
+  add(counter, "lockstep_snapshots_abandoned_total", "Snapshots abandoned for lack of memory quota or disk space.",
+      value(metrics.abandoned_total));
+  add(counter, "lockstep_snapshot_bytes_total", "Bytes written to snapshots.", value(metrics.bytes_total));
+  add(gauge, "lockstep_snapshot_batch", "Batch index of the newest snapshot.", value(metrics.last_index));
+  add(gauge, "lockstep_snapshot_duration_seconds", "Time from requesting the newest snapshot until it was durable.",
+      value(metrics.last_duration_ns) / 1e9);
+}
+
+void add_actor_log_samples(const ActorLog& actor_log, std::vector<Sample>& all) {
+  const RecordLogCounters counters = actor_log.counters();
+  using enum Sample::Kind;
+  const auto add = [&](Sample::Kind kind, const char* name, const char* help, std::uint64_t value) {
+    all.push_back({kind, name, help, static_cast<double>(value), {}});
+  };
+  add(counter, "lockstep_actor_log_lines_total", "Lines logged by actors.", counters.appended_records);
+  add(counter, "lockstep_actor_log_dropped_total", "Actor log lines dropped because the buffer was full.",
+      counters.dropped_records);
+  add(counter, "lockstep_actor_log_written_bytes_total", "Bytes written to the actor log.", counters.written_bytes);
+  add(gauge, "lockstep_actor_log_failed", "1 if the actor log stopped after an I/O error. The node keeps running.",
+      actor_log.failed() ? 1 : 0);
+}
+
+constexpr std::string_view role_names[] = {"follower", "candidate", "leader"};
+constexpr std::string_view member_role_names[] = {"learner", "voter", "spare"};
+constexpr std::string_view catch_up_names[] = {"none", "running", "aborted", "finished"};
+
+nlohmann::json members_of(const cluster::MembershipView& view, consensus::NodeId self) {
+  nlohmann::json members = nlohmann::json::array();
+  for (const auto& [known, progress, is_connected, differs_at] : view) {
+    nlohmann::json entry{{"node", known.id},
+                         {"address", known.address},
+                         {"role", member_role_names[static_cast<std::size_t>(known.role)]}};
+    if (known.id != self) entry["connected"] = is_connected;
+    if (differs_at != 0) entry["diverged_at"] = differs_at;
+    if (progress) {
+      entry["durable_batch"] = progress->match_index;
+      entry["catch_up"] = catch_up_names[static_cast<std::size_t>(progress->catch_up)];
+    }
+    members.push_back(std::move(entry));
+  }
+  return members;
+}
+
+nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& member,
+                            const consensus::Status& status) {
+  const cluster::Replicator& replicator = *member.replicator();
+  nlohmann::json page{{"node", config.cluster_node},
+                      {"name", config.cluster_name},
+                      {"build", cluster::own_build().text()},
+                      {"encrypted", !config.cluster_certificate.empty()},
+                      {"peers", member.endpoint().text()},
+                      {"role", role_names[static_cast<std::size_t>(status.role)]},
+                      {"term", status.term},
+                      {"leader", status.leader},
+                      {"accepts_requests", member.leadership().stamping.load(std::memory_order_relaxed)},
+                      {"last_batch", status.last_index},
+                      {"durable_batch", status.durable_index},
+                      {"committed_batch", status.commit_index},
+                      {"applied_batch", status.applied_index},
+                      {"recovering", status.recovering},
+                      {"installing", status.installing},
+                      {"transferring_to", status.transferring_to},
+                      {"disk_full", replicator.lacks_space()},
+                      {"members", members_of(replicator.members(), config.cluster_node)}};
+  if (const auto fetching = replicator.fetching())
+    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->of_bytes}};
+  return page;
+}
+
+}  // namespace
+
+AdminHandlers AdminApi::handlers() const {
+  AdminHandlers all{.metrics = [*this] { return metrics(); },
+                    .status = [*this] { return status(); },
+                    .hash = [*this] { return hashes(); },
+                    .snapshot = [*this](bool request) { return snapshot(request); }};
+  if (auto* const member = log_.member())
+    all.cluster = std::bind_front(cluster::membership_page, std::ref(member->changer()));
+  return all;
+}
+
+std::string AdminApi::metrics() const {
+  std::vector<Sample> all;
+  const auto gauge = [&](const char* name, const char* help, auto value) {
+    all.push_back({Sample::Kind::gauge, name, help, static_cast<double>(value), {}});
+  };
+  add_perimeter_samples(perimeters_, all);
+  gauge("lockstep_batch_sealed", "Index of the last sealed batch.", log_.sealed_index());
+  gauge("lockstep_batch_executed", "Index of the last batch completed by all executors.",
+        state_.execution().pool().executed_by_all());
+  gauge("lockstep_halted", "1 if the node is halted before a message that crashes the program.",
+        state_.halted_before() ? 1.0 : 0.0);
+  gauge("lockstep_disk_full", "1 if there is no disk space for the next journal segment.",
+        log_.lacks_space() ? 1.0 : 0.0);
+  if (auto* const member = log_.member()) {
+    if (const auto expiry_s = member->certificate_expiry_s())
+      gauge("lockstep_certificate_expiry_timestamp_seconds",
+            "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
+    cluster::add_member_samples({.self = env_.config.cluster_node,
+                                 .status = member_status(),
+                                 .stamps = member->leadership().stamping.load(std::memory_order_relaxed),
+                                 .is_fenced = state_.fence().has_value(),
+                                 .members = member->replicator()->members(),
+                                 .leaders_total = member->replicator()->counters().leaders_total.value()},
+                                all);
+  }
+  add_reactor_samples(env_.reactors, all);
+  if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
+  if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);
+  add_rejection_samples(perimeters_, all);
+  return prometheus_text(all);
+}
+
+std::string AdminApi::status() const {
+  nlohmann::json page{{"schema", "lockstep.status/1"},
+                      {"data", env_.config.data},
+                      {"replica", state_.identity().replica_id},
+                      {"incarnation", state_.identity().incarnation},
+                      {"durability", durability_name(env_.config.durability)},
+                      {"io", env_.reactor().backend()},
+                      {"perimeters", env_.config.perimeters},
+                      {"executors", env_.layout.executors()},
+                      {"threads", env_.layout.own_threads() ? "dedicated" : "one"},
+                      {"listen", native_.text()},
+                      {"resp", resp_.port == 0 ? "" : resp_.text()},
+                      {"batch_sealed", log_.sealed_index()},
+                      {"batch_executed", state_.execution().pool().executed_by_all()},
+                      {"failed", log_.failed()}};
+  if (log_.failed()) page["failure"] = log_.failure().message;
+  if (auto* const member = log_.member()) page["cluster"] = cluster_json(env_.config, *member, member_status());
+  if (mode_ == NodeMode::standalone) page["disk_full"] = log_.lacks_space();
+  if (const auto& fence = state_.fence()) page["fenced"] = {{"at_batch", fence->batch}};
+  if (const auto& poison = state_.halted_before())
+    page["halted"] = {{"before_seq", poison->seq}, {"crashes", poison->count}};
+  return json_text(page);
+}
+
+std::string AdminApi::hashes() const {
+  const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application, genesis_digest(state_.genesis())};
+  return print_hash_page({origin, state_.checkpoints().recent()});
+}
+
+std::string AdminApi::snapshot(bool request) const {
+  SnapshotAgent* const snapshots = state_.snapshots();
+  nlohmann::json page{{"schema", "lockstep.snapshot/1"}, {"data", env_.config.data}};
+  if (snapshots == nullptr) {
+    page["failure"] =
+        state_.fence() ? "cannot take a snapshot: the member is fenced" : "cannot take a snapshot: the node is halted";
+    return json_text(page);
+  }
+  if (request) page["requested"] = snapshots->request_snapshot();
+  const SnapshotAgent::Reply reply = snapshots->reply();
+  page["done"] = reply.done;
+  page["batch"] = reply.last_index;
+  page["failure"] = reply.failure;
+  return json_text(page);
+}
+
+/// Returns the Raft status, counting only executed batches as applied.
+consensus::Status AdminApi::member_status() const {
+  consensus::Status raft = log_.member()->replicator()->status();
+  if (mode_ == NodeMode::log_only) raft.applied_index = state_.replay_end().index;
+  return raft;
+}
+
+}  // namespace lockstep

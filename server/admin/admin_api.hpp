@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Renders the admin endpoints of a node that serves clients. The handlers run on the admin server's threads, so they
+/// use only values fixed at startup and the components' thread-safe functions.
+
+#include <memory>
+#include <span>
+#include <string>
+
+#include "runtime/perimeter/perimeter.hpp"
+#include "server/admin/admin_server.hpp"
+#include "server/commit_log.hpp"
+#include "server/state_machine.hpp"
+
+namespace lockstep {
+
+class AdminApi {
+ public:
+  using Perimeters = std::span<const std::unique_ptr<Perimeter>>;
+
+  AdminApi(const NodeEnvironment& env, NodeMode mode, StateMachine& state, const CommitLog& commit_log,
+           Perimeters perimeters, const io::Endpoint& native, const io::Endpoint& resp)
+      : env_(env),
+        mode_(mode),
+        state_(state),
+        log_(commit_log),
+        perimeters_(perimeters),
+        native_(native),
+        resp_(resp) {}
+
+  /// The handlers hold copies of this object. The constructor's arguments must outlive them.
+  [[nodiscard]] AdminHandlers handlers() const;
+
+ private:
+  [[nodiscard]] std::string metrics() const;
+  [[nodiscard]] std::string status() const;
+  [[nodiscard]] std::string hashes() const;
+  [[nodiscard]] std::string snapshot(bool request) const;
+  [[nodiscard]] consensus::Status member_status() const;
+
+  const NodeEnvironment& env_;
+  NodeMode mode_;
+  StateMachine& state_;
+  const CommitLog& log_;
+  Perimeters perimeters_;
+  const io::Endpoint& native_;
+  const io::Endpoint& resp_;
+};
+
+}  // namespace lockstep

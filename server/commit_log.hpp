@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Sequences, stores and commits batches. A standalone node commits through a JournalAgent, and a cluster member
+/// through a Replicator. The agents run on the first perimeter's thread. No call to this interface is on the message
+/// path.
+
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "runtime/sequencer/sequencer.hpp"
+#include "server/node_recovery.hpp"
+
+namespace lockstep {
+
+class CommitLog {
+ public:
+  /// Opens the journal for appending, unless `mode` is halted. A member also listens for peers. `env` and `state` must
+  /// outlive the log.
+  [[nodiscard]] static Result<std::unique_ptr<CommitLog>> open(const NodeEnvironment& env, NodeMode mode,
+                                                               StateMachine& state, Recovered journal,
+                                                               std::unique_ptr<cluster::ClusterServices> member);
+  virtual ~CommitLog() = default;
+
+  [[nodiscard]] virtual Sequencer& sequencer() = 0;
+  /// Returns the agents in polling order.
+  [[nodiscard]] virtual std::vector<Agent*> agents() = 0;
+  /// Returns null on a halted standalone node. Use only on the agents' thread, or after it has stopped.
+  [[nodiscard]] virtual JournalWriter* writer() = 0;
+  /// Returns null on a standalone node.
+  [[nodiscard]] virtual cluster::ClusterServices* member() const { return nullptr; }
+  /// Returns the clients' side of the network if clients and peers share one, and null otherwise.
+  [[nodiscard]] virtual io::Network* shared_network() { return nullptr; }
+
+  // The remaining functions are thread-safe.
+
+  [[nodiscard]] virtual std::uint64_t sealed_index() const = 0;
+  [[nodiscard]] virtual bool lacks_space() const = 0;
+  [[nodiscard]] virtual bool failed() const = 0;
+  /// Valid only after failed() has returned true.
+  [[nodiscard]] virtual const Error& failure() const = 0;
+  /// Prepares for shutdown. The agents should keep running until is_drained() returns true.
+  virtual void begin_drain() {}
+  [[nodiscard]] virtual bool is_drained() const = 0;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Holds the lock on a node's data directory, and removes the files and directories of a failed first start.
+
+#include <optional>
+#include <string>
+#include <utility>
+
+#include "journal/format/directory.hpp"
+#include "journal/write/recovery.hpp"
+
+namespace lockstep {
+
+class DataDirectory {
+ public:
+  /// Construct before recovery creates any file.
+  DataDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
+  ~DataDirectory() {
+    if (must_clear_) clear_data_directory(disk_, path_);  // The lock is still held, so all files are this node's.
+  }
+
+  void take_lock(Recovered& journal) {
+    lock_.emplace(std::move(journal.lock));
+    must_clear_ = journal.created && new_directories_.was_empty();
+  }
+  /// Marks the start as successful.
+  void keep() {
+    must_clear_ = false;
+    new_directories_.keep();
+  }
+
+ private:
+  Disk& disk_;
+  std::string path_;
+  NewDirectoryGuard new_directories_;
+  std::optional<DirectoryLock> lock_;
+  bool must_clear_ = false;
+};
+
+}  // namespace lockstep

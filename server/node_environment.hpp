@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The inputs of a node: program, settings, clock and I/O. They are fixed before recovery and outlive all components.
+
+#include <memory>
+#include <vector>
+
+#include "base/clock.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/resp.hpp"
+#include "runtime/io/reactor.hpp"
+#include "server/config.hpp"
+#include "server/thread_layout.hpp"
+
+namespace lockstep {
+
+struct NodeEnvironment {
+  const Application& application;
+  const resp::Application* resp;  ///< Null without Redis support.
+  NodeConfig config;
+  ThreadLayout layout;
+  Clock& clock;
+  std::vector<std::unique_ptr<io::Reactor>> reactors;  ///< One per perimeter.
+
+  /// Returns the reactor that also handles journal and peer I/O.
+  [[nodiscard]] io::Reactor& reactor() const { return *reactors[0]; }
+  [[nodiscard]] Disk& disk() const { return reactor().disk(); }
+  [[nodiscard]] bool is_member() const { return config.cluster_node != 0; }
+};
+
+}  // namespace lockstep

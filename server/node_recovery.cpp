@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/node_recovery.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <random>
+
+#include "base/log.hpp"
+#include "journal/repair/repair.hpp"
+#include "journal/snapshot/snapshot_install.hpp"
+#include "journal/snapshot/snapshots.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Half of the 128 TiB address space on x86-64. Up to 1024 shards get the default 64 GiB each; more shards get less.
+constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
+
+/// Warns about configured values that differ from the journal's. Ignores defaults, which the user may not have set.
+void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& existing, const std::string& data) {
+  const GenesisOptions defaults;
+  std::string differing;
+  const auto compare_setting = [&](const char* key, std::uint64_t wanted, std::uint64_t default_value,
+                                   std::uint64_t actual) {
+    if (wanted == actual || wanted == default_value) return;
+    differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
+  };
+  compare_setting("shards", configured.shards, defaults.shards, existing.shards);
+  compare_setting("max_rounds", configured.max_rounds, defaults.max_rounds, existing.max_rounds);
+  compare_setting("checkpoint_interval", configured.checkpoint_interval, defaults.checkpoint_interval,
+                  existing.checkpoint_interval);
+  compare_setting("seed", configured.seed, defaults.seed, existing.cluster_seed);
+  if (!differing.empty())
+    log(LogLevel::warning, "node", "{}: ignoring [genesis] settings that differ from the existing journal: {}", data,
+        differing);
+}
+
+/// Builds the genesis for a new journal. On a member it depends only on the configuration, so all members agree.
+Genesis first_genesis(const NodeEnvironment& env) {
+  const GenesisOptions& options = env.config.genesis;
+  Genesis first;
+  first.application = env.application.digest();
+  first.shards = options.shards;
+  first.shard_memory_bytes = std::min(first.shard_memory_bytes, all_shards_bytes / options.shards >> 20U << 20U);
+  first.max_rounds = options.max_rounds;
+  first.checkpoint_interval = options.checkpoint_interval;
+  first.cluster_seed = options.seed;
+  if (options.seed == 0 && env.is_member()) {
+    first.cluster_seed = cluster::cluster_id_of(env.config.cluster_name).low;
+  } else if (options.seed == 0) {
+    std::random_device device;  // The seed is journaled, so replay stays deterministic.
+    first.cluster_seed = std::uint64_t{device()} << 32 | device();
+  }
+  return first;
+}
+
+/// Finds the genesis for the peer handshake. Tries the first batch, then the snapshots, then the configuration.
+Genesis genesis_for_repair(const NodeEnvironment& env) {
+  const std::string& data = env.config.data;
+  if (const auto genesis = read_genesis(env.disk(), data); genesis && *genesis) return **genesis;
+  for (const std::uint64_t index : list_snapshots(env.disk(), data).value_or(std::vector<std::uint64_t>())) {
+    const auto snapshot = SnapshotReader::open(env.disk(), data + "/" + snapshot_name(index));
+    if (!snapshot) continue;
+    if (const auto genesis = decode_genesis(snapshot->genesis())) return *genesis;
+  }
+  return first_genesis(env);
+}
+
+/// The results of check_before_recovery().
+struct Preflight {
+  Genesis genesis;
+  std::optional<cluster::Fence> fence;
+  std::optional<ReplayStart> replay_start;  ///< Unset if the journal has gaps.
+};
+
+/// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
+Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Preflight& preflight) {
+  auto& [genesis, fence, replay_start] = preflight;
+  const NodeConfig& config = env.config;
+  Disk& disk = env.disk();
+  fence = LOCKSTEP_TRY(cluster::read_fence(disk, config.data));
+  if (has_gaps) {
+    genesis = genesis_for_repair(env);
+  } else {
+    auto found = LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot));
+    replay_start.emplace(std::move(found));
+    genesis = replay_start->genesis.value_or(first_genesis(env));
+  }
+  if (genesis.application != env.application.digest())
+    return fail(ErrorCode::incompatible, fmt::format("{}: written by a different application ({:016x}; this program is "
+                                                     "{:016x}); serve it with the program that wrote it",
+                                                     config.data, genesis.application, env.application.digest()));
+  if (has_gaps) return validate(genesis);
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
+  if (!env.is_member() && state.replica_id != 0)
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format(
+            "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
+            config.data, state.replica_id));
+  LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
+  if (replay_start->genesis) warn_on_genesis_mismatch(config.genesis, genesis, config.data);
+  return validate(genesis);
+}
+
+Result<Recovered> recover_and_log(Disk& disk, const RecoveryOptions& options) {
+  std::vector<Finding> findings;
+  auto recovered = recover(disk, options, &findings);
+  for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
+  return recovered;
+}
+
+/// Recovers the journal. Rebuilds corrupt seals, marks and headers from the adjacent blocks, which needs no peers.
+Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
+  if (auto found = recover_and_log(disk, options); !found || std::ranges::all_of(found->gaps, &Gap::lacks_batches))
+    return found;
+  // `found` has released the directory lock, which the repair needs.
+  const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
+  for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
+  return recover_and_log(disk, options);
+}
+
+NodeMode serving_mode(bool is_member, const StateMachine& state) {
+  if (is_member) return state.fence() || state.halted_before() ? NodeMode::log_only : NodeMode::member;
+  return state.halted_before() ? NodeMode::halted : NodeMode::standalone;
+}
+
+}  // namespace
+
+Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& directory,
+                                   const StartProgress& progress) {
+  const NodeConfig& config = env.config;
+  std::unique_ptr<cluster::ClusterServices> member;
+  RecoveryOptions options{.directory = config.data};
+  if (env.is_member()) {
+    member = LOCKSTEP_TRY(cluster::ClusterServices::make(config));
+    options = member->recovery_options(config);
+    const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
+    if (installed)
+      log(LogLevel::info, "cluster", "{}: installed a snapshot from a peer; the journal starts after it", config.data);
+  }
+  Preflight preflight;
+  options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, preflight); };
+  Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
+  const bool was_fenced = preflight.fence.has_value();
+  if (!journal.gaps.empty())
+    return RecoveredNode{NodeMode::repairing, std::move(journal), preflight.genesis,
+                         was_fenced,          std::move(member),  nullptr};
+  directory.take_lock(journal);
+
+  StateMachine::ReplayPlan plan{.start = std::move(*preflight.replay_start),
+                                .journal_end = journal.position,
+                                .fence = preflight.fence,
+                                .progress = progress};
+  if (member != nullptr) {
+    LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr));
+    plan.commit_index = member->stored().commit_index;
+  }
+  auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
+  const NodeMode mode = serving_mode(env.is_member(), *state);
+  return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
+}
+
+cluster::PeerHello peer_hello(const Application& application, const Genesis& genesis) {
+  cluster::PeerHello hello;
+  hello.application = application.digest();
+  hello.schema_id = application.schema_id();
+  hello.genesis = genesis_digest(genesis);
+  return hello;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/repair_node.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+#include <utility>
+
+#include "base/json_text.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "replay/hash_response.hpp"
+#include "server/admin/admin_server.hpp"
+#include "server/admin/prometheus_text.hpp"
+
+namespace lockstep {
+namespace {
+
+class RepairNode final : public Node {
+ public:
+  /// `member` must have begun the repair.
+  RepairNode(const NodeEnvironment& env, const HardState& identity, bool fenced,
+             std::unique_ptr<cluster::ClusterServices> member)
+      : env_(env),
+        config_(env.config),
+        identity_(identity),
+        is_fenced_(fenced),
+        member_(std::move(member)),
+        repair_(*member_->journal_repair()),
+        runner_({.name = "repair"}, env.clock, &env.reactor(), {&repair_}) {}
+  ~RepairNode() override { (void)stop(); }
+  Result<void> open_admin(const Genesis& genesis);
+
+  int poll_once() override {
+    LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
+    return runner_.poll();
+  }
+  void start() override {
+    started_ = true;
+    runner_.start();
+  }
+  Result<void> stop() override {
+    if (!std::exchange(started_, false)) return {};
+    runner_.request_stop();
+    runner_.join();
+    return failed() ? std::unexpected(failure()) : Result<void>{};
+  }
+
+  bool failed() const override { return repair_.failed(); }
+  const Error& failure() const override { return repair_.failure(); }
+  bool wants_reopening() const override { return repair_.wants_reopening(); }
+  const io::Endpoint& native_endpoint() const override { return unbound_; }
+  const io::Endpoint& resp_endpoint() const override { return unbound_; }
+  io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  bool is_fenced() const override { return is_fenced_; }
+  std::optional<consensus::Status> consensus_status() const override { return std::nullopt; }
+  cluster::MembershipChanger* membership_changer() const override { return nullptr; }
+  std::string summary() const override {
+    return fmt::format("{}: the journal is corrupt; not serving clients until it is repaired from peers", config_.data);
+  }
+
+ private:
+  std::vector<Sample> samples() const;
+  std::string status() const;
+
+  const NodeEnvironment& env_;
+  const NodeConfig& config_;
+  HardState identity_;
+  bool is_fenced_;
+  bool started_ = false;
+  io::Endpoint unbound_;
+  std::unique_ptr<cluster::ClusterServices> member_;
+  cluster::JournalRepair& repair_;
+  Runner runner_;
+  std::unique_ptr<AdminServer> admin_;  // Destroyed first: its handlers read the other members.
+};
+
+Result<void> RepairNode::open_admin(const Genesis& genesis) {
+  if (config_.admin.empty()) return {};
+  const auto at = LOCKSTEP_TRY(parse_endpoint(config_.admin));
+  const HashPage no_hashes{{identity_.cluster_id, genesis.application, genesis_digest(genesis)}, {}};
+  const nlohmann::json no_snapshot{{"schema", "lockstep.snapshot/1"},
+                                   {"data", config_.data},
+                                   {"failure", "cannot take a snapshot: the journal is being repaired"}};
+  const AdminHandlers handlers{.metrics = [this] { return prometheus_text(samples()); },
+                               .status = [this] { return status(); },
+                               .hash = [page = print_hash_page(no_hashes)] { return page; },
+                               .snapshot = [page = json_text(no_snapshot)](bool) { return page; }};
+  admin_ = LOCKSTEP_TRY(AdminServer::start(at, handlers));
+  return {};
+}
+
+std::vector<Sample> RepairNode::samples() const {
+  const cluster::RepairProgress progress = repair_.progress();
+  const std::uint64_t missing = progress.last < progress.first ? 0 : progress.last - progress.first + 1;
+  return {{Sample::Kind::gauge,
+           "lockstep_repairing",
+           "Journal gaps being repaired from peers. The node serves no clients during repair.",
+           static_cast<double>(progress.gaps),
+           {}},
+          {Sample::Kind::gauge,
+           "lockstep_repair_missing_batches",
+           "Batches still to be fetched for the current gap.",
+           static_cast<double>(missing - std::min(missing, progress.fetched)),
+           {}}};
+}
+
+std::string RepairNode::status() const {
+  const cluster::RepairProgress progress = repair_.progress();
+  const nlohmann::json repairing{{"gaps", progress.gaps},
+                                 {"first_batch", progress.first},
+                                 {"last_batch", progress.last},
+                                 {"fetched_batches", progress.fetched},
+                                 {"activity", progress.doing}};
+  nlohmann::json page{{"schema", "lockstep.status/1"},
+                      {"data", config_.data},
+                      {"replica", identity_.replica_id},
+                      {"incarnation", identity_.incarnation},
+                      {"io", env_.reactor().backend()},
+                      {"failed", failed()},
+                      {"cluster",
+                       {{"node", config_.cluster_node},
+                        {"name", config_.cluster_name},
+                        {"peers", member_->endpoint().text()},
+                        {"role", "repairing"},
+                        {"term", identity_.term},
+                        {"leader", 0},
+                        {"accepts_requests", false},
+                        {"repairing", repairing}}}};
+  if (failed()) page["failure"] = failure().message;
+  return json_text(page);
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Node>> open_repair_node(const NodeEnvironment& env, RecoveredNode recovered) {
+  const HardState identity = recovered.journal.hard_state.value();
+  io::Network* const peers = env.reactor().peers();
+  LOCKSTEP_TRY(recovered.member->repair(env.config, peers == nullptr ? env.reactor().network() : *peers, env.disk(),
+                                        std::move(recovered.journal), peer_hello(env.application, recovered.genesis)));
+  auto node = std::make_unique<RepairNode>(env, identity, recovered.was_fenced, std::move(recovered.member));
+  LOCKSTEP_TRY(node->open_admin(recovered.genesis));
+  return node;
+}
+
+}  // namespace lockstep

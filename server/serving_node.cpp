@@ -1,0 +1,226 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/serving_node.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <chrono>
+#include <thread>
+#include <utility>
+#include <vector>
+
+#include "base/log.hpp"
+#include "lockstep/detail/assert.hpp"
+#include "runtime/perimeter/perimeter.hpp"
+#include "server/admin/admin_api.hpp"
+#include "server/commit_log.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Minimum size of the ring from each additional perimeter to the sequencer.
+constexpr std::size_t record_ring_bytes = 4U << 20;
+
+std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
+  return static_cast<const Execution*>(execution)->owner(actor);
+}
+
+class ServingNode final : public Node {
+ public:
+  ServingNode(const NodeEnvironment& env, NodeMode mode, std::unique_ptr<StateMachine> state,
+              std::unique_ptr<CommitLog> commit_log)
+      : env_(env),
+        config_(env.config),
+        mode_(mode),
+        state_(std::move(state)),
+        log_(std::move(commit_log)),
+        member_(log_->member()) {}
+  ~ServingNode() override { (void)stop(); }
+  /// Binds the client and admin ports and creates the runners.
+  Result<void> prepare();
+
+  int poll_once() override {
+    LOCKSTEP_ASSERT(!env_.layout.own_threads(), "manual polling requires the single-threaded layout");
+    return runners_[0]->poll();
+  }
+  void start() override {
+    started_ = true;
+    for (auto& runner : runners_) runner->start();
+  }
+  Result<void> stop() override;
+
+  bool failed() const override { return log_->failed(); }
+  const Error& failure() const override { return log_->failure(); }
+  bool wants_reopening() const override { return member_ != nullptr && member_->replicator()->wants_reopening(); }
+  const io::Endpoint& native_endpoint() const override { return native_; }
+  const io::Endpoint& resp_endpoint() const override { return resp_; }
+  io::Endpoint admin_endpoint() const override { return admin_ ? admin_->endpoint() : io::Endpoint{}; }
+  bool is_fenced() const override { return state_->fence().has_value(); }
+  std::optional<consensus::Status> consensus_status() const override {
+    return member_ == nullptr ? std::nullopt : std::optional(member_->replicator()->status());
+  }
+  cluster::MembershipChanger* membership_changer() const override {
+    return member_ == nullptr ? nullptr : &member_->changer();
+  }
+  std::string summary() const override;
+
+ private:
+  void make_perimeter(std::uint32_t index);
+  Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound);
+  void make_runners();
+  void drain();
+  void log_unfinished_work(std::uint64_t unwritten) const;
+
+  const NodeEnvironment& env_;
+  const NodeConfig& config_;
+  NodeMode mode_;
+  io::Endpoint native_;
+  io::Endpoint resp_;
+  bool started_ = false;
+  Result<void> journal_closed_;  // Written by runners_[0]; read after join.
+
+  // Destroyed in reverse order, after all runners have stopped. Each uses those above it.
+  std::unique_ptr<StateMachine> state_;
+  std::unique_ptr<CommitLog> log_;
+  cluster::ClusterServices* member_;                // Null on a standalone node.
+  std::vector<std::unique_ptr<ByteRing>> inbound_;  // From additional perimeters to the sequencer.
+  std::vector<std::unique_ptr<Perimeter>> perimeters_;
+  std::vector<std::unique_ptr<Runner>> runners_;
+  std::unique_ptr<AdminServer> admin_;
+};
+
+Result<void> ServingNode::prepare() {
+  for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
+    make_perimeter(i);
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_));
+    if (config_.resp.empty()) continue;
+    if (env_.resp == nullptr)
+      return fail(ErrorCode::usage, "this program does not support the Redis protocol; omit --resp");
+    LOCKSTEP_TRY(listen(*perimeters_.back(), config_.resp, CodecKind::resp, resp_));
+  }
+  make_runners();
+  if (config_.admin.empty()) return {};
+  const auto at = LOCKSTEP_TRY(parse_endpoint(config_.admin));
+  const AdminApi api(env_, mode_, *state_, *log_, perimeters_, native_, resp_);
+  admin_ = LOCKSTEP_TRY(AdminServer::start(at, api.handlers()));
+  return {};
+}
+
+void ServingNode::make_perimeter(std::uint32_t index) {
+  Intake::Routes routes;
+  if (index == 0) {
+    routes.sequencer = &log_->sequencer();
+  } else {
+    inbound_.push_back(
+        std::make_unique<ByteRing>(std::max<std::size_t>(record_ring_bytes, std::size_t{4} * config_.max_frame_bytes)));
+    log_->sequencer().add_inbound(*inbound_.back());
+    routes.records = inbound_.back().get();
+  }
+  for (std::uint32_t i = 0; !state_->fence() && i < env_.layout.executors(); ++i)
+    routes.queries.push_back(&state_->execution().queries(i, index));
+  routes.executor_of = executor_of_actor;
+  routes.context = &state_->execution();
+  routes.halted = mode_ == NodeMode::halted;
+  if (member_ != nullptr) routes.leadership = &member_->leadership();
+  Perimeter::Options options;
+  options.max_connections = config_.max_connections;
+  options.frame_timeout_ns = std::int64_t{config_.frame_timeout_ms} * 1'000'000;
+  options.max_output_bytes = config_.output_limit_bytes;
+  options.max_payload_bytes = config_.max_frame_bytes;
+  options.codec.reply_window = state_->genesis().reply_window;
+  options.codec.session_expiry_ms =
+      static_cast<std::uint32_t>(std::min<std::int64_t>(state_->genesis().session_expiry_ns / 1'000'000, UINT32_MAX));
+  // Every member's perimeter sees every reply, so routes must be unique across the cluster.
+  options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
+  options.index = static_cast<std::uint8_t>(index);
+  options.schema_id = env_.application.schema_id();
+  if (env_.resp != nullptr) options.resp = *env_.resp;
+  io::Network* const shared = log_->shared_network();
+  io::Network& network = shared != nullptr ? *shared : env_.reactors[index]->network();
+  perimeters_.push_back(std::make_unique<Perimeter>(network, env_.application, std::move(routes), options));
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    perimeters_.back()->add_replies(state_->execution().replies(i, index));
+}
+
+/// The first perimeter binds the configured address. The others share the port it obtained.
+Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec,
+                                 io::Endpoint& bound) {
+  auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
+  at.shared = config_.perimeters > 1;
+  if (bound.port != 0) at.port = bound.port;
+  bound = LOCKSTEP_TRY(perimeter.listen(at, codec));
+  return {};
+}
+
+void ServingNode::make_runners() {
+  NodeAgents agents;
+  for (const auto& perimeter : perimeters_) agents.perimeters.push_back(perimeter.get());
+  agents.storage = log_->agents();
+  if (!is_fenced()) agents.storage.push_back(&state_->checkpoints());
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) agents.executors.push_back(&state_->execution().agent(i));
+  agents.snapshots = state_->snapshots();
+  runners_ = env_.layout.make_runners(agents, env_.clock, env_.reactors);
+  // The journal must be closed on the first runner's thread, which owns the disk's io_uring.
+  if (JournalWriter* const writer = log_->writer())
+    runners_[0]->set_on_stop(
+        [this, writer] { journal_closed_ = writer->close([this] { env_.reactor().run_once(); }); });
+}
+
+Result<void> ServingNode::stop() {
+  if (!std::exchange(started_, false)) return {};
+  drain();
+  for (auto& runner : runners_) runner->request_stop();
+  for (auto& runner : runners_) runner->join();
+  if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
+  if (failed()) return std::unexpected(failure());
+  LOCKSTEP_TRY(journal_closed_);
+  // A halted node has no writer; recovery already made its batches durable.
+  const std::uint64_t durable_index =
+      mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
+  log_unfinished_work(log_->sealed_index() - durable_index);
+  return state_->close_hash_log(durable_index);
+}
+
+/// Stops accepting requests and waits up to shutdown_timeout_ms for those in flight.
+void ServingNode::drain() {
+  const std::int64_t deadline_ns = env_.clock.steady_ns() + std::int64_t{config_.shutdown_timeout_ms} * 1'000'000;
+  log_->begin_drain();
+  for (auto& perimeter : perimeters_) perimeter->request_stop(deadline_ns - 500'000'000);
+  for (auto& runner : runners_) runner->notify();
+  const auto is_drained = [&] { return std::ranges::all_of(perimeters_, &Perimeter::stopped) && log_->is_drained(); };
+  while (env_.clock.steady_ns() < deadline_ns && !failed() && !is_drained())
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+}
+
+/// Logs work left over after a shutdown timeout, usually due to a full disk. Call after all threads have stopped.
+void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
+  std::uint64_t outstanding = 0;
+  for (const auto& perimeter : perimeters_) outstanding += perimeter->metrics().outstanding_total.value();
+  if (outstanding == 0 && (unwritten == 0 || env_.is_member()))
+    return;  // A member gets missing batches from its peers.
+  log(LogLevel::warning, "node",
+      "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
+      log_->lacks_space() ? " because the disk is full" : "",
+      env_.is_member() ? "batches already replicated may still commit"
+                       : "none were acknowledged; any that reached the disk will execute on the next start");
+}
+
+std::string ServingNode::summary() const {
+  const JournalPosition& end = state_->replay_end();
+  return fmt::format("{}: {} batches, seq {}, chain {}; {} executors {}, durability {}, {}", config_.data, end.index,
+                     end.seq, end.chain.short_hex(), env_.layout.executors(),
+                     env_.layout.own_threads() ? "on dedicated threads" : "on the perimeter thread",
+                     durability_name(config_.durability), env_.reactor().backend());
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered) {
+  auto commit_log = LOCKSTEP_TRY(CommitLog::open(env, recovered.mode, *recovered.state, std::move(recovered.journal),
+                                                 std::move(recovered.member)));
+  auto node = std::make_unique<ServingNode>(env, recovered.mode, std::move(recovered.state), std::move(commit_log));
+  LOCKSTEP_TRY(node->prepare());
+  return node;
+}
+
+}  // namespace lockstep

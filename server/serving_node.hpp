@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ServingNode is a node in any mode except repairing. It connects the perimeters to the commit log and the state
+/// machine, and starts and stops their threads.
+
+#include <memory>
+
+#include "server/node.hpp"
+#include "server/node_recovery.hpp"
+
+namespace lockstep {
+
+/// `env` must outlive the node.
+[[nodiscard]] Result<std::unique_ptr<Node>> open_serving_node(const NodeEnvironment& env, RecoveredNode recovered);
+
+}  // namespace lockstep

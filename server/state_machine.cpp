@@ -1,0 +1,200 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/state_machine.hpp"
+
+#include <fmt/format.h>
+
+#include <utility>
+
+#include "base/log.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/repair/skips.hpp"
+#include "replay/recorded_roots.hpp"
+
+namespace lockstep {
+
+Result<std::unique_ptr<StateMachine>> StateMachine::open(const NodeEnvironment& env, const HardState& identity,
+                                                         const Genesis& genesis, ReplayPlan plan) {
+  std::unique_ptr<StateMachine> state(new StateMachine(env, identity, genesis));
+  state->fence_ = plan.fence;
+  LOCKSTEP_TRY(state->restore(plan));
+  return state;
+}
+
+Result<void> StateMachine::restore(ReplayPlan& plan) {
+  LOCKSTEP_TRY(remove_temporary_snapshots(env_.disk(), config_.data));
+  auto options = LOCKSTEP_TRY(execution_options(plan));
+  if (fence_) return open_fenced(plan.journal_end, options);
+  execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, std::move(options)));
+  LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
+  auto run = replay(plan);
+  if (!run && fence_) return fence_after_mismatch(plan, run.error());
+  if (!run) return std::unexpected(run.error());
+  replayed_ = *run;
+  if (halted_before_) return {};
+  // A member keeps markers for later messages: they are committed, so the leader will resend them.
+  crash_markers_->forget(env_.is_member() ? replayed_.end.seq : UINT64_MAX);
+  make_snapshots(plan.start.position.index);
+  return open_actor_log();
+}
+
+/// Loads crash markers and skip records, and decides whether to halt before a poison message.
+Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
+  Disk& disk = env_.disk();
+  auto opened = LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data));
+  crash_markers_.emplace(std::move(opened));
+  auto skips = LOCKSTEP_TRY(read_skips(disk, config_.data));
+
+  const auto poison = crash_markers_->poison(skips);
+  // On a member, the message may be covered by an installed snapshot, or stored only on peers so far.
+  const bool is_ahead =
+      poison && poison->seq > plan.start.position.seq && (env_.is_member() || poison->seq <= plan.journal_end.seq);
+  if (is_ahead && !fence_) {
+    halted_before_ = poison;
+    log(LogLevel::error, "node",
+        "{}: the program crashed {} times executing seq {}; halting before its batch. Queries read the earlier state "
+        "and requests are rejected. {}",
+        config_.data, poison->count, poison->seq,
+        env_.is_member()
+            ? fmt::format("This member still stores the log and votes. Stop it, run `lockstep cluster unfence "
+                          "--data {}` and restart with a fixed program",
+                          config_.data)
+            : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or skip "
+                          "the message: lockstep skip {2} --data {0}",
+                          config_.data, CrashMarkers::file_name, poison->seq));
+  }
+  if (config_.handler_timeout_ms != 0)
+    watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
+                                           config_.handler_timeout_ms);
+  return Execution::Options{.executors = env_.layout.executors(),
+                            .perimeters = config_.perimeters,
+                            .slabs = config_.batch_slabs,
+                            .max_batch_bytes = config_.max_batch_bytes,
+                            .skips = std::move(skips),
+                            .crash_markers = crash_markers_->slots(),
+                            .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
+}
+
+/// Truncates entries after `last_index`. None is marked durable, or recovery would have failed.
+Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
+  auto opened =
+      LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
+  hash_log_ = std::make_unique<HashLog>(std::move(opened));
+  const std::string path = config_.data + "/" + hash_log_name;
+  if (hash_log_->recreated())
+    log(LogLevel::warning, "node",
+        "{}: recreated the file, which had no header (probably a crash during creation); hashes will be recomputed "
+        "from the journal",
+        path);
+  if (hash_log_->torn_bytes() != 0)
+    log(LogLevel::warning, "node", "{}: truncated {} torn or corrupt bytes; the hashes in them are lost", path,
+        hash_log_->torn_bytes());
+  if (hash_log_->truncated_index() != 0)
+    log(LogLevel::warning, "node",
+        "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
+        hash_log_->truncated_index(), last_index);
+  const Cursor* const durable = config_.durability == Durability::fsync ? &execution_->pool().written() : nullptr;
+  checkpoints_ = std::make_unique<CheckpointAgent>(execution_->collector(), *hash_log_, durable);
+  return {};
+}
+
+Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
+  const ReplayStart& start = plan.start;
+  Disk& disk = env_.disk();
+  auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
+  RecordedRoots roots(std::move(content));
+  // A mismatch with the hash log fences a member.
+  const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
+    if (!equal && equal.error().code == ErrorCode::diverged && env_.is_member()) fence_ = cluster::Fence{at.batch, {}};
+    return equal;
+  };
+  if (start.snapshot) {
+    const Checkpoint restored = checkpoint_of(start.snapshot->header());
+    LOCKSTEP_TRY(fence_if_diverged(restored, roots.begin_at(restored)));
+    checkpoints_->remember(restored);
+    LOCKSTEP_TRY(hash_log_->append(hash_entry(restored, HashKind::resumed, true)));
+  }
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, config_.data, start.position.index + 1));
+  ReplaySettings options;
+  options.own_threads = env_.layout.own_threads();
+  options.from = start.position;
+  options.perimeters = config_.perimeters;
+  options.stop_before_seq = halted_before_ ? halted_before_->seq : 0;
+  options.last_index = plan.commit_index;
+  options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
+    LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
+    checkpoints_->remember(checkpoint);
+    // Recovery has already synced these batches.
+    return hash_log_->append(hash_entry(checkpoint, HashKind::checkpoint, true));
+  };
+  if (plan.progress) options.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
+  auto run = replay_journal(reader, *execution_, env_.clock, options);
+  if (run && run->end.index != 0 && !halted_before_)
+    LOCKSTEP_TRY(fence_if_diverged(run->final_state, roots.compare_end(run->final_state)));
+  return run;
+}
+
+/// Handles a hash mismatch during replay: writes the divergence report, then repeats startup as a fenced member.
+Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& difference) {
+  log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
+  LOCKSTEP_TRY(
+      cluster::write_evidence(env_.disk(), config_.data, cluster::first_line(*fence_) + difference.message + "\n"));
+  watchdog_.reset();  // It reads the crash markers, which are about to be reopened.
+  checkpoints_.reset();
+  hash_log_.reset();
+  execution_.reset();
+  return restore(plan);
+}
+
+/// Creates idle executors for a fenced member. The recorded hashes stay readable, but none are added.
+Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
+  LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
+  execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
+  LOCKSTEP_TRY(open_hash_log(end.index));
+  const auto recorded = LOCKSTEP_TRY(read_hash_log(env_.disk(), config_.data));
+  for (const HashEntry& entry : recorded.entries) checkpoints_->remember(checkpoint_of(entry));
+  log(LogLevel::error, "cluster",
+      "{}: fenced: state diverged from the majority at batch {}. This member stores the log and votes but does not "
+      "execute. Fix the cause, stop it, run `lockstep cluster unfence --data {}` and restart it",
+      config_.data, fence_->batch, config_.data);
+  return {};
+}
+
+void StateMachine::make_snapshots(std::uint64_t newest_index) {
+  constexpr std::int64_t hour_ns = 3'600'000'000'000;
+  SnapshotAgent::Options options;
+  options.directory = config_.data;
+  options.cluster_id = identity_.cluster_id;
+  options.genesis = encode(genesis_);
+  options.shards = genesis_.shards;
+  options.every_bytes = config_.snapshot_every_bytes;
+  options.journaled_bytes = replayed_.journal_bytes;
+  options.newest_index = newest_index;
+  options.keep = config_.snapshots_kept;
+  options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
+  // A dedicated thread can use blocking I/O. The single-threaded layout shares the reactor's disk.
+  if (env_.layout.own_threads()) snapshot_disk_ = std::make_unique<PosixDisk>();
+  Disk& disk = env_.layout.own_threads() ? *snapshot_disk_ : env_.disk();
+  snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, *checkpoints_, std::move(options));
+}
+
+/// Call after replay, so that replayed messages are not logged twice.
+Result<void> StateMachine::open_actor_log() {
+  if (config_.actor_log.empty()) return {};
+  actor_log_ =
+      LOCKSTEP_TRY(ActorLog::open(config_.actor_log, env_.layout.executors(), RecordLogOptions::WhenFull::drop));
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) execution_->log_to(i, &actor_log_->sink(i));
+  return {};
+}
+
+Result<void> StateMachine::close_hash_log(std::uint64_t durable_index) {
+  if (fence_ || checkpoints_->log_failed()) return {};  // A fenced member's hash log is kept for diagnosis.
+  BatchPool& pool = execution_->pool();
+  const std::uint64_t last = pool.sealed();
+  if (pool.executed_by_all() == last && last != hash_log_->last_index()) {
+    const Checkpoint end = execution_->end(pool.header(last));
+    LOCKSTEP_TRY(hash_log_->append(hash_entry(end, HashKind::closing, durable_index >= last)));
+  }
+  return hash_log_->sync();
+}
+
+}  // namespace lockstep

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A node's executors and the files derived from their state: hash log, snapshots, crash markers and actor log.
+///
+/// No member changes after open(), so any thread may call the accessors. Each component has its own threading rules.
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+
+#include "journal/format/hard_state.hpp"
+#include "journal/format/hash_log.hpp"
+#include "replay/replay.hpp"
+#include "replay/replay_start.hpp"
+#include "runtime/cluster/divergence/marker_files.hpp"
+#include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/execution.hpp"
+#include "runtime/executor/watchdog.hpp"
+#include "runtime/log/actor_log.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
+#include "server/node.hpp"
+#include "server/node_environment.hpp"
+
+namespace lockstep {
+
+class StateMachine {
+ public:
+  struct ReplayPlan {
+    ReplayStart start;
+    JournalPosition journal_end;
+    std::uint64_t commit_index = UINT64_MAX;  ///< Later batches are not executed.
+    std::optional<cluster::Fence> fence;      ///< If set, nothing is executed.
+    StartProgress progress;                   ///< May be empty.
+  };
+
+  /// Replays the journal, stopping before a poison message, and compares the state hashes with the hash log. A mismatch
+  /// fences a member and is an error on a standalone node.
+  [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
+                                                                  const Genesis& genesis, ReplayPlan plan);
+
+  /// Records the final state hash so that a replay can verify the end of the journal. Call after all threads have
+  /// stopped. A member with a full disk may have executed batches after `durable_index`.
+  [[nodiscard]] Result<void> close_hash_log(std::uint64_t durable_index);
+
+  [[nodiscard]] const HardState& identity() const { return identity_; }
+  [[nodiscard]] const Genesis& genesis() const { return genesis_; }
+  [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
+  [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
+  [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
+
+  [[nodiscard]] Execution& execution() { return *execution_; }
+  [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
+  /// Returns null if fenced or halted.
+  [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
+  /// Returns null if Context::log() output is discarded.
+  [[nodiscard]] ActorLog* actor_log() { return actor_log_.get(); }
+
+ private:
+  StateMachine(const NodeEnvironment& env, const HardState& identity, const Genesis& genesis)
+      : env_(env), config_(env.config), identity_(identity), genesis_(genesis) {}
+
+  Result<void> restore(ReplayPlan& plan);
+  Result<Execution::Options> execution_options(const ReplayPlan& plan);
+  Result<void> open_hash_log(std::uint64_t last_index);
+  Result<ReplayResult> replay(const ReplayPlan& plan);
+  Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
+  Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
+  void make_snapshots(std::uint64_t newest_index);
+  Result<void> open_actor_log();
+
+  const NodeEnvironment& env_;
+  const NodeConfig& config_;
+  HardState identity_;  // As of startup.
+  Genesis genesis_;
+  ReplayResult replayed_;
+  std::optional<cluster::Fence> fence_;
+  std::optional<CrashMarkers::Crashes> halted_before_;
+
+  // Each of these may refer to those above it.
+  std::optional<CrashMarkers> crash_markers_;
+  std::unique_ptr<Watchdog> watchdog_;
+  std::unique_ptr<HashLog> hash_log_;
+  std::unique_ptr<ActorLog> actor_log_;
+  std::unique_ptr<Execution> execution_;
+  std::unique_ptr<CheckpointAgent> checkpoints_;
+  std::unique_ptr<Disk> snapshot_disk_;  // For the snapshot thread, if any.
+  std::unique_ptr<SnapshotAgent> snapshots_;
+};
+
+}  // namespace lockstep

@@ -95,7 +95,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   std::array<std::uint8_t, sizeof options.seed> seed{};
   fill_random(seed);
   options.seed = std::bit_cast<std::uint32_t>(seed);
-  auto engine = LOCKSTEP_TRY(consensus::make_raft_engine(options));
+  auto engine = LOCKSTEP_TRY(config.make_engine(options));
   std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(members)));
   member->bootstrap_ = config.cluster_bootstrap;
   member->join_ = config.cluster_join;

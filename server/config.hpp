@@ -7,11 +7,13 @@
 /// first journal record.
 
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "base/error.hpp"
+#include "consensus/raft_engine.hpp"
 #include "runtime/core/durability.hpp"
 #include "runtime/io/reactor.hpp"
 
@@ -68,6 +70,8 @@ struct NodeConfig {
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
   std::uint32_t election_ms = 150;  ///< The timeout is randomized up to twice this value.
   std::uint32_t heartbeat_ms = 15;
+  /// Has no configuration key. The simulator replaces it to seed and observe the engine.
+  std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
 
   std::string actor_log;  ///< File for Context::log() output; empty discards it.
 

@@ -5,7 +5,6 @@ journal_sources = files(
   'disk/file_copy.cpp',
   'disk/posix_disk.cpp',
   'disk/posix_files.cpp',
-  'format/batch.cpp',
   'format/block.cpp',
   'format/directory.cpp',
   'format/hard_state.cpp',
@@ -40,7 +39,11 @@ journal_sources = files(
   'write/writer.cpp',
 )
 journal_deps = [base_dep]
-journal_lib = static_library('lockstep_journal', journal_sources, dependencies: [journal_deps, pch_dep])
+# Outside unity builds, so that the mutation tests can wrap position_after(). See runtime/meson.build.
+journal_wrapped_lib = static_library('lockstep_journal_wrapped', 'format/batch.cpp',
+  dependencies: [journal_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
+journal_lib = static_library('lockstep_journal', journal_sources, dependencies: [journal_deps, pch_dep],
+  objects: journal_wrapped_lib.extract_all_objects(recursive: false))
 journal_dep = declare_dependency(link_with: journal_lib, dependencies: journal_deps)
 
 journal_tests = files(

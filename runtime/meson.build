@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 runtime_sources = files(
   'cluster/catch_up_reader.cpp',
-  'cluster/divergence/checkpoint_agreement.cpp',
   'cluster/divergence/divergence_monitor.cpp',
   'cluster/divergence/marker_files.cpp',
   'cluster/leader_gate.cpp',
@@ -13,7 +12,6 @@ runtime_sources = files(
   'cluster/membership/membership_changer.cpp',
   'cluster/membership/membership_history.cpp',
   'cluster/membership/peer_roster.cpp',
-  'cluster/read_index.cpp',
   'cluster/repair/batch_frames.cpp',
   'cluster/repair/journal_repair.cpp',
   'cluster/repair/repair_responder.cpp',
@@ -46,7 +44,6 @@ runtime_sources = files(
   'executor/actor_messages.cpp',
   'executor/page_quota.cpp',
   'executor/session_manager.cpp',
-  'executor/session_table.cpp',
   'executor/shard.cpp',
   'executor/snapshot_capture.cpp',
   'executor/watchdog.cpp',
@@ -86,14 +83,24 @@ runtime_sources = files(
   'perimeter/resp_codec.cpp',
   'perimeter/resp_commands.cpp',
   'perimeter/resp_parser.cpp',
-  'sequencer/sequencer.cpp',
   'sequencer/session_directory.cpp',
   'storage/checkpoint_agent.cpp',
   'storage/journal_agent.cpp',
   'storage/snapshot_agent.cpp',
 )
+# The mutation tests wrap functions in these files (tests/simulation/node_bugs.cpp). The linker can wrap only calls
+# between object files, so these stay out of unity builds.
+runtime_wrapped_sources = files(
+  'cluster/divergence/checkpoint_agreement.cpp',
+  'cluster/read_index.cpp',
+  'executor/session_table.cpp',
+  'sequencer/sequencer.cpp',
+)
 runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep]
-runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep])
+runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources,
+  dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
+runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
+  objects: runtime_wrapped_lib.extract_all_objects(recursive: false))
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(
@@ -158,3 +165,4 @@ if get_option('cluster')
   runtime_tests += files('cluster/membership/force_reconfigure_test.cpp')
 endif
 io_test_support = files('io/testing/test_support.cpp')
+fakes += files('testing/fake_network.cpp')

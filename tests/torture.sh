@@ -28,7 +28,8 @@ attempt() {
 exit_with() { return "$1"; }
 
 attempt "simulated disk faults" "$here"/faults/torture.sh $form "$build"
-attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal
+attempt "node simulation, $seeds seeds" env LOCKSTEP_SEEDS=$seeds "$build"/tests/simulation/simulation_test --minimal \
+  -sf='*/kv_simulation_test.cpp,*/session_simulation_test.cpp'
 cluster=$build/tests/consensus_test
 if [[ -x $cluster ]]; then
   attempt "Raft simulation, $seeds seeds per fault profile" env LOCKSTEP_SEEDS=$seeds "$cluster" --minimal -sf='*/simulation_test.cpp'

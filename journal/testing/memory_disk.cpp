@@ -388,6 +388,7 @@ std::int64_t MemoryDisk::complete(Submission& submission) {
 
 std::span<const DiskCompletion> MemoryDisk::poll() {
   completed_.clear();
+  if (submitted_.empty() || completions_left_ == 0) return {};
   std::vector<Submission> due;
   const auto is_free = [this](const Submission& each) {
     return held_.empty() || each.path.find(held_) == std::string::npos;

@@ -12,7 +12,7 @@
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/log_entry.hpp"
 #include "runtime/cluster/snapshot/snapshot_manifest.hpp"
-#include "runtime/cluster/testing/peer_fabric.hpp"
+#include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::replicator_test {
 

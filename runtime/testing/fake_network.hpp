@@ -1,130 +1,143 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An in-memory Network whose clients are driven by the test. It models socket buffers: input to a paused connection
-/// stays queued, and a client can stop reading. Events are delivered by poll() in deterministic order. Single-threaded.
+/// The simulated io::Network. The remote end of a connection is either the test, acting as a client, or another
+/// FakeNetwork on the same PeerFabric. Events are delivered by poll() in deterministic order. Single-threaded.
 
-#include <algorithm>
+#include <array>
 #include <cstdint>
 #include <deque>
 #include <map>
+#include <memory>
+#include <random>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
 #include <utility>
 #include <vector>
 
-#include "lockstep/detail/assert.hpp"
+#include "base/clock.hpp"
 #include "runtime/io/network.hpp"
 
 namespace lockstep::testing {
 
+class PeerFabric;
+struct FakeSocket;
+
 class FakeNetwork final : public io::Network {
  public:
-  // Client side, called by the test.
+  /// Creates a network that accepts only the test's clients. See also PeerFabric::plug_in().
+  FakeNetwork() = default;
+  FakeNetwork(PeerFabric& fabric, std::uint32_t node) : fabric_(&fabric), node_(node) {}
 
-  io::ConnectionId connect(std::uint32_t listener = 0) {
-    std::uint32_t slot = 0;
-    while (peers_.contains(slot)) ++slot;
-    const auto id = static_cast<io::ConnectionId>(++generation_ << 32 | slot);
-    peers_[slot].id = id;
-    events_.push_back(
-        {.kind = io::NetworkEventKind::accepted, .error = 0, .listener = listener, .connection = id, .data = {}});
-    return id;
-  }
-  void client_sends(io::ConnectionId id, std::string_view bytes) {
-    if (Peer* const peer = find(id)) peer->to_node.append(bytes);
-  }
+  // Client side, called by the test. Data arrives at the next poll(), unless the connection is paused.
+
+  io::ConnectionId connect(std::uint32_t listener = 0);
+  void client_sends(io::ConnectionId id, std::string_view bytes);
+  /// Returns and clears the bytes that the client has received.
+  [[nodiscard]] std::string client_reads(io::ConnectionId id);
+  void client_closes(io::ConnectionId id);
   /// Sets the maximum size of a `received` event.
   void set_chunk_bytes(std::size_t bytes) { chunk_bytes_ = bytes; }
-  /// Returns and clears the bytes that the client has received.
-  [[nodiscard]] std::string client_reads(io::ConnectionId id) { return std::exchange(to_client_[id], {}); }
   /// While `reading` is false, sends to the client do not complete.
-  void set_reading(io::ConnectionId id, bool reading) { find(id)->reading = reading; }
-  void client_closes(io::ConnectionId id) {
-    if (Peer* const peer = find(id)) peer->ended = true;
-  }
-  [[nodiscard]] bool is_open(io::ConnectionId id) { return find(id) != nullptr; }
-  [[nodiscard]] bool is_paused(io::ConnectionId id) { return find(id)->paused; }
+  void set_reading(io::ConnectionId id, bool reading);
+  [[nodiscard]] bool is_open(io::ConnectionId id) const { return find(id) != nullptr; }
+  [[nodiscard]] bool is_paused(io::ConnectionId id) const;
   [[nodiscard]] bool is_listening() const { return listening_; }
-  [[nodiscard]] std::size_t open_count() const { return peers_.size(); }
+  [[nodiscard]] std::size_t open_count() const { return sockets_.size(); }
 
-  // io::Network implementation.
+  /// Adds a socket in the first free slot at or after `slot`.
+  std::shared_ptr<FakeSocket> open_socket(std::uint32_t slot);
 
   [[nodiscard]] Result<io::Endpoint> listen(const io::Endpoint& at) override { return at; }
-  [[nodiscard]] Result<io::ConnectionId> connect(const io::Endpoint& to) override {
-    return fail(ErrorCode::unsupported,
-                "cannot connect to " + to.text() + ": FakeNetwork does not support outbound connections");
-  }
+  [[nodiscard]] Result<io::ConnectionId> connect(const io::Endpoint& to) override;
   void stop_listening() override { listening_ = false; }
-  [[nodiscard]] std::span<const io::NetworkEvent> poll() override {
-    given_ = std::exchange(events_, {});
-    received_.clear();
-    for (auto& [slot, peer] : peers_) poll_peer(peer);
-    std::erase_if(peers_, [](const auto& entry) { return entry.second.dead; });
-    return given_;
-  }
-  void send(io::ConnectionId id, std::span<const std::byte> bytes) override {
-    Peer* const peer = find(id);
-    LOCKSTEP_ASSERT(peer != nullptr, "send requires an open connection");
-    LOCKSTEP_ASSERT(peer->sending.empty() && !bytes.empty(), "send requires data and no other send in flight");
-    peer->sending = bytes;
-  }
-  void pause(io::ConnectionId id) override { live(id).paused = true; }
-  void resume(io::ConnectionId id) override { live(id).paused = false; }
-  void close(io::ConnectionId id) override { live(id).ended = true; }
+  [[nodiscard]] std::span<const io::NetworkEvent> poll() override;
+  void send(io::ConnectionId id, std::span<const std::byte> bytes) override;
+  void pause(io::ConnectionId id) override;
+  void resume(io::ConnectionId id) override;
+  void close(io::ConnectionId id) override;
 
  private:
-  struct Peer {
-    io::ConnectionId id{};
-    std::string to_node;
-    std::span<const std::byte> sending;
-    bool paused = false;
-    bool reading = true;
-    bool ended = false;
-    bool dead = false;
-  };
+  [[nodiscard]] FakeSocket* find(io::ConnectionId id) const;
+  /// Like find(), but asserts that a client connection is open.
+  [[nodiscard]] FakeSocket* checked(io::ConnectionId id) const;
+  void poll_client(FakeSocket& socket);
+  void poll_peer(FakeSocket& socket);
+  void emit(io::NetworkEventKind kind, FakeSocket& socket);
+  /// Emits up to chunk_bytes_ of the socket's oldest chunk.
+  void receive(FakeSocket& socket);
 
-  [[nodiscard]] Peer* find(io::ConnectionId id) {
-    const auto found = peers_.find(static_cast<std::uint32_t>(id));
-    return found != peers_.end() && found->second.id == id ? &found->second : nullptr;
-  }
-  [[nodiscard]] Peer& live(io::ConnectionId id) {
-    Peer* const peer = find(id);
-    LOCKSTEP_ASSERT(peer != nullptr, "connection must be open");
-    return *peer;
-  }
-  void add(io::NetworkEventKind kind, const Peer& peer, std::span<const std::byte> data = {}) {
-    given_.push_back({.kind = kind, .error = 0, .listener = 0, .connection = peer.id, .data = data});
-  }
-  void poll_peer(Peer& peer) {
-    if (!peer.sending.empty() && (peer.reading || peer.ended)) {
-      if (peer.reading) {
-        const std::string_view sent(reinterpret_cast<const char*>(peer.sending.data()), peer.sending.size());
-        to_client_[peer.id].append(sent);
-        add(io::NetworkEventKind::sent, peer);
-      }
-      peer.sending = {};
-    }
-    if (!peer.paused && !peer.to_node.empty() && !peer.ended) {
-      const std::string& chunk = received_.emplace_back(peer.to_node.substr(0, chunk_bytes_));
-      peer.to_node.erase(0, chunk.size());
-      add(io::NetworkEventKind::received, peer, std::as_bytes(std::span(chunk)));
-    }
-    if (peer.ended) {
-      add(io::NetworkEventKind::closed, peer);
-      peer.dead = true;
-    }
-  }
-
-  std::map<std::uint32_t, Peer> peers_;
+  PeerFabric* fabric_ = nullptr;
+  std::uint32_t node_ = 0;
+  std::vector<std::shared_ptr<FakeSocket>> sockets_;  ///< Ordered by slot.
   std::map<io::ConnectionId, std::string> to_client_;
+  std::vector<io::NetworkEvent> accepted_;  ///< For the next poll().
   std::vector<io::NetworkEvent> events_;
-  std::vector<io::NetworkEvent> given_;
-  std::deque<std::string> received_;
+  std::deque<std::string> received_;  ///< Owns the data of events_.
   std::size_t chunk_bytes_ = SIZE_MAX;
   std::uint64_t generation_ = 0;
   bool listening_ = true;
+};
+
+/// The links between FakeNetworks, in simulated time. Each chunk arrives after a seeded random delay. A partition holds
+/// back data, connection attempts and close notifications. As with TCP, a live connection never loses, duplicates or
+/// reorders bytes, but data on an old connection may arrive late or never.
+class PeerFabric {
+ public:
+  using Node = std::uint32_t;
+
+  PeerFabric(ManualClock& clock, std::uint64_t seed) : clock_(clock), random_(seed) {}
+
+  /// Returns the network of a starting node that listens at `address`.
+  FakeNetwork& plug_in(Node node, const std::string& address);
+  /// Closes the connections of a crashed node. Peers are optionally left unaware, as after a power failure.
+  void unplug(Node node, bool notify_peers = true);
+  /// Blocks traffic in one direction.
+  void cut(Node from, Node to) { cuts_.insert({from, to}); }
+  void heal() { cuts_.clear(); }
+  /// Resets a random connection on both sides, or on one side without notifying the other.
+  void reset_one() { reset_random(false); }
+  /// Like reset_one(), but also truncates the in-flight data at a random byte.
+  void tear_one() { reset_random(true); }
+  /// Stalls delivery at one end of a random connection.
+  void stall_one(std::int64_t for_ns);
+  void set_delay_us(std::uint64_t limit) { delay_us_ = limit; }
+  /// Sets the receive window. A send does not complete while more than this many bytes are undelivered.
+  void set_window_bytes(std::size_t limit) { window_bytes_ = limit; }
+  [[nodiscard]] std::uint64_t bytes() const { return bytes_; }
+
+  // Called by FakeNetwork.
+
+  [[nodiscard]] io::ConnectionId connect(Node from, const io::Endpoint& to);
+  void transmit(FakeSocket& to, std::string_view data);
+  /// Draws the arrival time of a packet that is sent now.
+  [[nodiscard]] std::int64_t arrival_ns();
+  [[nodiscard]] std::int64_t now_ns() const { return clock_.steady_ns(); }
+  [[nodiscard]] std::size_t window_bytes() const { return window_bytes_; }
+  [[nodiscard]] bool is_cut(Node from, Node to) const { return !cuts_.empty() && cuts_.contains({from, to}); }
+  [[nodiscard]] bool is_up(Node node) const { return up_.contains(node); }
+
+ private:
+  using SocketPair = std::array<std::shared_ptr<FakeSocket>, 2>;
+
+  FakeNetwork& network(Node node) { return networks_.try_emplace(node, *this, node).first->second; }
+  /// Returns null if no connection has an open end.
+  [[nodiscard]] SocketPair* random_connection();
+  void reset_random(bool truncate);
+
+  ManualClock& clock_;
+  std::mt19937_64 random_;
+  std::map<std::string, Node> addresses_;
+  std::map<Node, FakeNetwork> networks_;
+  std::set<Node> up_;
+  std::vector<SocketPair> connections_;
+  std::set<std::pair<Node, Node>> cuts_;
+  std::uint64_t delay_us_ = 300;
+  std::size_t window_bytes_ = 1U << 20U;
+  std::uint32_t last_slot_ = 0;
+  std::uint64_t bytes_ = 0;
 };
 
 }  // namespace lockstep::testing

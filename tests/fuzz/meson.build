@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
+# Harnesses that feed arbitrary bytes to the client and peer ports and check the invariants.
 hostile_lib = static_library('hostile', 'hostile.cpp', dependencies: [runtime_dep, fakes_dep, pch_dep])
 hostile_dep = declare_dependency(link_with: hostile_lib, dependencies: [runtime_dep, fakes_dep])
 hostile_peer_lib = static_library('hostile_peer', 'hostile_peer.cpp', dependencies: [runtime_dep, pch_dep])
-hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: runtime_dep)
+hostile_peer_dep = declare_dependency(link_with: hostile_peer_lib, dependencies: [runtime_dep, fakes_dep])
 
-# Runs the fuzzers' checks on inputs from fixed seeds.
+# Runs the harnesses on inputs from fixed seeds, without libFuzzer.
 test('hostile', executable('hostile_test', 'hostile_test.cpp', 'hostile_peer_test.cpp',
   dependencies: [hostile_dep, hostile_peer_dep, doctest_dep, pch_dep]))
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Mutation tests for complete nodes. Each injected bug must violate an expected invariant within a bounded number of
 // seeds. Engine bugs that need a scripted scenario are in consensus/mutants_test.cpp.
+// Select one mutant with -sc=NAME.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -11,6 +12,7 @@
 #include "tests/simulation/child_process.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 #include "tests/simulation/cluster_scenarios.hpp"
+#include "tests/simulation/node_bugs.hpp"
 
 namespace lockstep::cluster_mutants_test {
 
@@ -41,7 +43,7 @@ std::string directed(std::uint64_t seed, const EngineFaults& faults) {
 /// Makes node 3 nondeterministic. A correct cluster fences it, which is not a violation.
 std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   SimulatedMembers members(application<BiasedBranch>(), 3, seed, faults);
-  if (!product_seams().ignore_checkpoints) members.oracle().disable_state_checks();
+  if (injected_bug != NodeBug::ignore_checkpoints) members.oracle().disable_state_checks();
   members.before_polls([](std::uint32_t member) { BiasedBranch::extra = member == 2 ? 1 : 0; });
   TestClients test_clients(members, 3, seed);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 300; });
@@ -52,7 +54,7 @@ struct Mutant {
   std::string_view name;
   Invariants breaks = {};  ///< One of these must be violated.
   EngineFaults engine = {};
-  bool ProductSeams::* seam = nullptr;
+  NodeBug bug = NodeBug::none;
   Scenario scenario = campaign;
   std::uint64_t seeds = 100;  ///< Maximum number of seeds to try.
 };
@@ -61,8 +63,8 @@ Mutant of_engine(std::string_view name, Invariants breaks, Scenario scenario = c
   return {
       .name = name, .breaks = std::move(breaks), .engine = {.wrap = engine_mutant(name).wrap}, .scenario = scenario};
 }
-Mutant of_node(std::string_view name, bool ProductSeams::* seam, Invariants breaks, Scenario scenario = campaign) {
-  return {.name = name, .breaks = std::move(breaks), .seam = seam, .scenario = scenario};
+Mutant of_node(std::string_view name, NodeBug bug, Invariants breaks, Scenario scenario = campaign) {
+  return {.name = name, .breaks = std::move(breaks), .bug = bug, .scenario = scenario};
 }
 Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, Invariants breaks,
                     Scenario scenario = campaign) {
@@ -97,14 +99,14 @@ std::vector<Mutant> mutants() {
       without_rule("treats replaced in-flight writes as durable", &RaftRules::clamp_in_flight, two_journals,
                    directed<truncation_while_writes_are_in_flight>),
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
-      of_node("treats the whole journal as committed on restart", &ProductSeams::restart_commits_all, two_journals),
-      of_node("does not rewind the sequencer after truncation", &ProductSeams::skip_rewind, two_journals),
-      of_node("forgets the previous batch's timestamp", &ProductSeams::drop_timestamps, {invariant::time_monotonic}),
-      of_node("does not deduplicate requests", &ProductSeams::skip_deduplication,
+      of_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
+      of_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
+      of_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
+      of_node("does not deduplicate requests", NodeBug::skip_deduplication,
               {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
-      of_node("serves queries without confirming leadership", &ProductSeams::skip_leadership_check,
-              {invariant::linearizable}, directed<leaders_are_cut_off>),
-      of_node("ignores checkpoint mismatches", &ProductSeams::ignore_checkpoints, {invariant::equal_states}, bias),
+      of_node("serves queries without confirming leadership", NodeBug::skip_leadership_check, {invariant::linearizable},
+              directed<leaders_are_cut_off>),
+      of_node("ignores checkpoint mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
   };
 }
 
@@ -115,8 +117,11 @@ struct Found {
 
 Found run(std::uint64_t seed, const Mutant& mutant) {
   const ChildResult child = run_in_child(120, [&] {
-    if (mutant.seam != nullptr) product_seams().*mutant.seam = true;
-    return mutant.scenario(seed, mutant.engine);
+    injected_bug = mutant.bug;
+    std::string result = mutant.scenario(seed, mutant.engine);
+    // A run that never reached the bug cannot count as detecting it.
+    if (mutant.bug == NodeBug::none || intercepted_calls != 0) return result;
+    return std::string("\nthe linker wrap intercepted no call; see runtime_wrapped_sources in runtime/meson.build");
   });
   if (!child.ended) return {std::string(invariant::members_live), child.output};
   const std::size_t end = child.output.find('\n');
@@ -126,14 +131,15 @@ Found run(std::uint64_t seed, const Mutant& mutant) {
 
 TEST_CASE("each mutant violates its expected invariant and a correct node violates none") {
   for (const Mutant& mutant : mutants()) {
-    CAPTURE(mutant.name);
-    Found found;
-    std::uint64_t seed = 0;
-    while (found.violated.empty() && seed < mutant.seeds) found = run(++seed, mutant);
-    std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.violated, found.text).c_str());
-    CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.violated) == 1, found.violated, ": ", found.text);
-    const Found valid = run(seed, {.name = mutant.name, .scenario = mutant.scenario});
-    CHECK_MESSAGE(valid.violated.empty(), valid.violated, ": ", valid.text);
+    SUBCASE(std::string(mutant.name).c_str()) {
+      Found found;
+      std::uint64_t seed = 0;
+      while (found.violated.empty() && seed < mutant.seeds) found = run(++seed, mutant);
+      std::puts(fmt::format("{}: {} seeds, {}: {}", mutant.name, seed, found.violated, found.text).c_str());
+      CHECK_MESSAGE(std::ranges::count(mutant.breaks, found.violated) == 1, found.violated, ": ", found.text);
+      const Found valid = run(seed, {.name = mutant.name, .scenario = mutant.scenario});
+      CHECK_MESSAGE(valid.violated.empty(), valid.violated, ": ", valid.text);
+    }
   }
 }
 

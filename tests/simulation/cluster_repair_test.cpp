@@ -7,11 +7,12 @@
 #include <utility>
 
 #include "bank.hpp"
+#include "journal/format/block.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "runtime/cluster/stored_log.hpp"
 #include "tests/simulation/cluster_checks.hpp"
-#include "tests/simulation/disk_corruption.hpp"
+#include "tools/sim/disk_corruption.hpp"
 
 namespace lockstep::cluster_repair_test {
 
@@ -68,10 +69,6 @@ struct RepairFixture {
     CHECK(is_repairing(member));
     work(50);
     check_all();
-  }
-  void cut_off(std::uint32_t member) {
-    for (std::uint32_t other = 0; other < 3; ++other)
-      members.fabric().cut(member, other), members.fabric().cut(other, member);
   }
   std::uint64_t oldest_segment_of(std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
@@ -235,7 +232,7 @@ TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with co
     const MemoryDisk& disk = fixture.members.at(first).disk();
     const std::string path = used_segments(disk).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
-    fixture.cut_off(first);
+    fixture.members.isolate(first);
     // New batches now reach only the isolated leader's disk.
     fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
     fixture.kill(first);
@@ -281,7 +278,7 @@ TEST_CASE("repair handles corruption in a truncated batch or its TRUNCATE block"
     const std::uint32_t first = fixture.members.leader().value();
     const std::string path = used_segments(fixture.members.at(first).disk()).back();
     const std::size_t tail_offset = round_up_to_block(used_bytes(fixture.members.at(first).disk().bytes(path)));
-    fixture.cut_off(first);
+    fixture.members.isolate(first);
     REQUIRE(
         fixture.wait([&] { return fixture.test_clients.act(), fixture.members.leader().value_or(first) != first; }));
     fixture.members.fabric().heal();
@@ -321,7 +318,7 @@ TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is 
     const std::uint32_t first = fixture.members.leader().value();
     const auto status = [&] { return fixture.members.status(first).value(); };
     const std::uint64_t kept = status().last_index;
-    fixture.cut_off(first);
+    fixture.members.isolate(first);
     fixture.members.wait([&] { return fixture.test_clients.act(), false; }, 100'000'000);
     const std::uint64_t lost = status().last_index;
     REQUIRE(fixture.wait([&] { return fixture.members.leader().value_or(first) != first; }));

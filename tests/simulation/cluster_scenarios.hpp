@@ -13,10 +13,6 @@ namespace scenarios {
 
 inline constexpr std::int64_t ms_ns = 1'000'000;
 
-inline void cut_off(SimulatedMembers& members, std::uint32_t member) {
-  for (std::uint32_t other = 0; other < members.size(); ++other)
-    members.fabric().cut(member, other), members.fabric().cut(other, member);
-}
 /// Returns the remaining member of a three-member cluster.
 inline std::uint32_t third(std::uint32_t first, std::uint32_t second) {
   return 3 - first - second;
@@ -35,7 +31,7 @@ inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, Tes
   const auto first = warm_up(members, test_clients);
   if (!first) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
   members.at(*first).disk().hold_files(".jnl");
-  cut_off(members, *first);
+  members.isolate(*first);
   std::optional<std::uint32_t> second;
   members.wait([&] {
     test_clients.act();
@@ -45,7 +41,7 @@ inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, Tes
   });
   if (!second) return members.oracle().report_violation(invariant::convergence, "no new leader was elected");
   members.fabric().heal();
-  cut_off(members, third(*first, *second));
+  members.isolate(third(*first, *second));
   // Allow time to reconnect and exchange a few heartbeats.
   members.wait([&] { return members.status(*first)->leader == *second + 1; }, 3000 * ms_ns);
   members.wait([] { return false; }, 100 * ms_ns);
@@ -71,7 +67,7 @@ inline void followers_lose_what_they_were_sent(SimulatedMembers& members, TestCl
   members.wait([&] { return test_clients.act(), false; }, 100 * ms_ns);
   for (std::uint32_t i = 0; i < members.size(); ++i)
     if (i != *leader) members.kill(i);
-  cut_off(members, *leader);
+  members.isolate(*leader);
   for (std::uint32_t i = 0; i < members.size(); ++i)
     if (i != *leader) members.start(i);
   members.wait([&] { return test_clients.act(), members.leader() && members.leader() != leader; }, 5000 * ms_ns);
@@ -87,7 +83,7 @@ inline void leaders_are_cut_off(SimulatedMembers& members, TestClients& test_cli
     const auto leader = warm_up(members, test_clients);
     if (!leader) return members.oracle().report_violation(invariant::convergence, "no leader was elected");
     members.set_clock(*leader, 0, -500'000);
-    cut_off(members, *leader);
+    members.isolate(*leader);
     members.wait([&] { return test_clients.act(), members.leader() && members.leader() != leader; }, 5000 * ms_ns);
     members.wait([&] { return test_clients.act(), false; }, 200 * ms_ns);
     members.fabric().heal();

@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "journal/format/hard_state.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 
 namespace lockstep::cluster_simulation_test {
@@ -108,8 +109,7 @@ TEST_CASE("batches truncated while being written are never executed") {
     const auto first = members.leader();
     REQUIRE_MESSAGE(first, members.describe());
     members.stall_disk(*first, true);
-    for (std::uint32_t other = 0; other < members.size(); ++other)
-      members.fabric().cut(*first, other), members.fabric().cut(other, *first);
+    members.isolate(*first);
     // The old leader's new batches reach neither its peers nor its disk.
     members.wait([&] { return test_clients.act(), members.leader() != first; });
     REQUIRE_MESSAGE(members.wait([&] { return members.leader() && members.leader() != first; }), members.describe());
@@ -196,7 +196,8 @@ TEST_CASE("a standalone node rejects a cluster member's journal without modifyin
   members.wait([&] { return test_clients.act(), test_clients.replied() > 50; });
   test_clients.on_member_crash(1);
   members.kill(1);
-  SimulatedNode alone(application<bank::Branch>(), nullptr, members.disk_of(1).copy(), members.clock(), 1);
+  SimulatedMembers standalone(application<bank::Branch>(), members.disk_of(1).copy());
+  SimulatedNode& alone = standalone.start_standalone();
   CHECK(alone.rejection().find("belongs to member 2 of a cluster") != std::string::npos);
   CHECK(alone.disk().has_files_of(members.disk_of(1)));
   members.start(1);

@@ -6,6 +6,7 @@
 
 #include "bank.hpp"
 #include "journal/format/hard_state.hpp"
+#include "journal/read/reader.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/executor/crash_markers.hpp"
 #include "server/unfence.hpp"

@@ -12,7 +12,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
-#include "tests/simulation/simulated_node.hpp"
+#include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::kv_simulation_test {
 
@@ -45,34 +45,37 @@ struct Writer {
   }
 };
 
-/// The disk contents and the number of acknowledged writes after a power cut.
-struct Outcome {
-  MemoryDisk disk;
-  int acknowledged = 0;
-};
-Outcome write_until_power_cut(std::uint64_t seed, MemoryDisk disk, ManualClock& clock, int already_sent,
-                              std::uint64_t cut_at = 0, std::uint64_t snapshot_every_bytes = 0) {
-  std::mt19937_64 random(seed);
-  SimulatedNode simulated(application<kv::Database>(), &kv::resp_application, std::move(disk), clock,
-                          1 + static_cast<std::uint32_t>(random() % 3), snapshot_every_bytes);
+SimulatedNode& start(SimulatedMembers& simulation, std::uint32_t executors, std::uint64_t snapshot_every_bytes = 0) {
+  SimulatedNode& simulated = simulation.start_standalone(
+      {.executors = executors, .snapshot_every_bytes = snapshot_every_bytes, .resp = &kv::resp_application});
   REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
+  return simulated;
+}
+
+/// Starts the node and returns the total number of writes acknowledged before it loses power.
+int write_until_power_cut(SimulatedMembers& simulation, std::uint64_t seed, int already_sent, std::uint64_t cut_at = 0,
+                          std::uint64_t snapshot_every_bytes = 0) {
+  std::mt19937_64 random(seed);
+  SimulatedNode& simulated = start(simulation, 1 + static_cast<std::uint32_t>(random() % 3), snapshot_every_bytes);
   simulated.disk().fail_at(cut_at != 0 ? cut_at : 1 + random() % 60, MemoryDisk::Fault::power_cut, 5);
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener), already_sent, already_sent};
   while (!simulated.node().failed()) {
     writer.send(simulated.network(), 1 + static_cast<int>(random() % 20));
     for (int iterations = static_cast<int>(random() % 6); iterations >= 0; --iterations) simulated.node().poll_once();
-    clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
+    simulation.clock().advance(static_cast<std::int64_t>(random() % 3'000'000));
     writer.read(simulated.network());
   }
-  simulated.settle(clock);
+  simulation.settle();
   writer.read(simulated.network());
-  return {simulated.disk().after_power_cut(seed), writer.acknowledged};
+  simulation.kill(0, SimulatedMembers::Crash::power_cut, seed);
+  return writer.acknowledged;
 }
 
-void check_invariants(SimulatedNode& simulated, ManualClock& clock, int acknowledged) {
+void restart_and_check(SimulatedMembers& simulation, int acknowledged, std::uint64_t snapshot_every_bytes = 0) {
+  SimulatedNode& simulated = start(simulation, 2, snapshot_every_bytes);
   const auto reader = simulated.network().connect(SimulatedNode::resp_listener);
   for (int i = 0; i < acknowledged; ++i) simulated.network().client_sends(reader, get_command(i));
-  simulated.settle(clock);
+  simulation.settle();
   std::string expected;
   for (int i = 0; i < acknowledged; ++i) {
     const std::string value = fmt::format("v{}", i);
@@ -89,12 +92,9 @@ std::optional<std::uint64_t> number_in_environment(const char* name) {
 void run_seed(std::uint64_t seed) {
   INFO("reproduce with: LOCKSTEP_SEED=", seed, " ", std::string(program_invocation_name),
        " -tc='*has every acknowledged write'");
-  ManualClock clock(1'700'000'000'000'000'000);
-  Outcome outcome = write_until_power_cut(seed, MemoryDisk(seed), clock, 0);
-  outcome = write_until_power_cut(seed + 1000, std::move(outcome.disk), clock, outcome.acknowledged);
-  SimulatedNode restarted(application<kv::Database>(), &kv::resp_application, std::move(outcome.disk), clock, 2);
-  REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
-  check_invariants(restarted, clock, outcome.acknowledged);
+  SimulatedMembers simulation(application<kv::Database>(), MemoryDisk(seed));
+  const int acknowledged = write_until_power_cut(simulation, seed, 0);
+  restart_and_check(simulation, write_until_power_cut(simulation, seed + 1000, acknowledged));
 }
 
 TEST_CASE("after a power cut the node has every acknowledged write") {
@@ -110,38 +110,33 @@ TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writ
   std::size_t half_made = 0;
   for (std::uint64_t cut_at = first_cut; cut_at < first_cut + 120; ++cut_at) {
     CAPTURE(cut_at);
-    ManualClock clock(1'700'000'000'000'000'000);
-    Outcome outcome = write_until_power_cut(cut_at, MemoryDisk(cut_at), clock, 0, cut_at, every_bytes);
-    if (cut_at % 4 == 0)
-      outcome =
-          write_until_power_cut(cut_at + 1, std::move(outcome.disk), clock, outcome.acknowledged, 60, every_bytes);
-    const auto names = outcome.disk.list("/node");
+    SimulatedMembers simulation(application<kv::Database>(), MemoryDisk(cut_at));
+    int acknowledged = write_until_power_cut(simulation, cut_at, 0, cut_at, every_bytes);
+    if (cut_at % 4 == 0) acknowledged = write_until_power_cut(simulation, cut_at + 1, acknowledged, 60, every_bytes);
+    MemoryDisk disk = simulation.disk_of(0).copy();
+    const auto names = disk.list("/node");
     REQUIRE(names);
-    const auto snapshots = list_snapshots(outcome.disk, "/node");
+    const auto snapshots = list_snapshots(disk, "/node");
     REQUIRE(snapshots);
     if (!snapshots->empty()) ++named;
     if (std::ranges::any_of(*names, is_temporary_snapshot)) ++half_made;
-    SimulatedNode restarted(application<kv::Database>(), &kv::resp_application, std::move(outcome.disk), clock, 2,
-                            every_bytes);
-    REQUIRE_MESSAGE(restarted.rejection().empty(), restarted.rejection());
-    check_invariants(restarted, clock, outcome.acknowledged);
+    restart_and_check(simulation, acknowledged, every_bytes);
   }
   CHECK(named > 10);
   CHECK(half_made > 0);
 }
 
 TEST_CASE("a node reports a disk error and stops acknowledging writes") {
-  ManualClock clock(1'700'000'000'000'000'000);
-  SimulatedNode simulated(application<kv::Database>(), &kv::resp_application, MemoryDisk(3), clock, 1);
-  REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
+  SimulatedMembers simulation(application<kv::Database>(), MemoryDisk(3));
+  SimulatedNode& simulated = start(simulation, 1);
   Writer writer{simulated.network().connect(SimulatedNode::resp_listener)};
   writer.send(simulated.network(), 10);
-  simulated.settle(clock);
+  simulation.settle();
   writer.read(simulated.network());
   CHECK(writer.acknowledged == 10);
   simulated.disk().fail_at(1, MemoryDisk::Fault::error, 5);
   writer.send(simulated.network(), 10);
-  simulated.settle(clock);
+  simulation.settle();
   writer.read(simulated.network());
   CHECK(writer.acknowledged == 10);
   CHECK(simulated.node().failed());

@@ -4,8 +4,8 @@
 /// A SimulatedClient that reads and writes shared registers and records each operation for linearizability checking.
 /// Its reads go through the log; RegisterReader uses queries.
 
-#include "tests/simulation/register_history.hpp"
 #include "tests/simulation/simulated_client.hpp"
+#include "tools/sim/register_history.hpp"
 
 namespace lockstep::testing {
 

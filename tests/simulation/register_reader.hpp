@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "tests/simulation/register_client.hpp"
-#include "tests/simulation/simulated_members.hpp"
+#include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::testing {
 

@@ -13,7 +13,7 @@
 
 #include "bank.hpp"
 #include "tests/simulation/simulated_client.hpp"
-#include "tests/simulation/simulated_node.hpp"
+#include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::session_simulation_test {
 
@@ -30,12 +30,13 @@ std::string frame(wire::FrameKind kind, const wire::Hello& hello) {
 }
 
 /// Queries a balance over a new connection. The account must exist.
-std::int64_t balance_of(SimulatedNode& simulated, ManualClock& clock, std::uint64_t account) {
+std::int64_t balance_of(SimulatedMembers& simulation, std::uint64_t account) {
+  SimulatedNode& simulated = simulation.at(0);
   const auto connection = simulated.network().connect();
   wire::Hello hello;
   hello.capabilities = wire::capability_queries;
   simulated.network().client_sends(connection, frame(wire::FrameKind::hello, hello));
-  simulated.settle(clock);
+  simulation.settle();
   MessageBuilder builder(1024);
   const auto payload = builder.encode<bank::GetBalance>(account);
   wire::FrameHeader header;
@@ -48,7 +49,7 @@ std::int64_t balance_of(SimulatedNode& simulated, ManualClock& clock, std::uint6
   std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
   bytes.append(reinterpret_cast<const char*>(payload.data()), payload.size());
   simulated.network().client_sends(connection, bytes);
-  simulated.settle(clock);
+  simulation.settle();
   const std::string read = simulated.network().client_reads(connection);
   alignas(16) std::byte aligned[256];
   const std::size_t hello_bytes = sizeof header + sizeof(wire::HelloOk);
@@ -61,7 +62,7 @@ std::int64_t balance_of(SimulatedNode& simulated, ManualClock& clock, std::uint6
 
 class Campaign {
  public:
-  explicit Campaign(std::uint64_t seed) : random_(seed), clock_(1'700'000'000'000'000'000), disk_(seed) {
+  explicit Campaign(std::uint64_t seed) : random_(seed), simulation_(application<bank::Branch>(), MemoryDisk(seed)) {
     for (std::uint64_t i = 0; i < 3; ++i) clients_.emplace_back(100 + i, seed * 10 + i);
   }
 
@@ -88,30 +89,30 @@ class Campaign {
  private:
   /// Runs the node until a power cut, or until all requests complete if `last` is set.
   void live(bool last) {
-    SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk_), clock_,
-                            1 + static_cast<std::uint32_t>(random_() % 3));
+    SimulatedNode& simulated =
+        simulation_.start_standalone({.executors = 1 + static_cast<std::uint32_t>(random_() % 3)});
     REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
     for (SimulatedClient& client : clients_) client.node_lost();
     if (!last) simulated.disk().fail_at(20 + random_() % 100, MemoryDisk::Fault::power_cut, 5);
     for (int step = 0; step < 400 && !simulated.node().failed(); ++step) {
       for (SimulatedClient& client : clients_) client.act(simulated.network());
       poll_once(simulated);
-      if (random_() % 300 == 0) clock_.advance(expiry_ns);
+      if (random_() % 300 == 0) simulation_.clock().advance(expiry_ns);
     }
     if (last) {
       finish(simulated);
       for (const SimulatedClient& client : clients_)
-        balances_[client.account()] = balance_of(simulated, clock_, client.account());
+        balances_[client.account()] = balance_of(simulation_, client.account());
       return;
     }
     // Deliver replies that were sent before the power cut.
     for (int i = 0; i < 4; ++i) simulated.node().poll_once();
     for (SimulatedClient& client : clients_) client.read(simulated.network());
-    disk_ = simulated.disk().after_power_cut(random_());
+    simulation_.kill(0, SimulatedMembers::Crash::power_cut, random_());
   }
   void poll_once(SimulatedNode& simulated) {
     for (std::uint64_t iterations = random_() % 4; iterations > 0; --iterations) simulated.node().poll_once();
-    clock_.advance(static_cast<std::int64_t>(random_() % 3'000'000));
+    simulation_.clock().advance(static_cast<std::int64_t>(random_() % 3'000'000));
   }
   void finish(SimulatedNode& simulated) {
     const auto done = [this] {
@@ -120,11 +121,11 @@ class Campaign {
     for (int step = 0; step < 2000 && !done(); ++step) {
       for (SimulatedClient& client : clients_) client.finish(simulated.network());
       for (int i = 0; i < 3; ++i) simulated.node().poll_once();
-      clock_.advance(100'000);
+      simulation_.clock().advance(100'000);
     }
     REQUIRE(done());
     // Process any remaining duplicates.
-    simulated.settle(clock_);
+    simulation_.settle();
   }
 
   void check(const SimulatedClient& client) {
@@ -138,8 +139,7 @@ class Campaign {
   }
 
   std::mt19937_64 random_;
-  ManualClock clock_;
-  MemoryDisk disk_;
+  SimulatedMembers simulation_;
   std::deque<SimulatedClient> clients_;
   std::map<std::uint64_t, std::int64_t> balances_;
 };
@@ -184,13 +184,12 @@ TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
-    ManualClock clock(1'700'000'000'000'000'000);
-    MemoryDisk disk(seed);
+    SimulatedMembers simulation(application<bank::Branch>(), MemoryDisk(seed));
     std::deque<SimulatedClient> clients;
     std::vector<std::uint64_t> replied;
     // Run the node once per durability mode, each time with a new client.
     for (const Durability durability : {Durability::fsync, Durability::none, Durability::write}) {
-      SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 2, 0, durability);
+      SimulatedNode& simulated = simulation.start_standalone({.executors = 2, .durability = durability});
       REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
       SimulatedClient& client = clients.emplace_back(200 + clients.size(), seed * 10 + clients.size());
       for (int step = 0; step < 300; ++step) {
@@ -198,18 +197,17 @@ TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
         if (step == 200 && durability != Durability::fsync) simulated.disk().complete_only(0);
         client.act(simulated.network());
         for (std::uint64_t iterations = random() % 4; iterations > 0; --iterations) simulated.node().poll_once();
-        clock.advance(static_cast<std::int64_t>(random() % 3'000'000));
+        simulation.clock().advance(static_cast<std::int64_t>(random() % 3'000'000));
       }
       REQUIRE_FALSE(simulated.node().failed());
       client.read(simulated.network());
       replied.push_back(client.replied());
-      disk = simulated.disk().after_power_cut(random());
-      simulated.disk().complete_only(UINT64_MAX);  // Shutdown waits for in-flight I/O.
+      simulation.kill(0, SimulatedMembers::Crash::power_cut, random());
     }
-    SimulatedNode simulated(application<bank::Branch>(), nullptr, std::move(disk), clock, 1);
+    SimulatedNode& simulated = simulation.start_standalone();
     REQUIRE_MESSAGE(simulated.rejection().empty(), simulated.rejection());
-    simulated.settle(clock);
-    const auto balance = static_cast<std::uint64_t>(balance_of(simulated, clock, 200));
+    simulation.settle();
+    const auto balance = static_cast<std::uint64_t>(balance_of(simulation, 200));
     CHECK(balance >= replied[0]);
     CHECK(balance <= clients[0].sent());
     CHECK(replied[1] > 0);

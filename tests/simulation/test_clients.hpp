@@ -14,7 +14,7 @@
 
 #include "tests/simulation/register_client.hpp"
 #include "tests/simulation/register_reader.hpp"
-#include "tests/simulation/simulated_members.hpp"
+#include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::testing {
 

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Runs cluster_simulation_test in two processes for SECONDS, starting at FIRST_SEED (default: random).
+# Runs the random-fault cluster simulation in two processes for SECONDS, starting at FIRST_SEED (default: random).
 # Prints progress every minute and a reproduction command for each failing seed.
 # usage: torture.sh BUILD SECONDS [FIRST_SEED]
 set -uo pipefail
 build=$1 seconds=$2 first=${3:-$(od -An -N4 -tu4 /dev/urandom | tr -d ' ')}
-program=$build/tests/simulation/cluster_simulation_test
+program=$build/tests/simulation/simulation_test
 echo "starting at seed $first, running for $seconds s"
 pids=()
 trap 'kill "${pids[@]}" 2>/dev/null; exit 130' INT TERM

@@ -10,11 +10,11 @@
 
 #include "base/clock.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/cluster/testing/peer_fabric.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
 #include "runtime/io/testing/test_authority.hpp"
 #include "runtime/io/tls/tls_network.hpp"
+#include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::peer_mesh_test {
 

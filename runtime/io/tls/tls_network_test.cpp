@@ -12,10 +12,10 @@
 
 #include "base/clock.hpp"
 #include "journal/testing/scratch_directory.hpp"
-#include "runtime/cluster/testing/peer_fabric.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/testing/test_authority.hpp"
 #include "runtime/io/testing/test_support.hpp"
+#include "runtime/testing/fake_network.hpp"
 
 namespace lockstep::tls_network_test {
 

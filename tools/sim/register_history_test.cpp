@@ -5,8 +5,8 @@
 #include <random>
 #include <vector>
 
-#include "tests/simulation/member_clock.hpp"
-#include "tests/simulation/register_history.hpp"
+#include "tools/sim/member_clock.hpp"
+#include "tools/sim/register_history.hpp"
 
 namespace lockstep::register_history_test {
 

@@ -1,21 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-#pragma once
-
-/// Journal corruption helpers. Each takes a path from used_segments() and returns a description for the trace.
+#include "tools/sim/disk_corruption.hpp"
 
 #include <fmt/format.h>
 
-#include <random>
-#include <string>
-#include <vector>
+#include <algorithm>
 
+#include "journal/format/block.hpp"
 #include "journal/format/directory.hpp"
-#include "journal/testing/memory_disk.hpp"
 
 namespace lockstep::testing {
 
-/// Returns the paths of non-empty segments, oldest first.
-inline std::vector<std::string> used_segments(const MemoryDisk& disk) {
+std::vector<std::string> used_segments(const MemoryDisk& disk) {
   std::vector<std::string> used;
   MemoryDisk looked = disk.copy();
   const auto names = looked.list("/node");
@@ -28,13 +23,14 @@ inline std::vector<std::string> used_segments(const MemoryDisk& disk) {
   return used;
 }
 
-/// Returns the length without trailing zero bytes.
-inline std::size_t used_bytes(std::span<const std::byte> bytes) {
+std::size_t used_bytes(std::span<const std::byte> bytes) {
+  while (bytes.size() >= disk_block_bytes && all_zero(bytes.last(disk_block_bytes)))
+    bytes = bytes.first(bytes.size() - disk_block_bytes);
   while (!bytes.empty() && bytes.back() == std::byte{0}) bytes = bytes.first(bytes.size() - 1);
   return bytes.size();
 }
 
-inline std::string flip_a_bit(MemoryDisk& disk, const std::string& path, std::mt19937_64& random) {
+std::string flip_a_bit(MemoryDisk& disk, const std::string& path, std::mt19937_64& random) {
   const std::span<const std::byte> bytes = disk.bytes(path);
   const std::size_t at = random() % used_bytes(bytes);
   const std::byte flipped = bytes[at] ^ std::byte{static_cast<unsigned char>(1U << (random() % 8))};
@@ -42,8 +38,7 @@ inline std::string flip_a_bit(MemoryDisk& disk, const std::string& path, std::mt
   return fmt::format("flipped a bit in byte {} of {}", at, path);
 }
 
-/// Overwrites one to eight 512-byte sectors after the segment header with random data.
-inline std::string overwrite_sectors(MemoryDisk& disk, const std::string& path, std::mt19937_64& random) {
+std::string overwrite_sectors(MemoryDisk& disk, const std::string& path, std::mt19937_64& random) {
   const std::size_t used = used_bytes(disk.bytes(path));
   const std::size_t from = disk_block_bytes + random() % (used - disk_block_bytes) / 512 * 512;
   const std::size_t bytes = std::min<std::size_t>(512 * (1 + random() % 8), disk.bytes(path).size() - from);
@@ -53,7 +48,7 @@ inline std::string overwrite_sectors(MemoryDisk& disk, const std::string& path, 
   return fmt::format("overwrote {} bytes at offset {} of {}", bytes, from, path);
 }
 
-inline std::string remove_segment(MemoryDisk& disk, const std::string& path) {
+std::string remove_segment(MemoryDisk& disk, const std::string& path) {
   const auto removed = disk.remove(path);
   return removed ? path + " was deleted" : std::string();
 }

@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/testing/fake_network.hpp"
+
+#include <algorithm>
+
+#include "lockstep/detail/assert.hpp"
+
+namespace lockstep::testing {
+
+/// One end of a connection.
+struct FakeSocket {
+  struct Chunk {
+    std::int64_t at_ns = 0;
+    std::string bytes;
+  };
+
+  io::ConnectionId id{};
+  std::uint32_t node = 0;
+  FakeSocket* remote = nullptr;  ///< Null if the remote end is a client.
+  std::deque<Chunk> inbox;
+  std::size_t inbox_bytes = 0;
+  std::string_view sending;
+  std::int64_t established_at_ns = INT64_MAX;
+  std::int64_t stalled_until_ns = 0;
+  bool outbound = false;
+  bool established = false;
+  bool open = true;
+  bool paused = false;
+  bool client_reading = true;
+  bool closing = false;      ///< The next poll() reports `closed`.
+  bool peer_gone = false;    ///< `closed` follows the data in the inbox.
+  bool drops_input = false;  ///< New incoming data is dropped.
+};
+
+io::ConnectionId FakeNetwork::connect(std::uint32_t listener) {
+  const io::ConnectionId id = open_socket(0)->id;
+  accepted_.push_back({.kind = io::NetworkEventKind::accepted, .listener = listener, .connection = id});
+  return id;
+}
+
+void FakeNetwork::client_sends(io::ConnectionId id, std::string_view bytes) {
+  FakeSocket* const socket = find(id);
+  if (socket == nullptr || bytes.empty()) return;
+  if (socket->inbox.empty()) socket->inbox.emplace_back();
+  socket->inbox.back().bytes.append(bytes);
+  socket->inbox_bytes += bytes.size();
+}
+
+std::string FakeNetwork::client_reads(io::ConnectionId id) {
+  auto unread = to_client_.extract(id);
+  return unread ? std::move(unread.mapped()) : std::string();
+}
+
+void FakeNetwork::client_closes(io::ConnectionId id) {
+  if (is_open(id)) close(id);
+}
+
+void FakeNetwork::set_reading(io::ConnectionId id, bool reading) {
+  checked(id)->client_reading = reading;
+}
+
+bool FakeNetwork::is_paused(io::ConnectionId id) const {
+  return checked(id)->paused;
+}
+
+std::shared_ptr<FakeSocket> FakeNetwork::open_socket(std::uint32_t slot) {
+  const auto slot_of = [](const auto& each) { return static_cast<std::uint32_t>(each->id); };
+  auto at = std::ranges::lower_bound(sockets_, slot, {}, slot_of);
+  for (; at != sockets_.end() && slot_of(*at) == slot; ++at) ++slot;
+  auto socket = *sockets_.insert(at, std::make_shared<FakeSocket>());
+  socket->id = io::ConnectionId{++generation_ << 32U | slot};
+  socket->node = node_;
+  return socket;
+}
+
+Result<io::ConnectionId> FakeNetwork::connect(const io::Endpoint& to) {
+  if (fabric_ != nullptr) return fabric_->connect(node_, to);
+  return fail(ErrorCode::unsupported, "cannot connect to " + to.text() + ": this FakeNetwork has no PeerFabric");
+}
+
+std::span<const io::NetworkEvent> FakeNetwork::poll() {
+  if (!events_.empty()) {
+    events_.clear();
+    received_.clear();
+  }
+  if (!accepted_.empty()) events_.swap(accepted_);
+  bool any_closed = false;
+  for (const auto& each : sockets_) {
+    FakeSocket& socket = *each;
+    if (socket.open) socket.remote == nullptr ? poll_client(socket) : poll_peer(socket);
+    any_closed = any_closed || !socket.open;
+  }
+  if (any_closed) std::erase_if(sockets_, [](const auto& socket) { return !socket->open; });
+  return events_;
+}
+
+void FakeNetwork::send(io::ConnectionId id, std::span<const std::byte> bytes) {
+  FakeSocket* const socket = checked(id);
+  if (socket == nullptr) return;
+  LOCKSTEP_ASSERT(socket->sending.empty() && !bytes.empty(), "send requires data and no other send in flight");
+  socket->sending = {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
+  if (socket->remote != nullptr) fabric_->transmit(*socket->remote, socket->sending);
+}
+
+void FakeNetwork::pause(io::ConnectionId id) {
+  if (FakeSocket* const socket = checked(id)) socket->paused = true;
+}
+
+void FakeNetwork::resume(io::ConnectionId id) {
+  if (FakeSocket* const socket = checked(id)) socket->paused = false;
+}
+
+void FakeNetwork::close(io::ConnectionId id) {
+  if (FakeSocket* const socket = checked(id)) socket->closing = true;
+}
+
+FakeSocket* FakeNetwork::find(io::ConnectionId id) const {
+  for (const auto& socket : sockets_)
+    if (socket->id == id && socket->open) return socket.get();
+  return nullptr;
+}
+
+FakeSocket* FakeNetwork::checked(io::ConnectionId id) const {
+  FakeSocket* const socket = find(id);
+  LOCKSTEP_ASSERT(socket != nullptr || fabric_ != nullptr, "connection must be open");
+  return socket;
+}
+
+void FakeNetwork::poll_client(FakeSocket& socket) {
+  if (!socket.sending.empty() && socket.client_reading) {
+    to_client_[socket.id].append(socket.sending);
+    emit(io::NetworkEventKind::sent, socket);
+  }
+  if (socket.closing) return emit(io::NetworkEventKind::closed, socket);
+  if (!socket.paused && socket.inbox_bytes != 0) receive(socket);
+}
+
+void FakeNetwork::poll_peer(FakeSocket& socket) {
+  FakeSocket& remote = *socket.remote;
+  if (socket.closing) {
+    remote.peer_gone = true;
+    return emit(io::NetworkEventKind::closed, socket);
+  }
+  if (!socket.sending.empty() && (!remote.open || remote.drops_input || remote.inbox_bytes <= fabric_->window_bytes()))
+    emit(io::NetworkEventKind::sent, socket);
+  const std::int64_t now_ns = fabric_->now_ns();
+  if (socket.paused || fabric_->is_cut(remote.node, node_) || now_ns < socket.stalled_until_ns) return;
+  if (!socket.established && socket.outbound && !fabric_->is_up(remote.node)) {
+    remote.open = false;
+    socket.peer_gone = true;
+  }
+  if (!socket.established && socket.established_at_ns <= now_ns) {
+    socket.established = true;
+    emit(socket.outbound ? io::NetworkEventKind::connected : io::NetworkEventKind::accepted, socket);
+    if (!socket.outbound) remote.established_at_ns = fabric_->arrival_ns();
+  }
+  while (socket.established && !socket.inbox.empty() && socket.inbox.front().at_ns <= now_ns) receive(socket);
+  if (socket.peer_gone && socket.inbox.empty()) emit(io::NetworkEventKind::closed, socket);
+}
+
+void FakeNetwork::emit(io::NetworkEventKind kind, FakeSocket& socket) {
+  if (kind == io::NetworkEventKind::sent) socket.sending = {};
+  if (kind == io::NetworkEventKind::closed) socket.open = false;
+  events_.push_back({.kind = kind, .connection = socket.id});
+}
+
+void FakeNetwork::receive(FakeSocket& socket) {
+  std::string& oldest = socket.inbox.front().bytes;
+  if (oldest.size() > chunk_bytes_) {
+    received_.push_back(oldest.substr(0, chunk_bytes_));
+    oldest.erase(0, chunk_bytes_);
+  } else {
+    received_.push_back(std::move(oldest));
+    socket.inbox.pop_front();
+  }
+  const auto data = std::as_bytes(std::span(received_.back()));
+  socket.inbox_bytes -= data.size();
+  events_.push_back({.kind = io::NetworkEventKind::received, .connection = socket.id, .data = data});
+}
+
+FakeNetwork& PeerFabric::plug_in(Node node, const std::string& address) {
+  addresses_[address] = node;
+  up_.insert(node);
+  return network(node);
+}
+
+void PeerFabric::unplug(Node node, bool notify_peers) {
+  up_.erase(node);
+  for (const SocketPair& connection : connections_)
+    for (const auto& socket : connection) {
+      if (socket->node != node) continue;
+      socket->open = false;
+      // A crashed node cannot retransmit data held back by a partition.
+      if (is_cut(node, socket->remote->node)) socket->remote->inbox.clear();
+      if (notify_peers) socket->remote->peer_gone = true;
+    }
+}
+
+void PeerFabric::stall_one(std::int64_t for_ns) {
+  if (const SocketPair* ends = random_connection()) (*ends)[random_() % 2]->stalled_until_ns = now_ns() + for_ns;
+}
+
+io::ConnectionId PeerFabric::connect(Node from, const io::Endpoint& to) {
+  const auto dialer = network(from).open_socket(++last_slot_);
+  const auto acceptor = network(addresses_[to.text()]).open_socket(++last_slot_);
+  dialer->outbound = true;
+  dialer->remote = acceptor.get();
+  acceptor->remote = dialer.get();
+  acceptor->established_at_ns = arrival_ns();
+  connections_.push_back({dialer, acceptor});
+  return dialer->id;
+}
+
+void PeerFabric::transmit(FakeSocket& to, std::string_view data) {
+  bytes_ += data.size();
+  std::int64_t at_ns = arrival_ns();
+  if (to.drops_input || !to.open) return;
+  if (!to.inbox.empty()) at_ns = std::max(at_ns, to.inbox.back().at_ns);
+  to.inbox_bytes += data.size();
+  // Split at a random byte to exercise frame reassembly.
+  const std::size_t first = data.size() < 2 ? data.size() : 1 + random_() % (data.size() - 1);
+  to.inbox.push_back({at_ns, std::string(data.substr(0, first))});
+  if (first != data.size()) to.inbox.push_back({at_ns, std::string(data.substr(first))});
+}
+
+std::int64_t PeerFabric::arrival_ns() {
+  return now_ns() + 1000 * static_cast<std::int64_t>(20 + random_() % delay_us_);
+}
+
+PeerFabric::SocketPair* PeerFabric::random_connection() {
+  std::erase_if(connections_, [](const SocketPair& ends) { return !ends[0]->open && !ends[1]->open; });
+  return connections_.empty() ? nullptr : &connections_[random_() % connections_.size()];
+}
+
+void PeerFabric::reset_random(bool truncate) {
+  const SocketPair* const ends = random_connection();
+  if (ends == nullptr) return;
+  const std::uint64_t unaware_side = random_() % 3;
+  for (const std::size_t side : {0U, 1U}) {
+    FakeSocket& socket = *(*ends)[side];
+    if (side != unaware_side) socket.peer_gone = true;
+    if (truncate) socket.drops_input = true;
+    if (!truncate || socket.inbox.empty()) continue;
+    socket.inbox.resize(1 + random_() % socket.inbox.size());
+    std::string& last = socket.inbox.back().bytes;
+    last.resize(random_() % (last.size() + 1));
+    if (last.empty()) socket.inbox.pop_back();
+  }
+}
+
+}  // namespace lockstep::testing

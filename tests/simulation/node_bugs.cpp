@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tests/simulation/node_bugs.hpp"
+
+#include <string>
+
+#include "runtime/cluster/divergence/checkpoint_agreement.hpp"
+#include "runtime/cluster/read_index.hpp"
+#include "runtime/cluster/stored_log.hpp"
+#include "runtime/executor/session_table.hpp"
+#include "runtime/sequencer/sequencer.hpp"
+
+/// Declares the original function as real_NAME and begins the definition of its wrapper. meson.build defines
+/// SYMBOL_NAME as the mangled name. A member function takes its object as the first parameter.
+#define LOCKSTEP_WRAP(Return, name, ...)                        \
+  Return real_##name(__VA_ARGS__) asm("__real_" SYMBOL_##name); \
+  Return wrap_##name(__VA_ARGS__) asm("__wrap_" SYMBOL_##name); \
+  Return wrap_##name(__VA_ARGS__)
+
+namespace lockstep::testing {
+namespace {
+
+bool injects(NodeBug bug) {
+  if (bug != injected_bug) return false;
+  ++intercepted_calls;
+  return true;
+}
+
+}  // namespace
+
+LOCKSTEP_WRAP(Result<cluster::StoredLog>, read_stored_log, Disk& disk, const std::string& directory,
+              const HardState& state, const SnapshotReader* snapshot) {
+  auto stored = real_read_stored_log(disk, directory, state, snapshot);
+  if (stored && injects(NodeBug::restart_commits_all))
+    stored->commit_index = stored->state.first_index - 1 + stored->state.entries.size();
+  return stored;
+}
+
+LOCKSTEP_WRAP(cluster::AgreementVerdict, note, cluster::CheckpointAgreement* self, consensus::NodeId node,
+              const Checkpoint& checkpoint) {
+  return injects(NodeBug::ignore_checkpoints) ? cluster::AgreementVerdict{} : real_note(self, node, checkpoint);
+}
+
+LOCKSTEP_WRAP(int, work, cluster::ReadIndex* self, std::int64_t now_ns, const consensus::Status& status,
+              const consensus::Membership& members, consensus::Index executed, const cluster::ReadIndex::Ask& ask) {
+  if (!injects(NodeBug::skip_leadership_check)) return real_work(self, now_ns, status, members, executed, ask);
+  const auto fake_reply = [self](consensus::NodeId voter, const cluster::TermBody& request) {
+    self->take_reply(voter, request);
+  };
+  const int done = real_work(self, now_ns, status, members, executed, fake_reply);
+  return done + real_work(self, now_ns, status, members, executed, fake_reply);
+}
+
+LOCKSTEP_WRAP(SessionTable::Admission, admit, SessionTable* self, std::uint64_t session, std::uint64_t request,
+              std::uint32_t ack_distance, std::int64_t stamp_ns) {
+  SessionTable::Admission admission = real_admit(self, session, request, ack_distance, stamp_ns);
+  if (injects(NodeBug::skip_deduplication) && admission.verdict == Verdict::replied) admission.verdict = Verdict::fresh;
+  return admission;
+}
+
+LOCKSTEP_WRAP(JournalPosition, position_after, const BatchHeader& batch) {
+  JournalPosition position = real_position_after(batch);
+  if (injects(NodeBug::drop_timestamps)) position.time_ns = 0;
+  return position;
+}
+
+LOCKSTEP_WRAP(void, rewind_to, Sequencer* self, const JournalPosition& end) {
+  if (!injects(NodeBug::skip_rewind)) real_rewind_to(self, end);
+}
+
+}  // namespace lockstep::testing

@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Bugs that the mutation tests inject into production code, through the linker's --wrap option. Not thread-safe.
+
+#include <cstdint>
+
+namespace lockstep::testing {
+
+enum class NodeBug {
+  none,
+  ignore_checkpoints,
+  skip_leadership_check,
+  restart_commits_all,
+  skip_deduplication,
+  drop_timestamps,
+  skip_rewind,
+};
+
+/// Applies to all nodes in this process.
+inline NodeBug injected_bug = NodeBug::none;
+/// Calls intercepted for `injected_bug`. Stays 0 if a wrapped function shares an object file with its caller.
+inline std::uint64_t intercepted_calls = 0;
+
+}  // namespace lockstep::testing

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/sim/cluster_oracle.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <vector>
+
+#include "consensus/testing/forwarding_engine.hpp"
+
+namespace lockstep::testing {
+namespace {
+
+class WatchedEngine final : public consensus::testing::ForwardingEngine {
+ public:
+  WatchedEngine(std::unique_ptr<consensus::Engine> engine, consensus::NodeId node, ClusterOracle& oracle)
+      : ForwardingEngine(std::move(engine)), node_(node), oracle_(oracle) {}
+
+ private:
+  void before_start(consensus::StoredState& state) override {
+    first_ = state.first_index;
+    log_ = state.entries;
+  }
+  void before_receive(consensus::Message& message) override {
+    if (const auto* const reply = std::get_if<consensus::VoteReply>(&message.body);
+        reply != nullptr && reply->granted && !reply->pre_vote)
+      oracle_.voted(message.peer, reply->term, node_);
+  }
+  void after(std::uint64_t /*now_ms*/, consensus::Update& update) override {
+    if (update.install) {
+      first_ = update.install->mark.index + 1;
+      log_.clear();
+    }
+    for (const consensus::Append& append : update.appends) {
+      if (append.first_index < first_ || append.first_index > first_ + log_.size()) {
+        first_ = append.first_index;
+        log_.clear();
+      }
+      log_.resize(append.first_index - first_);
+      log_.insert(log_.end(), append.entries.begin(), append.entries.end());
+    }
+  }
+  void adjust(consensus::Status& status) override {
+    if (status.role == consensus::Role::leader) oracle_.leads(node_, status.term);
+    if (status.commit_index < seen_commit_)
+      oracle_.report_violation(invariant::commit_monotonic, fmt::format("node {}: commit index decreased from {} to {}",
+                                                                        node_, seen_commit_, status.commit_index));
+    for (consensus::Index index = std::max(seen_commit_ + 1, first_);
+         index <= status.commit_index && index - first_ < log_.size(); ++index)
+      oracle_.committed(node_, index, log_[index - first_]);
+    seen_commit_ = status.commit_index;
+  }
+
+  consensus::NodeId node_;
+  ClusterOracle& oracle_;
+  consensus::Index first_ = 1;  ///< Index of log_[0].
+  std::vector<consensus::Entry> log_;
+  consensus::Index seen_commit_ = 0;
+};
+
+}  // namespace
+
+void ClusterOracle::report_violation(std::string_view violated, std::string text) {
+  if (!broken_.empty()) return;
+  broken_ = violated;
+  violation_ = std::move(text);
+}
+
+std::unique_ptr<consensus::Engine> ClusterOracle::watch(consensus::NodeId node,
+                                                        std::unique_ptr<consensus::Engine> engine) {
+  return std::make_unique<WatchedEngine>(std::move(engine), node, *this);
+}
+
+void ClusterOracle::leads(consensus::NodeId node, consensus::Term term) {
+  const auto [known, first] = leader_of_.try_emplace(term, node);
+  if (known->second != node)
+    report_violation(invariant::one_leader,
+                     fmt::format("nodes {} and {} are both leaders in term {}", known->second, node, term));
+}
+
+void ClusterOracle::voted(consensus::NodeId voter, consensus::Term term, consensus::NodeId candidate) {
+  const auto [known, first] = vote_of_.try_emplace(std::pair(voter, term), candidate);
+  if (known->second != candidate)
+    report_violation(invariant::one_vote, fmt::format("node {} votes for nodes {} and {} in term {}", voter,
+                                                      known->second, candidate, term));
+}
+
+void ClusterOracle::committed(consensus::NodeId node, consensus::Index index, const Entry& entry) {
+  const auto [known, first] = history_.try_emplace(index, entry);
+  if (known->second != entry)
+    return report_violation(invariant::same_journal,
+                            fmt::format("node {} committed a conflicting entry at index {}: term {}, expected {}", node,
+                                        index, entry.term, known->second.term));
+  if (!first || entry.kind != consensus::EntryKind::batch) return;
+  const consensus::Descriptor& batch = entry.descriptor;
+  if (batch.first_stamp_ns < last_stamp_ns_ || batch.last_stamp_ns < batch.first_stamp_ns)
+    report_violation(invariant::time_monotonic,
+                     fmt::format("batch {} has timestamps {} to {}, but the previous batch ended at {}", index,
+                                 batch.first_stamp_ns, batch.last_stamp_ns, last_stamp_ns_));
+  last_stamp_ns_ = batch.last_stamp_ns;
+}
+
+void ClusterOracle::fenced(consensus::NodeId node) {
+  if (compares_roots_) report_violation(invariant::equal_states, fmt::format("node {} is fenced", node));
+}
+
+void ClusterOracle::recorded(consensus::NodeId node, const HashEntry& entry) {
+  if (!compares_roots_) return;
+  const auto [first, is_new] = roots_.try_emplace(entry.index, entry);
+  const HashEntry& known = first->second;
+  roots_compared_ += is_new ? 0 : 1;
+  if (known.chain != entry.chain || known.state_root != entry.state_root || known.effects != entry.effects)
+    report_violation(invariant::equal_states, fmt::format("node {} diverged at batch {}", node, entry.index));
+}
+
+}  // namespace lockstep::testing

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Checks cluster invariants after every step, using engine output (see watch()) and recorded state hashes. Keeps
+/// the first violation. Replies are checked by the workload. Not thread-safe.
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <utility>
+
+#include "consensus/engine.hpp"
+#include "journal/format/hash_log.hpp"
+
+namespace lockstep::testing {
+
+/// Invariant names used in failure reports.
+namespace invariant {
+inline constexpr std::string_view one_leader = "at most one leader per term";
+inline constexpr std::string_view one_vote = "at most one vote per node and term";
+inline constexpr std::string_view same_journal = "committed entries match on all members";
+inline constexpr std::string_view commit_monotonic = "the commit index never decreases";
+inline constexpr std::string_view time_monotonic = "timestamps never decrease";
+inline constexpr std::string_view equal_states = "state hashes match at each checkpoint";
+inline constexpr std::string_view members_start = "every member can restart";
+inline constexpr std::string_view members_live = "no member fails unexpectedly";
+inline constexpr std::string_view exactly_once = "each request executes exactly once";
+inline constexpr std::string_view linearizable = "registers are linearizable";
+inline constexpr std::string_view convergence = "the cluster converges after faults stop";
+}  // namespace invariant
+
+class ClusterOracle {
+ public:
+  using Entry = consensus::Entry;
+
+  /// Returns the first violated invariant, or an empty string.
+  [[nodiscard]] std::string_view broken() const { return broken_; }
+  [[nodiscard]] const std::string& violation() const { return violation_; }
+  void report_violation(std::string_view violated, std::string text);
+
+  /// Wraps the engine of `node`, so that it reports its votes, leadership and commits to this oracle.
+  [[nodiscard]] std::unique_ptr<consensus::Engine> watch(consensus::NodeId node,
+                                                         std::unique_ptr<consensus::Engine> engine);
+
+  void leads(consensus::NodeId node, consensus::Term term);
+  /// Records a vote when the candidate receives it. Undelivered votes do not count.
+  void voted(consensus::NodeId voter, consensus::Term term, consensus::NodeId candidate);
+  /// Records that `node` committed `entry`. Each node reports its entries in order.
+  void committed(consensus::NodeId node, consensus::Index index, const Entry& entry);
+  /// Disables state hash comparison, for tests of the cluster's own divergence detection.
+  void disable_state_checks() { compares_roots_ = false; }
+  void fenced(consensus::NodeId node);
+  void recorded(consensus::NodeId node, const HashEntry& entry);
+  /// Returns the number of state hashes compared with an earlier hash for the same batch.
+  [[nodiscard]] std::uint64_t roots_compared() const { return roots_compared_; }
+  [[nodiscard]] std::uint64_t terms() const { return leader_of_.size(); }
+  [[nodiscard]] consensus::Index committed_index() const { return history_.empty() ? 0 : history_.rbegin()->first; }
+
+ private:
+  std::string_view broken_;
+  std::string violation_;
+  std::map<consensus::Term, consensus::NodeId> leader_of_;
+  std::map<std::pair<consensus::NodeId, consensus::Term>, consensus::NodeId> vote_of_;
+  std::map<consensus::Index, Entry> history_;
+  std::int64_t last_stamp_ns_ = INT64_MIN;
+  std::map<std::uint64_t, HashEntry> roots_;
+  std::uint64_t roots_compared_ = 0;
+  bool compares_roots_ = true;
+};
+
+}  // namespace lockstep::testing

@@ -1,0 +1,180 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/sim/fault_injector.hpp"
+
+#include <string>
+#include <vector>
+
+#include "journal/format/hard_state.hpp"
+#include "tools/sim/disk_corruption.hpp"
+
+namespace lockstep::testing {
+
+void FaultInjector::step() {
+  if (below(300) == 0) inject_fault();
+  for (std::uint32_t i = 0; i < members_.size(); ++i)
+    if (members_.is_up(i) && members_.has_failed(i)) ++stats_.failures, crash_member(i);
+}
+
+void FaultInjector::stop() {
+  members_.trace("fault injection stopped");
+  members_.fabric().heal();
+  members_.fabric().set_delay_us(300);
+  members_.fabric().set_window_bytes(1U << 20U);
+  for (std::uint32_t i = 0; i < members_.size(); ++i) {
+    if (members_.is_up(i) && members_.may_fail(i)) crash_member(i);
+    members_.pause(i, 0);
+    members_.reset_clock(i);
+    members_.set_disk(i, Pace::normal);
+    if (!members_.is_up(i)) members_.start(i);
+  }
+}
+
+std::uint32_t FaultInjector::target() {
+  const auto leader = members_.leader();
+  return leader && below(2) == 0 ? *leader : static_cast<std::uint32_t>(below(members_.size()));
+}
+
+void FaultInjector::crash_member(std::uint32_t member) {
+  ++stats_.crashes;
+  before_crash_(member);
+  const std::uint64_t how = below(6);
+  members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_dies : Crash::power_cut);
+}
+
+void FaultInjector::inject_fault() {
+  const std::uint32_t member = target();
+  const auto other = static_cast<std::uint32_t>((member + 1 + below(2)) % 3);
+  switch (below(6)) {
+    case 0:
+      return below(3) == 0 ? start_all() : members_.is_up(member) ? crash_member(member) : start_all();
+    case 1:
+      return inject_network_fault(member, other);
+    case 2:
+      return inject_connection_fault();
+    case 3:
+      return inject_disk_fault(member);
+    case 4:
+      return inject_clock_fault(member);
+    default:
+      return start_all();
+  }
+}
+
+void FaultInjector::start_all() {
+  for (std::uint32_t i = 0; i < members_.size(); ++i)
+    if (!members_.is_up(i)) start(i);
+}
+
+void FaultInjector::start(std::uint32_t member) {
+  if (below(2) == 0 && others_have_all(member)) return start_corrupt(member);
+  members_.start(member);
+}
+
+void FaultInjector::inject_network_fault(std::uint32_t member, std::uint32_t other) {
+  switch (below(6)) {
+    case 0:
+      members_.trace("link from node {} to node {} is down", member + 1, other + 1);
+      return members_.fabric().cut(member, other);
+    case 1:
+      members_.trace("node {} is isolated", member + 1);
+      return members_.isolate(member);
+    case 2:
+      members_.trace("inbound traffic to node {} is blocked", member + 1);
+      for (std::uint32_t i = 0; i < members_.size(); ++i) members_.fabric().cut(i, member);
+      return;
+    case 3:
+      return members_.fabric().set_delay_us(below(10) == 0 ? 40'000 : 50 + below(2000));
+    default:
+      members_.trace("all partitions healed");
+      return members_.fabric().heal();
+  }
+}
+
+void FaultInjector::inject_connection_fault() {
+  switch (below(4)) {
+    case 0:
+      members_.trace("a connection is reset");
+      return members_.fabric().reset_one();
+    case 1:
+      members_.trace("a connection is cut mid-stream");
+      return members_.fabric().tear_one();
+    case 2:
+      members_.trace("a connection stalls");
+      return members_.fabric().stall_one(static_cast<std::int64_t>(below(1'500'000'000)));
+    default:
+      return members_.fabric().set_window_bytes(below(2) == 0 ? 1U << 20U : 200 + below(20'000));
+  }
+}
+
+void FaultInjector::inject_disk_fault(std::uint32_t member) {
+  switch (below(6)) {
+    case 0:
+      members_.trace("node {}'s disk stalls", member + 1);
+      return members_.set_disk(member, Pace::stopped);
+    case 1:
+      members_.trace("node {}'s disk is slow", member + 1);
+      return members_.set_disk(member, Pace::slow);
+    case 2:
+      members_.trace("disk error scheduled on node {}", member + 1);
+      return members_.fail_disk(member, 1 + below(30),
+                                below(2) == 0 ? MemoryDisk::Fault::error : MemoryDisk::Fault::short_write);
+    default:
+      for (std::uint32_t i = 0; i < members_.size(); ++i) members_.set_disk(i, Pace::normal);
+  }
+}
+
+void FaultInjector::inject_clock_fault(std::uint32_t member) {
+  switch (below(4)) {
+    case 0: {
+      const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // Large skew bars a member from leading.
+      const std::int64_t by_ns =
+          static_cast<std::int64_t>(below(2 * static_cast<std::uint64_t>(max_s) * 1000)) * 1'000'000 -
+          max_s * second_ns;
+      members_.trace("node {}'s wall clock jumps by {} s", member + 1, by_ns / second_ns);
+      return members_.set_clock(member, by_ns, 0);
+    }
+    case 1: {
+      const std::int64_t ppm = static_cast<std::int64_t>(below(100'000)) - 50'000;
+      members_.trace("node {}'s clock drifts by {} ppm", member + 1, ppm);
+      return members_.set_clock(member, 0, ppm);
+    }
+    default: {
+      const std::uint64_t max_ns = below(8) == 0 ? 3'000'000'000 : 600'000'000;
+      const auto for_ns = static_cast<std::int64_t>(below(max_ns));
+      members_.trace("node {} pauses for {} ms", member + 1, for_ns / 1'000'000);
+      return members_.pause(member, for_ns);
+    }
+  }
+}
+
+bool FaultInjector::others_have_all(std::uint32_t member) const {
+  for (std::uint32_t i = 0; i < members_.size(); ++i) {
+    if (i == member) continue;
+    const auto status = members_.is_up(i) ? members_.status(i) : std::nullopt;
+    if (!status || status->recovering || status->durable_index < members_.oracle().committed_index() ||
+        status->commit_index < members_.oracle().committed_index())
+      return false;
+  }
+  return true;
+}
+
+void FaultInjector::start_corrupt(std::uint32_t member) {
+  MemoryDisk disk = members_.disk_of(member).copy();
+  const std::vector<std::string> segments = used_segments(disk);
+  if (segments.empty()) return static_cast<void>(members_.start(member));
+  const std::string& path = segments[below(segments.size())];
+  // Never delete the only segment, or a second one during recovery. That can lose the start of the journal, and
+  // repair then needs a manual snapshot.
+  const auto state = load_hard_state(disk, "/node");
+  const bool is_whole = state && state->recovery_state == RecoveryState::normal;
+  const std::uint64_t how = below(segments.size() > 1 && is_whole ? 3 : 2);
+  members_.trace("node {}: {}", member + 1,
+                 how == 0   ? flip_a_bit(disk, path, random_)
+                 : how == 1 ? overwrite_sectors(disk, path, random_)
+                            : remove_segment(disk, path));
+  members_.replace_disk(member, std::move(disk));
+  ++stats_.corrupt;
+  members_.start(member);
+}
+
+}  // namespace lockstep::testing

@@ -1,0 +1,305 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/sim/simulated_members.hpp"
+
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <map>
+#include <string_view>
+
+#include "journal/format/hash_log.hpp"
+#include "journal/read/reader.hpp"
+#include "journal/repair/inspect.hpp"
+#include "lockstep/detail/assert.hpp"
+
+namespace lockstep::testing {
+namespace {
+
+/// Returns the path of an in-memory cluster key file private to this process.
+const std::string& key_file() {
+  static const std::string path = [] {
+    constexpr std::string_view key = "a key for all of the simulated";
+    const int file = ::memfd_create("key", MFD_CLOEXEC);
+    const bool created = ::write(file, key.data(), key.size()) == std::ssize(key) && ::fchmod(file, S_IRUSR) == 0;
+    LOCKSTEP_ASSERT(created, "creating the cluster key file must succeed");
+    return fmt::format("/proc/self/fd/{}", file);
+  }();
+  return path;
+}
+
+}  // namespace
+
+SimulatedMembers::SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed,
+                                   EngineFaults faults, std::uint64_t snapshot_every_bytes)
+    : application_(application),
+      random_(seed),
+      clock_(1'700'000'000'000'000'000),
+      fabric_(clock_, seed),
+      faults_(std::move(faults)),
+      snapshot_every_bytes_(snapshot_every_bytes) {
+  for (std::uint32_t i = 1; i <= size; ++i) members_.push_back({.disk = MemoryDisk(seed * 100 + i)});
+  for (std::uint32_t i = 0; i < size; ++i) start(i);
+}
+
+SimulatedMembers::SimulatedMembers(const Application& application, MemoryDisk disk)
+    : SimulatedMembers(application, 0, 0) {
+  members_.push_back({.disk = std::move(disk)});
+}
+
+SimulatedNode& SimulatedMembers::start_standalone(const StandaloneOptions& options) {
+  NodeConfig config;
+  config.executors = options.executors;
+  config.snapshot_every_bytes = options.snapshot_every_bytes;
+  config.durability = options.durability;
+  open(0, options.resp, std::move(config), nullptr);
+  return at(0);
+}
+
+void SimulatedMembers::settle() {
+  Node& node = at(0).node();
+  for (int idle = 0; idle < 20 && !node.failed();) {
+    idle = node.poll_once() > 0 ? 0 : idle + 1;
+    clock_.advance(20'000);
+  }
+}
+
+std::uint32_t SimulatedMembers::join() {
+  members_.push_back({.disk = MemoryDisk(random_()), .joins = true});
+  start(size() - 1);
+  return size() - 1;
+}
+
+void SimulatedMembers::join_again(std::uint32_t member) {
+  members_[member] = {.disk = MemoryDisk(random_()), .joins = true};
+  start(member);
+}
+
+void SimulatedMembers::retire(std::uint32_t member) {
+  if (members_[member].node != nullptr) kill(member);
+  members_[member].is_retired = true;
+}
+
+bool SimulatedMembers::is_up(std::uint32_t member) const {
+  return members_[member].node != nullptr && members_[member].node->rejection().empty();
+}
+
+bool SimulatedMembers::start(std::uint32_t member, bool may_reject) {
+  Member& it = members_[member];
+  NodeConfig config;
+  config.executors = 1 + static_cast<std::uint32_t>(random_() % 3);
+  config.cluster_node = member + 1;
+  config.cluster_name = "simulated";
+  config.cluster_key = key_file();
+  config.cluster_bootstrap = !it.joins;
+  config.cluster_join = it.joins;
+  config.snapshot_every_bytes = snapshot_every_bytes_;
+  for (std::uint32_t i = 1; i <= size(); ++i) config.cluster_members += fmt::format("{}={} ", i, address(i - 1));
+  config.make_engine = [this, seed = static_cast<std::uint32_t>(random_())](const consensus::RaftOptions& options) {
+    return make_engine(options, seed);
+  };
+  open(member, nullptr, std::move(config), &fabric_.plug_in(member, address(member)));
+  LOCKSTEP_ASSERT(it.is_watched || !is_up(member), "a member must create its engine with NodeConfig::make_engine");
+  const std::string& rejection = at(member).rejection();
+  trace("node {} starts{}{}", member + 1, rejection.empty() ? "" : " and fails: ", rejection);
+  if (!rejection.empty() && !may_reject)
+    oracle_.report_violation(invariant::members_start, fmt::format("node {}: {}", member + 1, rejection));
+  if (rejection.empty() && at(member).node().is_fenced()) oracle_.fenced(member + 1);
+  return rejection.empty();
+}
+
+void SimulatedMembers::set_disk(std::uint32_t member, Pace pace) {
+  if (!is_up(member)) return;
+  members_[member].pace = pace;
+  at(member).disk().complete_only(pace == Pace::normal ? UINT64_MAX : 0);
+}
+
+void SimulatedMembers::fail_disk(std::uint32_t member, std::uint64_t nth, MemoryDisk::Fault fault) {
+  if (!is_up(member)) return;
+  members_[member].may_fail = true;
+  at(member).disk().fail_at(nth, fault, EIO);
+}
+
+void SimulatedMembers::set_clock(std::uint32_t member, std::int64_t by_ns, std::int64_t drift_ppm) {
+  Member& it = members_[member];
+  it.clock_off_ns += by_ns;
+  if (!is_up(member)) return;
+  it.clock->step(by_ns);
+  it.clock->drift(drift_ppm);
+}
+
+void SimulatedMembers::reset_clock(std::uint32_t member) {
+  if (is_up(member)) members_[member].clock->drift(0), members_[member].clock->step(-members_[member].clock->off_ns());
+  members_[member].clock_off_ns = 0;
+}
+
+void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed) {
+  MemoryDisk& disk = at(member).disk();
+  members_[member].disk = how == Crash::process_dies ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
+  disk.hold_files("");
+  stall_disk(member, false);  // The node's destructor waits for in-flight I/O.
+  members_[member].node.reset();
+  fabric_.unplug(member, how != Crash::silent_cut);
+  trace("node {} crashes (crash kind {})", member + 1, static_cast<int>(how));
+}
+
+bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
+  return is_up(member) && members_[member].node->node().wants_reopening();
+}
+
+void SimulatedMembers::reopen(std::uint32_t member) {
+  kill(member, Crash::process_dies);
+  start(member);
+}
+
+void SimulatedMembers::isolate(std::uint32_t member) {
+  for (std::uint32_t other = 0; other < size(); ++other) {
+    fabric_.cut(member, other);
+    fabric_.cut(other, member);
+  }
+}
+
+void SimulatedMembers::pause(std::uint32_t member, std::int64_t for_ns) {
+  members_[member].paused_until_ns = clock_.steady_ns() + for_ns;
+}
+
+void SimulatedMembers::step() {
+  for (std::uint32_t i = 0; i < size(); ++i)
+    if (is_up(i) && members_[i].pace == Pace::slow)
+      at(i).disk().complete_only(random_() % 8 == 0 ? 1 + random_() % 3 : 0);
+  for (std::uint32_t i = 0; i < size(); ++i)
+    for (std::uint64_t iterations = random_() % 3;
+         iterations > 0 && is_up(i) && !members_[i].failed && members_[i].paused_until_ns <= clock_.steady_ns();
+         --iterations)
+      poll_once(i);
+  clock_.advance(static_cast<std::int64_t>(20'000 + random_() % 200'000));
+}
+
+bool SimulatedMembers::wait(const std::function<bool()>& holds, std::int64_t at_most_ns) {
+  for (const std::int64_t until_ns = clock_.steady_ns() + at_most_ns; clock_.steady_ns() < until_ns; step())
+    if (holds() || !violation().empty()) return violation().empty();
+  return false;
+}
+
+std::optional<consensus::Status> SimulatedMembers::status(std::uint32_t member) const {
+  return members_[member].node->node().consensus_status();
+}
+
+std::optional<std::uint32_t> SimulatedMembers::leader() const {
+  std::optional<std::uint32_t> best;
+  consensus::Term term = 0;
+  for (std::uint32_t i = 0; i < size(); ++i) {
+    if (!is_up(i)) continue;
+    const auto status = members_[i].node->node().consensus_status();
+    if (status && status->role == consensus::Role::leader && status->settled && status->term > term) {
+      best = i;
+      term = status->term;
+    }
+  }
+  return best;
+}
+
+bool SimulatedMembers::all_caught_up() const {
+  if (!leader()) return false;
+  std::optional<consensus::Index> last;
+  for (std::uint32_t i = 0; i < size(); ++i) {
+    if (is_retired(i)) continue;
+    if (!is_up(i)) return false;
+    const auto status = members_[i].node->node().consensus_status();
+    if (!status || status->applied_index != status->last_index ||
+        last.value_or(status->last_index) != status->last_index)
+      return false;
+    last = status->last_index;
+  }
+  return true;
+}
+
+std::string SimulatedMembers::describe() const {
+  std::string text = fmt::format("{}: {}\n", oracle_.broken(), violation());
+  for (std::uint32_t i = 0; i < size(); ++i) {
+    const auto status = is_up(i) ? members_[i].node->node().consensus_status() : std::nullopt;
+    if (!status) {
+      text += fmt::format("node {}: down\n", i + 1);
+      continue;
+    }
+    text += fmt::format("node {}: role {} term {} leader {} last {} durable {} committed {} applied {}{}{}\n", i + 1,
+                        static_cast<int>(status->role), status->term, status->leader, status->last_index,
+                        status->durable_index, status->commit_index, status->applied_index,
+                        status->settled ? " settled" : "", status->recovering ? " recovering" : "");
+  }
+  for (const std::string& line : trace_) text += line;
+  return text;
+}
+
+void SimulatedMembers::compare() {
+  std::map<std::uint64_t, Digest> chains;
+  for (std::uint32_t i = 0; i < size(); ++i) {
+    if (is_retired(i)) continue;
+    auto reader = JournalReader::open(at(i).disk(), "/node", 0);  // Start at the oldest batch.
+    while (reader) {
+      const auto batch = reader->next();
+      if (!batch) report_violation(fmt::format("node {}: {}", i + 1, batch.error().message));
+      if (!batch || !*batch) break;
+      const BatchHeader& header = *(*batch)->header;
+      if (chains.emplace(header.index, header.chain).first->second != header.chain)
+        report_violation(fmt::format("node {}: batch {} differs from other members", i + 1, header.index));
+    }
+    // Startup validation is stricter than JournalReader.
+    const auto info = inspect_journal(at(i).disk(), "/node", InspectDepth::blocks);
+    if (!info || !info->valid())
+      report_violation(
+          fmt::format("node {}: {}", i + 1, info ? lockstep::describe(info->findings.front()) : info.error().message));
+  }
+}
+
+void SimulatedMembers::open(std::uint32_t member, const resp::Application* resp, NodeConfig config,
+                            io::Network* peers) {
+  Member& it = members_[member];
+  it.clock = std::make_unique<MemberClock>(clock_);
+  it.clock->step(it.clock_off_ns);
+  it.hash_log_read_bytes = sizeof(HashLogHeader);
+  it.may_fail = it.failed = it.is_watched = false;
+  if (before_poll_) before_poll_(member);
+  it.node =
+      std::make_unique<SimulatedNode>(application_, resp, std::move(config), std::move(it.disk), *it.clock, peers);
+}
+
+void SimulatedMembers::poll_once(std::uint32_t member) {
+  Node& node = at(member).node();
+  if (before_poll_) before_poll_(member);
+  node.poll_once();
+  read_roots(member);
+  if (!node.failed()) return;
+  members_[member].failed = true;
+  const std::string text = fmt::format("node {} has failed: {}", member + 1, node.failure().message);
+  trace("{}", text);
+  if (text.find("no majority") != std::string::npos)
+    oracle_.report_violation(invariant::equal_states, text);
+  else if (!members_[member].may_fail)
+    oracle_.report_violation(invariant::members_live, text);
+}
+
+void SimulatedMembers::read_roots(std::uint32_t member) {
+  static const std::string hash_log_path = "/node/hashlog";
+  std::uint64_t& read_bytes = members_[member].hash_log_read_bytes;
+  const std::span<const std::byte> bytes = at(member).disk().bytes(hash_log_path);
+  for (; read_bytes + sizeof(HashEntry) <= bytes.size(); read_bytes += sizeof(HashEntry)) {
+    HashEntry entry;
+    std::memcpy(&entry, bytes.data() + read_bytes, sizeof entry);
+    oracle_.recorded(member + 1, entry);
+  }
+}
+
+Result<std::unique_ptr<consensus::Engine>> SimulatedMembers::make_engine(consensus::RaftOptions options,
+                                                                         std::uint32_t seed) {
+  options.seed = seed;
+  options.rules = faults_.rules;
+  auto engine = LOCKSTEP_TRY(consensus::make_raft_engine(options));
+  if (faults_.wrap) engine = faults_.wrap(std::move(engine));
+  members_[options.id - 1].is_watched = true;
+  return oracle_.watch(options.id, std::move(engine));
+}
+
+}  // namespace lockstep::testing

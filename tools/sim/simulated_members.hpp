@@ -1,0 +1,184 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A deterministic, single-threaded simulation of complete nodes that run any application: either a cluster connected
+/// by a PeerFabric, or one standalone node. Each node has its own MemoryDisk and clock. ClusterOracle checks every
+/// step, and injected faults are traced.
+
+#include <fmt/format.h>
+
+#include <cstdint>
+#include <functional>
+#include <memory>
+#include <optional>
+#include <random>
+#include <string>
+#include <utility>
+#include <vector>
+
+#include "consensus/raft_engine.hpp"
+#include "consensus/testing/engine_mutants.hpp"
+#include "runtime/testing/fake_network.hpp"
+#include "tools/sim/cluster_oracle.hpp"
+#include "tools/sim/member_clock.hpp"
+#include "tools/sim/simulated_node.hpp"
+
+namespace lockstep::testing {
+
+/// Bugs injected into every member's engine. None by default.
+struct EngineFaults {
+  consensus::testing::WrapEngine wrap = {};
+  consensus::RaftRules rules = {};
+};
+
+struct StandaloneOptions {
+  std::uint32_t executors = 1;
+  std::uint64_t snapshot_every_bytes = 0;
+  Durability durability = Durability::fsync;
+  const resp::Application* resp = nullptr;
+};
+
+class SimulatedMembers {
+ public:
+  /// Starts a cluster. Members take a snapshot every `snapshot_every_bytes` of journal. 0 disables snapshots.
+  SimulatedMembers(const Application& application, std::uint32_t size, std::uint64_t seed, EngineFaults faults = {},
+                   std::uint64_t snapshot_every_bytes = 0);
+
+  /// Simulates a standalone node as member 0, which is down until start_standalone().
+  SimulatedMembers(const Application& application, MemoryDisk disk);
+  /// Starts the standalone node. The caller must check rejection(). The result is valid until kill().
+  SimulatedNode& start_standalone(const StandaloneOptions& options = {});
+  /// Polls the standalone node until it is idle or has failed.
+  void settle();
+
+  /// Starts an empty node in join mode and returns its index.
+  std::uint32_t join();
+  /// Restarts a retired member in join mode with an empty disk and its old id.
+  void join_again(std::uint32_t member);
+  /// Allows the member to stop without a violation, as it does when removed.
+  void may_end(std::uint32_t member) { members_[member].may_fail = true; }
+  /// Stops the member and excludes it from further checks.
+  void retire(std::uint32_t member);
+  [[nodiscard]] bool is_retired(std::uint32_t member) const { return members_[member].is_retired; }
+  /// Returns the member's peer address.
+  static std::string address(std::uint32_t member) { return fmt::format("10.0.0.{}:7100", member + 1); }
+
+  [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
+  /// Returns true if the member started successfully and has not been killed.
+  [[nodiscard]] bool is_up(std::uint32_t member) const;
+  [[nodiscard]] SimulatedNode& at(std::uint32_t member) { return *members_[member].node; }
+  [[nodiscard]] ManualClock& clock() { return clock_; }
+  [[nodiscard]] PeerFabric& fabric() { return fabric_; }
+
+  /// Returns false if startup fails, which is a violation unless `may_reject` is set.
+  bool start(std::uint32_t member, bool may_reject = false);
+
+  /// Speed at which a disk completes I/O.
+  enum class Pace { normal, slow, stopped };
+  void set_disk(std::uint32_t member, Pace pace);
+  void stall_disk(std::uint32_t member, bool stalled) { set_disk(member, stalled ? Pace::stopped : Pace::normal); }
+  /// Lets the disk complete `calls` operations and then stall.
+  void complete_only(std::uint32_t member, std::uint64_t calls) { at(member).disk().complete_only(calls); }
+  /// Fails the `nth` disk operation from now, which must stop the node. See has_failed().
+  void fail_disk(std::uint32_t member, std::uint64_t nth, MemoryDisk::Fault fault);
+  [[nodiscard]] bool has_failed(std::uint32_t member) const { return members_[member].failed; }
+  [[nodiscard]] bool may_fail(std::uint32_t member) const { return members_[member].may_fail; }
+
+  /// Shifts the member's wall clock and sets the drift of both its clocks.
+  void set_clock(std::uint32_t member, std::int64_t by_ns, std::int64_t drift_ppm);
+
+  /// Removes the member's clock offset and drift.
+  void reset_clock(std::uint32_t member);
+
+  /// Sets a hook that runs before each member starts or polls. Used to inject nondeterminism.
+  void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
+
+  enum class Crash {
+    power_cut,     ///< Each unsynced 512-byte sector may be lost.
+    silent_cut,    ///< Like power_cut, but peers see no connection reset.
+    process_dies,  ///< All written data survives.
+  };
+  /// `seed` selects the sectors that survive a power cut. By default it is drawn from the simulation's seed.
+  void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});
+
+  /// Returns true if the node has stopped and needs reopen().
+  [[nodiscard]] bool wants_reopening(std::uint32_t member) const;
+  void reopen(std::uint32_t member);
+
+  /// Replaces the disk of a stopped member.
+  void replace_disk(std::uint32_t member, MemoryDisk disk) { members_[member].disk = std::move(disk); }
+  [[nodiscard]] const MemoryDisk& disk_of(std::uint32_t member) const { return members_[member].disk; }
+
+  /// Blocks all traffic between the member and its peers, until the fabric is healed.
+  void isolate(std::uint32_t member);
+  /// Suspends the member for `for_ns`, like a descheduled process.
+  void pause(std::uint32_t member, std::int64_t for_ns);
+
+  /// Polls each member up to twice and advances time by 20 to 220 microseconds.
+  void step();
+  /// Steps until `holds` is true. Returns false on timeout or invariant violation.
+  bool wait(const std::function<bool()>& holds, std::int64_t at_most_ns = 20'000'000'000);
+
+  /// Returns the Raft status of a running member.
+  [[nodiscard]] std::optional<consensus::Status> status(std::uint32_t member) const;
+  /// Returns the leader that accepts requests. If there are several, picks the highest term.
+  [[nodiscard]] std::optional<std::uint32_t> leader() const;
+  /// Returns true if there is a leader and all members have applied the whole log.
+  [[nodiscard]] bool all_caught_up() const;
+
+  /// Formats the violation, member statuses and fault trace for a failure report.
+  [[nodiscard]] std::string describe() const;
+
+  /// Describes the first violation, or returns an empty string.
+  [[nodiscard]] const std::string& violation() const { return oracle_.violation(); }
+  [[nodiscard]] ClusterOracle& oracle() { return oracle_; }
+  [[nodiscard]] const ClusterOracle& oracle() const { return oracle_; }
+  /// Checks that all journals match and would pass startup validation.
+  void compare();
+  void report_violation(std::string text) { oracle_.report_violation(invariant::same_journal, std::move(text)); }
+
+  /// Adds a line to the trace shown on failure.
+  template <class... Args>
+  void trace(fmt::format_string<Args...> format, Args&&... args) {
+    trace_.push_back(fmt::format("  {:5} ms: {}\n", clock_.steady_ns() / 1'000'000,
+                                 fmt::format(format, std::forward<Args>(args)...)));
+  }
+
+ private:
+  struct Member {
+    MemoryDisk disk;                               ///< Valid while the member is down.
+    std::unique_ptr<MemberClock> clock = nullptr;  // Must outlive the node.
+    std::unique_ptr<SimulatedNode> node = nullptr;
+    std::int64_t paused_until_ns = 0;
+    std::int64_t clock_off_ns = 0;
+    Pace pace = Pace::normal;
+    bool joins = false;
+    bool is_retired = false;
+    bool may_fail = false;
+    bool failed = false;
+    bool is_watched = false;
+    std::uint64_t hash_log_read_bytes = 0;
+  };
+
+  void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
+  void poll_once(std::uint32_t member);
+
+  /// Reports the member's new hash log entries to the oracle.
+  void read_roots(std::uint32_t member);
+
+  /// Creates a seeded engine with the injected bugs, watched by the oracle.
+  Result<std::unique_ptr<consensus::Engine>> make_engine(consensus::RaftOptions options, std::uint32_t seed);
+
+  const Application& application_;
+  std::mt19937_64 random_;
+  ManualClock clock_;
+  PeerFabric fabric_;
+  EngineFaults faults_;
+  std::uint64_t snapshot_every_bytes_;
+  ClusterOracle oracle_;
+  std::vector<Member> members_;
+  std::vector<std::string> trace_;
+  std::function<void(std::uint32_t)> before_poll_;
+};
+
+}  // namespace lockstep::testing

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/sim/simulated_node.hpp"
+
+#include <string_view>
+#include <utility>
+
+namespace lockstep::testing {
+namespace {
+
+/// A reactor that borrows its disk and networks from the test. They must outlive it.
+class SimulatedReactor final : public io::Reactor {
+ public:
+  SimulatedReactor(FakeNetwork& network, MemoryDisk& disk, io::Network* peers)
+      : network_(network), disk_(disk), peers_(peers) {}
+  io::Network& network() override { return network_; }
+  io::Network* peers() override { return peers_; }
+  Disk& disk() override { return disk_; }
+  int run_once() override { return 0; }
+  void wait(std::int64_t) override {}
+  void wake() override {}
+  [[nodiscard]] std::string_view backend() const override { return "simulated"; }
+
+ private:
+  FakeNetwork& network_;
+  MemoryDisk& disk_;
+  io::Network* peers_;
+};
+
+}  // namespace
+
+SimulatedNode::SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config,
+                             MemoryDisk disk, Clock& clock, io::Network* peers)
+    : disk_(std::move(disk)) {
+  disk_.shuffle_completions();
+  config.data = "/node";
+  if (resp != nullptr) config.resp = "127.0.0.1:0";
+  config.admin = "";
+  config.threads = "one";
+  config.handler_timeout_ms = 0;  // Handler timeouts are meaningless in simulated time.
+  config.segment_bytes = 1 << 20;
+  config.max_batch_bytes = 64 << 10;
+  config.max_frame_bytes = 32 << 10;
+  config.batch_slabs = 8;
+  config.snapshot_quota_bytes = 1 << 20;
+  config.journal_kept_bytes = 0;
+  config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64, .seed = 5};
+  const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
+    return std::make_unique<SimulatedReactor>(network_, disk_, peers);
+  };
+  auto opened = Node::open(application, resp, config, clock, reactor);
+  if (opened) {
+    node_ = std::move(*opened);
+  } else {
+    rejection_ = opened.error().message;
+  }
+}
+
+}  // namespace lockstep::testing

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// One run of a node in SimulatedMembers, from start to crash, with its disk and client network.
+
+#include <cstdint>
+#include <memory>
+#include <string>
+
+#include "base/clock.hpp"
+#include "journal/testing/memory_disk.hpp"
+#include "runtime/testing/fake_network.hpp"
+#include "server/node.hpp"
+
+namespace lockstep::testing {
+
+class SimulatedNode {
+ public:
+  static constexpr std::uint32_t resp_listener = 1;
+
+  /// Opens the node in "/node" with small buffers and segments. Listener 0 serves native clients. A null `resp`
+  /// disables RESP. `peers` is null for a standalone node.
+  SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
+                Clock& clock, io::Network* peers);
+
+  /// Returns the startup error, or an empty string on success.
+  [[nodiscard]] const std::string& rejection() const { return rejection_; }
+  [[nodiscard]] Node& node() { return *node_; }
+  [[nodiscard]] FakeNetwork& network() { return network_; }
+  [[nodiscard]] MemoryDisk& disk() { return disk_; }
+
+ private:
+  FakeNetwork network_;
+  MemoryDisk disk_;
+  std::unique_ptr<Node> node_;
+  std::string rejection_;
+};
+
+}  // namespace lockstep::testing

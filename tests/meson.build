@@ -15,6 +15,7 @@ fakes_dep = declare_dependency(link_with: fakes_lib, sources: test_messages)
 unit_tests = {
   'base': [base_tests, base_dep],
   'actors': [[actors_tests, test_messages], actors_dep],
+  'clients': [clients_tests, clients_dep],
   'journal': [journal_tests, [journal_dep, fakes_dep]],
   'runtime': [[runtime_tests, io_test_support], [server_dep, fakes_dep]],
   'replay': [replay_tests, [replay_dep, fakes_dep]],

@@ -28,7 +28,7 @@ Client::Client(std::unique_ptr<Connection> connection) : connection_(std::move(c
 Client::Client(Client&&) noexcept = default;
 Client& Client::operator=(Client&&) noexcept = default;
 Client::~Client() {
-  if (connection_ != nullptr) connection_->send_goodbye();
+  if (connection_ != nullptr) connection_->close_session();
 }
 
 ClientResult<std::uint64_t> Client::send_encoded(wire::FrameKind kind, const Address& to, std::uint32_t message_type,

@@ -28,6 +28,7 @@ class FrameReader {
     return {buffer_.get() + end_, capacity_ - end_};
   }
   void added(std::size_t bytes) { end_ += bytes; }
+  void clear() { begin_ = end_ = 0; }
 
   /// Returns the next complete frame, if any.
   [[nodiscard]] std::optional<Frame> next() {

@@ -1,14 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Keeps requests and queries until their replies arrive, so that they can be resent after a reconnect. Not
-/// thread-safe.
+/// Numbers requests and queries consecutively from 1 and keeps them for resending until they are erased. Storage is
+/// reused, so a steady workload does not allocate. Not thread-safe.
 
-#include <algorithm>
 #include <cstddef>
 #include <cstdint>
-#include <map>
-#include <set>
 #include <span>
 #include <string>
 #include <vector>
@@ -18,8 +15,7 @@
 namespace lockstep::client {
 
 /// Appends an encoded frame to `output`.
-inline void append_frame(std::string& output, const wire::FrameHeader& frame, std::span<const std::byte> payload) {
-  wire::FrameHeader header = frame;
+inline void append_frame(std::string& output, wire::FrameHeader header, std::span<const std::byte> payload) {
   header.length = static_cast<std::uint32_t>(payload.size());
   output.append(reinterpret_cast<const char*>(&header), sizeof header);
   output.append(reinterpret_cast<const char*>(payload.data()), payload.size());
@@ -27,49 +23,82 @@ inline void append_frame(std::string& output, const wire::FrameHeader& frame, st
 
 class PendingRequests {
  public:
-  void add(const wire::FrameHeader& header, std::span<const std::byte> payload) {
-    frames_.emplace_hint(frames_.end(), header.request,
-                         Frame{header, {reinterpret_cast<const char*>(payload.data()), payload.size()}});
-    if (header.kind == wire::FrameKind::request) requests_.insert(requests_.end(), header.request);
+  /// Stores a copy of the frame and returns its number.
+  std::uint64_t add(wire::FrameHeader header, std::span<const std::byte> payload) {
+    header.request = next_++;
+    header.length = static_cast<std::uint32_t>(payload.size());
+    entries_.push_back({header, payloads_.size()});
+    payloads_.append(reinterpret_cast<const char*>(payload.data()), payload.size());
+    ++size_;
+    advance_oldest_request();
+    return header.request;
   }
   /// Returns true if `number` was pending.
   bool erase(std::uint64_t number) {
-    requests_.erase(number);
-    return frames_.erase(number) != 0;
+    if (!contains(number)) return false;
+    entries_[number - first_].erased = true;
+    --size_;
+    advance_oldest_request();
+    while (oldest_ != next_ && at(oldest_).erased) ++oldest_;
+    if (oldest_ - first_ > 3 * (next_ - oldest_)) compact();
+    return true;
   }
-  [[nodiscard]] bool contains(std::uint64_t number) const { return frames_.contains(number); }
-  [[nodiscard]] bool empty() const { return frames_.empty(); }
-  [[nodiscard]] std::size_t size() const { return frames_.size(); }
-
-  /// Returns `number` minus the oldest pending request number, or 0 if there is no older request.
-  [[nodiscard]] std::uint64_t distance(std::uint64_t number) const {
-    return requests_.empty() ? 0 : number - std::min(number, *requests_.begin());
-  }
-
-  /// Appends all pending frames to `output` in request order.
-  void append_to(std::string& output) const {
-    for (const auto& [number, frame] : frames_) {
-      wire::FrameHeader header = frame.header;
-      if (header.kind == wire::FrameKind::request) header.ack_distance = static_cast<std::uint16_t>(distance(number));
-      append_frame(output, header, std::as_bytes(std::span(frame.payload)));
-    }
+  /// Appends pending frame `number` to `output`. A request acknowledges all numbers below oldest_request().
+  void append_to(std::string& output, std::uint64_t number) const {
+    wire::FrameHeader header = at(number).header;
+    if (header.kind == wire::FrameKind::request)
+      header.ack_distance = static_cast<std::uint16_t>(number - oldest_request_);
+    append_frame(output, header, std::as_bytes(std::span(payloads_)).subspan(at(number).offset, header.length));
   }
 
-  /// Removes all requests and returns their numbers. Queries stay pending.
-  std::vector<std::uint64_t> take_requests() {
-    std::vector<std::uint64_t> taken(requests_.begin(), requests_.end());
-    for (const std::uint64_t number : taken) frames_.erase(number);
-    requests_.clear();
-    return taken;
+  [[nodiscard]] bool contains(std::uint64_t number) const {
+    return number >= oldest_ && number < next_ && !at(number).erased;
+  }
+  [[nodiscard]] bool empty() const { return size_ == 0; }
+  [[nodiscard]] std::size_t size() const { return size_; }
+  [[nodiscard]] std::uint64_t next_number() const { return next_; }
+  /// Returns the lowest pending number that is not a query, or next_number() if there is none.
+  [[nodiscard]] std::uint64_t oldest_request() const { return oldest_request_; }
+  /// Returns the ack_distance of the next request, which is 0 if no request is pending.
+  [[nodiscard]] std::uint64_t window_used() const { return next_ - oldest_request_; }
+  /// Returns the pending numbers in ascending order.
+  [[nodiscard]] std::vector<std::uint64_t> numbers() const {
+    std::vector<std::uint64_t> found;
+    for (const Entry& entry : entries_)
+      if (!entry.erased) found.push_back(entry.header.request);
+    return found;
   }
 
  private:
-  struct Frame {
+  struct Entry {
     wire::FrameHeader header;
-    std::string payload;
+    std::size_t offset = 0;  ///< Start of the payload in payloads_.
+    bool erased = false;
   };
-  std::map<std::uint64_t, Frame> frames_;
-  std::set<std::uint64_t> requests_;
+
+  [[nodiscard]] const Entry& at(std::uint64_t number) const { return entries_[number - first_]; }
+  void advance_oldest_request() {
+    while (oldest_request_ != next_ &&
+           (at(oldest_request_).erased || at(oldest_request_).header.kind != wire::FrameKind::request))
+      ++oldest_request_;
+  }
+  /// Discards the entries below oldest_.
+  void compact() {
+    const std::size_t bytes = empty() ? payloads_.size() : at(oldest_).offset;
+    payloads_.erase(0, bytes);
+    entries_.erase(entries_.begin(), entries_.begin() + static_cast<std::ptrdiff_t>(oldest_ - first_));
+    for (Entry& entry : entries_) entry.offset -= bytes;
+    first_ = oldest_;
+  }
+
+  std::vector<Entry> entries_;  ///< One for each number in [first_, next_).
+  std::string payloads_;
+  std::size_t size_ = 0;
+  // first_ <= oldest_ <= oldest_request_ <= next_.
+  std::uint64_t first_ = 1;
+  std::uint64_t oldest_ = 1;
+  std::uint64_t oldest_request_ = 1;
+  std::uint64_t next_ = 1;
 };
 
 }  // namespace lockstep::client

@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/session.hpp"
+
+#include <fmt/format.h>
+
+#include <cstring>
+#include <utility>
+
+namespace lockstep::client {
+namespace {
+
+using wire::FrameKind;
+using wire::WireError;
+
+/// Decodes a reply or error frame.
+Response decode_response(const Frame& frame) {
+  Response response{
+      .request = frame.header.request, .message_type = frame.header.message_type, .payload = frame.payload};
+  if (frame.header.kind == FrameKind::reply) return response;
+  response.kind = Response::Kind::error;
+  if (frame.payload.size() < sizeof response.error) return response;
+  std::memcpy(&response.error, frame.payload.data(), sizeof response.error);
+  const auto text = frame.payload.subspan(sizeof response.error);
+  response.text = {reinterpret_cast<const char*>(text.data()), text.size()};
+  return response;
+}
+
+ClientError::Kind kind_of(WireError code) {
+  if (code == WireError::trapped) return ClientError::Kind::trapped;
+  if (code == WireError::halted) return ClientError::Kind::unknown;
+  return code == WireError::reply_lost ? ClientError::Kind::reply_lost : ClientError::Kind::rejected;
+}
+
+}  // namespace
+
+ClientError make_error(ClientError::Kind kind, std::string message) {
+  return {.kind = kind, .message = std::move(message)};
+}
+
+ClientError Response::to_error() const {
+  if (kind == Kind::expired)
+    return make_error(ClientError::Kind::unknown,
+                      "session expired before the reply arrived; the request may or may not have executed");
+  if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
+  ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
+  if (error.code == WireError::trapped) result.trap = static_cast<TrapKind>(error.detail);
+  if (error.code == WireError::not_leader && error.detail != 0)
+    result.message += fmt::format("; the leader is node {}", error.detail);
+  return result;
+}
+
+void Session::prepare_request(Instant now) {
+  needs_session_ = true;
+  last_request_at_ = now;
+  if (state_ != State::ready || asked_for_session_) return;
+  silent_since_ = now;
+  send_hello(State::opening_session);
+}
+
+std::uint64_t Session::send(const wire::FrameHeader& header, std::span<const std::byte> payload) {
+  if (pending_.empty()) awaiting_reply_ = false;
+  const std::uint64_t number = pending_.add(header, payload);
+  if (is_established()) pending_.append_to(output_, number);
+  return number;
+}
+
+std::optional<Response> Session::next_response() {
+  while (expired_.empty()) {
+    const auto frame = reader_.next();
+    // An attempt also fails if an error arrives together with hello_ok, so success is recorded after the last frame.
+    if (!frame && is_established()) search_.on_handshake();
+    if (!frame || state_ == State::failed) return std::nullopt;
+    const wire::FrameHeader& header = frame->header;
+    if (header.kind == FrameKind::reply || (header.kind == FrameKind::error && header.request != 0)) {
+      search_.on_reply();
+      Response response = decode_response(*frame);
+      response.was_pending = pending_.erase(header.request);
+      return response;
+    }
+    if (is_connected()) on_control_frame(*frame);
+  }
+  const Response response{.kind = Response::Kind::expired, .request = expired_.back()};
+  expired_.pop_back();
+  return response;
+}
+
+bool Session::is_idle(Instant now) const {
+  return state_ == State::ready && id_ != 0 && pending_.empty() &&
+         now - last_request_at_ >= std::chrono::milliseconds(node_.session_expiry_ms / 2);
+}
+
+void Session::close() {
+  if (state_ == State::ready) append_frame(output_, {.kind = FrameKind::goodbye}, {});
+  id_ = 0;
+  needs_session_ = false;
+}
+
+std::optional<ConnectAttempt> Session::next_attempt(Instant now, Instant deadline) {
+  return state_ == State::failed ? std::nullopt : search_.next(now, deadline);
+}
+
+void Session::on_connected() {
+  reader_.clear();
+  send_hello(State::handshaking);
+}
+
+void Session::on_disconnected(std::string reason) {
+  end_connection(State::disconnected, make_error(ClientError::Kind::closed, std::move(reason)));
+}
+
+void Session::fail_over(std::string reason) {
+  if (!search_.is_active()) search_.skip_node();
+  on_disconnected(std::move(reason));
+}
+
+void Session::on_written(std::size_t bytes, Instant now) {
+  if (bytes != 0 && !std::exchange(awaiting_reply_, true)) silent_since_ = now;
+  written_ += bytes;
+  if (written_ != output_.size()) return;
+  output_.clear();
+  written_ = 0;
+}
+
+void Session::on_read(std::size_t bytes, Instant now) {
+  if (bytes != 0) silent_since_ = now;
+  reader_.added(bytes);
+}
+
+void Session::send_hello(State next) {
+  wire::Hello hello{.capabilities = wire::capability_queries,
+                    .resume_session = id_,
+                    .resume_secret = id_ == 0 ? 0 : node_.session_secret};
+  if (needs_session_) hello.capabilities |= wire::capability_sessions;
+  append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(&hello, 1)));
+  asked_for_session_ = needs_session_;
+  state_ = next;
+}
+
+void Session::on_control_frame(const Frame& frame) {
+  switch (frame.header.kind) {
+    case FrameKind::hello_ok:
+      return on_hello_ok(frame.payload);
+    case FrameKind::error:
+      return on_connection_error(decode_response(frame).to_error());
+    case FrameKind::goodbye:
+      return on_connection_error({.code = WireError::stopping, .message = "the node is stopping"});
+    default:
+      return end_connection(State::failed, make_error(ClientError::Kind::closed, "node sent an unexpected frame kind"));
+  }
+}
+
+void Session::on_hello_ok(std::span<const std::byte> payload) {
+  if (state_ == State::ready) return;
+  if (payload.size() >= sizeof node_) std::memcpy(&node_, payload.data(), sizeof node_);
+  if (payload.size() < sizeof node_ || node_.magic != wire::protocol_magic)
+    return end_connection(State::failed, make_error(ClientError::Kind::unreachable, "server is not a lockstep node"));
+  id_ = node_.session;
+  if (std::exchange(state_, State::ready) == State::handshaking)
+    for (const std::uint64_t number : pending_.numbers()) pending_.append_to(output_, number);
+  if (needs_session_ && !asked_for_session_) send_hello(State::opening_session);
+}
+
+void Session::on_connection_error(ClientError cause) {
+  switch (cause.code) {
+    case WireError::no_session:
+      // Pending requests may have executed, so they must not be resent in a new session. Queries stay pending.
+      id_ = 0;
+      while (pending_.window_used() != 0) pending_.erase(expired_.emplace_back(pending_.oldest_request()));
+      break;
+    case WireError::not_leader:
+      // silent_since_ is the time at which this error was read.
+      if (state_ == State::ready && !search_.is_active()) search_.on_redirect(silent_since_);
+      break;
+    case WireError::overload:
+    case WireError::stopping:
+      break;
+    default:
+      return end_connection(State::failed, std::move(cause));
+  }
+  end_connection(State::disconnected, std::move(cause));
+}
+
+/// Selects the next node after a failed attempt. A node that completed the handshake is tried again first.
+void Session::end_connection(State next, ClientError cause) {
+  if (search_.is_active()) search_.skip_node();
+  state_ = next;
+  error_ = std::move(cause);
+  output_.clear();
+  written_ = 0;
+}
+
+}  // namespace lockstep::client

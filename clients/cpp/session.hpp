@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The client side of the protocol (lockstep/wire.hpp) as a state machine without I/O or a clock. Client, the load
+/// generator and the simulator all drive it. Not thread-safe.
+///
+///                  on_connected()                hello_ok          prepare_request()
+///     disconnected ─────────────▶ handshaking ─────────────▶ ready ────────────────▶ opening_session
+///                                              resend pending      ◀─── hello_ok ───
+///
+/// A lost connection or a retryable error returns to `disconnected`. The next handshake resumes the session and resends
+/// pending requests with their original numbers, and the node deduplicates them. Other errors lead to `failed`.
+///
+/// A driver connects as next_attempt() directs, writes output(), reads into input_space(), and calls next_response()
+/// until it returns nothing. It closes its connection when is_connected() becomes false. A driver that uses no timeouts
+/// may pass a constant time.
+
+#include <algorithm>
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "clients/cpp/frame_reader.hpp"
+#include "clients/cpp/leader_search.hpp"
+#include "clients/cpp/pending_requests.hpp"
+#include "lockstep/client.hpp"
+#include "lockstep/wire.hpp"
+
+namespace lockstep::client {
+
+/// The outcome of a request or query. The views are valid until the next input_space() or on_connected() call.
+struct Response {
+  enum class Kind : std::uint8_t {
+    reply,
+    error,
+    expired,  ///< The session expired. The request may or may not have executed.
+  };
+  Kind kind = Kind::reply;
+  bool was_pending = true;  ///< False if the request had already completed or was abandoned.
+  std::uint64_t request = 0;
+  std::uint32_t message_type = 0;
+  std::span<const std::byte> payload = {};  ///< May be unaligned.
+  wire::ErrorBody error = {};
+  std::string_view text = {};  ///< Error message.
+
+  /// Converts a response other than a reply.
+  [[nodiscard]] ClientError to_error() const;
+};
+
+[[nodiscard]] ClientError make_error(ClientError::Kind kind, std::string message);
+
+class Session {
+ public:
+  enum class State : std::uint8_t { disconnected, handshaking, ready, opening_session, failed };
+
+  explicit Session(const SearchOptions& options = {}) : search_(options) {}
+
+  // Requests.
+
+  /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
+  void prepare_request(Instant now);
+  /// Returns true if the node has answered prepare_request() and the reply window has room. A halted node grants no
+  /// session and reports the error in its reply to the request.
+  [[nodiscard]] bool can_request() const {
+    return (id_ != 0 || (state_ == State::ready && asked_for_session_)) &&
+           pending_.window_used() < std::max(node_.reply_window, 1U);
+  }
+  /// Queues a request or query and returns its number. A request requires can_request().
+  std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
+  void abandon(std::uint64_t request) { pending_.erase(request); }
+  /// Processes input up to the next response.
+  [[nodiscard]] std::optional<Response> next_response();
+  /// Returns true if the driver should close() the session. Otherwise the next request could race with the expiry and
+  /// have an unknown outcome.
+  [[nodiscard]] bool is_idle(Instant now) const;
+  /// Queues a goodbye and forgets the session. The driver then writes output() and disconnects.
+  void close();
+
+  // Connection.
+
+  /// Returns the next connection to try, or nothing if the driver should give up.
+  [[nodiscard]] std::optional<ConnectAttempt> next_attempt(Instant now, Instant deadline);
+  void on_connected();
+  /// Reports a lost connection or a failed attempt.
+  void on_disconnected(std::string reason);
+  /// Returns the time at which a driver that is waiting for a reply should fail_over().
+  [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
+  /// Disconnects and selects the next node.
+  void fail_over(std::string reason);
+
+  // Bytes.
+
+  [[nodiscard]] std::string_view output() const { return std::string_view(output_).substr(written_); }
+  void on_written(std::size_t bytes, Instant now);
+  [[nodiscard]] std::span<std::byte> input_space() { return reader_.space(); }
+  void on_read(std::size_t bytes, Instant now);
+
+  [[nodiscard]] State state() const { return state_; }
+  [[nodiscard]] bool is_connected() const { return state_ != State::disconnected && state_ != State::failed; }
+  /// Returns the cause of the latest disconnect or failure.
+  [[nodiscard]] const ClientError& error() const { return error_; }
+  /// Returns the session to resume, or 0.
+  [[nodiscard]] std::uint64_t id() const { return id_; }
+  /// Returns the latest handshake reply.
+  [[nodiscard]] const wire::HelloOk& node() const { return node_; }
+  [[nodiscard]] std::size_t node_index() const { return search_.node(); }
+  [[nodiscard]] const PendingRequests& pending() const { return pending_; }
+
+ private:
+  [[nodiscard]] bool is_established() const { return state_ == State::ready || state_ == State::opening_session; }
+  void send_hello(State next);
+  void on_control_frame(const Frame& frame);
+  void on_hello_ok(std::span<const std::byte> payload);
+  void on_connection_error(ClientError cause);
+  void end_connection(State next, ClientError cause);
+
+  State state_ = State::disconnected;
+  LeaderSearch search_;
+  PendingRequests pending_;
+  std::vector<std::uint64_t> expired_;  ///< Expired requests that next_response() has yet to report.
+  wire::HelloOk node_;
+  std::uint64_t id_ = 0;
+  bool needs_session_ = false;
+  Instant last_request_at_;
+  ClientError error_;
+
+  // State of the current connection.
+  FrameReader reader_;
+  std::string output_;
+  std::size_t written_ = 0;  ///< Bytes of output_ already sent.
+  bool asked_for_session_ = false;
+  bool awaiting_reply_ = false;  ///< A written frame still needs a reply.
+  Instant silent_since_;
+};
+
+}  // namespace lockstep::client

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "clients/cpp/session.hpp"
+
+#include <doctest/doctest.h>
+
+#include <cstring>
+#include <string>
+#include <vector>
+
+namespace lockstep::client::session_test {
+
+using namespace std::chrono_literals;
+using wire::FrameKind;
+using wire::WireError;
+using State = Session::State;
+
+/// Plays the driver and the nodes of a three-node cluster.
+struct Fixture {
+  ConnectAttempt attempt() { return session.next_attempt(now, now + 10s).value(); }
+  ConnectAttempt dial() {
+    const ConnectAttempt planned = attempt();
+    session.on_connected();
+    std::memcpy(&hello, session.output().data() + sizeof(wire::FrameHeader), sizeof hello);
+    REQUIRE(written() == "hello ");
+    return planned;
+  }
+  void open() {
+    session.prepare_request(now);
+    dial();
+    accept(7);
+  }
+  std::uint64_t send(const std::string& payload, FrameKind kind = FrameKind::request) {
+    return session.send({.kind = kind}, std::as_bytes(std::span(payload)));
+  }
+  /// Consumes the output and describes each message as "number-ack_distance:payload ".
+  std::string written() {
+    std::string text;
+    while (!session.output().empty()) {
+      wire::FrameHeader header;
+      std::memcpy(&header, session.output().data(), sizeof header);
+      if (header.request == 0)
+        text += header.kind == FrameKind::hello ? "hello " : "goodbye ";
+      else
+        text += std::to_string(header.request) + '-' + std::to_string(header.ack_distance) + ':' +
+                std::string(session.output().substr(sizeof header, header.length)) + ' ';
+      session.on_written(sizeof header + header.length, now);
+    }
+    return text;
+  }
+  /// Delivers a frame one byte at a time.
+  std::vector<Response> receive(FrameKind kind, std::uint64_t request, const auto& body) {
+    std::string bytes;
+    append_frame(bytes, {.kind = kind, .request = request}, std::as_bytes(std::span(&body, 1)));
+    std::vector<Response> responses;
+    for (const char byte : bytes) {
+      session.input_space()[0] = static_cast<std::byte>(byte);
+      session.on_read(1, now);
+      while (const auto response = session.next_response()) responses.push_back(*response);
+    }
+    return responses;
+  }
+  void accept(std::uint64_t id) {
+    receive(FrameKind::hello_ok, 0,
+            wire::HelloOk{.session = id, .session_secret = 99, .reply_window = 4, .session_expiry_ms = 1000});
+  }
+  Response reply(std::uint64_t request) { return receive(FrameKind::reply, request, 0).at(0); }
+  std::vector<Response> reject(WireError code) { return receive(FrameKind::error, 0, wire::ErrorBody{code}); }
+
+  Session session{{.nodes = 3, .connect_timeout = 300ms, .silence_timeout = 1s}};
+  Instant now;
+  wire::Hello hello;
+};
+
+TEST_CASE_FIXTURE(Fixture, "the first request opens a session without resending queries") {
+  dial();
+  CHECK(hello.capabilities == wire::capability_queries);
+  send("q", FrameKind::query);
+  SUBCASE("during the handshake") {
+    session.prepare_request(now);
+    accept(0);
+  }
+  SUBCASE("after the handshake") {
+    accept(0);
+    session.prepare_request(now);
+  }
+  CHECK(written() == "1-0:q hello ");
+  CHECK_FALSE(session.can_request());
+  accept(7);
+  CHECK(session.can_request());
+  CHECK(written() == "");
+}
+
+TEST_CASE_FIXTURE(Fixture, "the oldest pending request holds the window, and a query does not") {
+  open();
+  send("q", FrameKind::query);
+  for (const char* payload : {"a", "b", "c", "d"}) send(payload);
+  CHECK(written() == "1-0:q 2-0:a 3-1:b 4-2:c 5-3:d ");
+  CHECK(reply(3).was_pending);
+  CHECK_FALSE(reply(3).was_pending);
+  CHECK_FALSE(session.can_request());
+  session.abandon(2);
+  CHECK(session.can_request());
+}
+
+TEST_CASE_FIXTURE(Fixture, "a reconnect resumes the session and resends whole pending requests") {
+  open();
+  for (std::uint64_t number = 1; number <= 50; ++number) {
+    send(std::to_string(number));
+    if (number > 3) reply(number - 3);
+  }
+  reply(49);
+  session.on_written(5, now);
+  session.on_disconnected("reset");
+  CHECK(dial().node == 0);
+  CHECK(hello.resume_session == 7);
+  CHECK(hello.resume_secret == 99);
+  accept(7);
+  CHECK(written() == "48-0:48 50-2:50 ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "expiry fails pending requests, ignores their late replies and resends only queries") {
+  open();
+  send("a");
+  send("q", FrameKind::query);
+  const auto responses = reject(WireError::no_session);
+  REQUIRE(responses.size() == 1);
+  CHECK(responses[0].to_error().kind == ClientError::Kind::unknown);
+  CHECK_FALSE(reply(1).was_pending);
+  dial();
+  CHECK(hello.resume_session == 0);
+  accept(8);
+  CHECK(written() == "2-0:q ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "the first connection tries each node once within the connect timeout") {
+  for (std::size_t node = 0; node < 3; ++node) {
+    const ConnectAttempt planned = dial();
+    now += 100ms;
+    CHECK(planned.node == node);
+    CHECK((planned.handshake_by == now));
+    session.on_disconnected("timed out");
+  }
+  CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
+}
+
+TEST_CASE_FIXTURE(Fixture, "the pause between rounds grows with the outage") {
+  open();
+  session.on_disconnected("reset");
+  const auto pause_at = [&](Instant::duration outage) {
+    now = Instant(outage);
+    const ConnectAttempt first = dial();
+    reject(WireError::overload);
+    for (int i = 0; i < 2; ++i) {
+      CHECK((dial().start_at == now));
+      reject(WireError::not_leader);
+    }
+    return (first.start_at - now) / 1ms;
+  };
+  CHECK(pause_at(0ms) == 0);
+  CHECK(pause_at(1ms) == 5);
+  CHECK(pause_at(800ms) == 100);
+  CHECK(pause_at(60s) == 250);
+  CHECK_FALSE(session.next_attempt(now, now + 250ms).has_value());
+}
+
+TEST_CASE_FIXTURE(Fixture, "a query follows redirects and pauses after one from every node") {
+  send("q", FrameKind::query);
+  for (std::size_t node = 0; node < 3; ++node) {
+    CHECK(dial().node == node);
+    accept(0);
+    CHECK(written() == "1-0:q ");
+    reject(WireError::not_leader);
+  }
+  CHECK((attempt().start_at == now + 5ms));
+}
+
+TEST_CASE_FIXTURE(Fixture, "the silence timeout starts at the first unanswered write") {
+  open();
+  for (int i = 0; i < 2; ++i) {
+    send("a");
+    now += 400ms;
+    written();
+    CHECK((session.silence_deadline() == Instant(1400ms)));
+  }
+  session.fail_over("timed out");
+  CHECK(attempt().node == 1);
+}
+
+TEST_CASE_FIXTURE(Fixture, "a session is idle after half the expiry time with nothing pending") {
+  open();
+  send("a");
+  CHECK_FALSE(session.is_idle(now + 500ms));
+  reply(1);
+  CHECK_FALSE(session.is_idle(now + 499ms));
+  CHECK(session.is_idle(now + 500ms));
+  session.close();
+  CHECK(written() == "1-0:a goodbye ");
+}
+
+TEST_CASE_FIXTURE(Fixture, "protocol errors are not retried") {
+  dial();
+  SUBCASE("no common version") {
+    reject(WireError::version);
+  }
+  SUBCASE("wrong magic") {
+    receive(FrameKind::hello_ok, 0, wire::HelloOk{.magic = 1});
+  }
+  SUBCASE("short error") {
+    receive(FrameKind::error, 0, 'x');
+  }
+  CHECK(session.state() == State::failed);
+  CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
+}
+
+}  // namespace lockstep::client::session_test

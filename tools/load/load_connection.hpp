@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// One load generator connection. Tracks the scheduled time of each in-flight request. Request numbers are consecutive
-/// and stay within the node's reply window. Not thread-safe.
+/// One load generator connection. Drives a client::Session and tracks the scheduled time of each in-flight request. It
+/// never reconnects, because a run reports unanswered requests as lost. Not thread-safe.
 
 #include <cstdint>
 #include <optional>
@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "clients/cpp/frame_reader.hpp"
+#include "clients/cpp/session.hpp"
 #include "clients/cpp/socket.hpp"
 #include "tools/load/load.hpp"
 
@@ -21,7 +21,8 @@ class LoadConnection {
   [[nodiscard]] static Result<LoadConnection> open(const LoadOptions& options);
 
   [[nodiscard]] bool can_send() const {
-    return !fatal_error_ && in_flight_ < depth_ && next_ - oldest_ < window_ && planned_ns_[slot(next_)] == unused;
+    return !is_closed() && in_flight_ < depth_ && session_.can_request() &&
+           planned_ns_[slot(session_.pending().next_number())] == unused;
   }
   void send(const LoadRequest& request, std::int64_t planned_ns);
   /// Writes buffered output without blocking. Returns false if some remains.
@@ -42,28 +43,21 @@ class LoadConnection {
   [[nodiscard]] std::uint32_t in_flight() const { return in_flight_; }
   [[nodiscard]] int descriptor() const { return socket_.descriptor(); }
   /// Returns true if the connection has closed. reason() gives the cause.
-  [[nodiscard]] bool is_closed() const { return fatal_error_.has_value(); }
-  [[nodiscard]] const std::string& reason() const { return *fatal_error_; }
+  [[nodiscard]] bool is_closed() const { return !session_.is_connected(); }
+  [[nodiscard]] const std::string& reason() const { return session_.error().message; }
 
  private:
   explicit LoadConnection(client::ClientSocket socket) : socket_(std::move(socket)) {}
-  [[nodiscard]] Result<void> send_handshake(client::Deadline deadline, std::uint32_t depth);
+  [[nodiscard]] Result<void> handshake(client::Deadline deadline, std::uint32_t depth);
   [[nodiscard]] std::size_t slot(std::uint64_t request) const { return request & (planned_ns_.size() - 1); }
-  void append(const wire::FrameHeader& header, std::span<const std::byte> payload);
 
   static constexpr std::int64_t unused = INT64_MIN;
 
   client::ClientSocket socket_;
-  client::FrameReader reader_;
-  std::string output_;
-  std::size_t written_ = 0;
+  client::Session session_;
   std::uint32_t depth_ = 0;
-  std::uint32_t window_ = 0;  ///< The node's reply_window.
   std::uint32_t in_flight_ = 0;
-  std::uint64_t next_ = 1;
-  std::uint64_t oldest_ = 1;  ///< Oldest in-flight request, or next_ if none.
-  std::vector<std::int64_t> planned_ns_;
-  std::optional<std::string> fatal_error_;
+  std::vector<std::int64_t> planned_ns_;  ///< Indexed by slot().
 };
 
 }  // namespace lockstep

@@ -38,14 +38,11 @@ class RegisterClient final : public SimulatedClient {
 
  private:
   std::span<const std::byte> compose(wire::FrameHeader& header, std::uint64_t number) override {
-    const auto [found, is_new] = operations_.try_emplace(number);
-    RegisterHistory::Operation& operation = found->second;
-    if (is_new) {
-      operation.key = below(registers);
-      operation.is_write = below(2) == 0;
-      if (operation.is_write) operation.value = static_cast<std::int64_t>(account() << 32U | number);
-      operation.begin_ns = now_ns_();
-    }
+    RegisterHistory::Operation& operation = operations_[number];
+    operation.key = below(registers);
+    operation.is_write = below(2) == 0;
+    if (operation.is_write) operation.value = static_cast<std::int64_t>(account() << 32U | number);
+    operation.begin_ns = now_ns_();
     header.actor_type = name_id(Register::name);
     header.key = operation.key;
     header.message_type = operation.is_write ? message_id<bank::Deposit> : message_id<bank::GetBalance>;

@@ -1,17 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Queries shared registers, one at a time, and records the results for linearizability checking. It connects to a
-/// random member and does not follow leader changes, so it can expose stale reads from a deposed leader. It switches
-/// members after a rejection or timeout.
+/// Queries shared registers, one at a time, and records the results for linearizability checking. It uses the leader
+/// search, backoff and timeouts of the production client::Session. It is not notified of leader changes, so it can
+/// expose stale reads from a deposed leader.
 
-#include <cstring>
+#include <chrono>
 #include <optional>
 #include <random>
-#include <string>
 #include <vector>
 
+#include "clients/cpp/session.hpp"
 #include "tests/simulation/register_client.hpp"
+#include "tests/simulation/simulated_connection.hpp"
 #include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::testing {
@@ -22,16 +23,19 @@ class RegisterReader {
 
   /// Performs one random step.
   void act() {
-    if (!at_) return go_to(static_cast<std::uint32_t>(below(members_.size())));
+    if (!session_.is_connected()) return connect();
     read();
-    if (!at_) return;
-    if (asked_ && now_ns() > asked_->begin_ns + longest_wait_ns) return leave();
-    if (!asked_ && below(4) == 0) below(50) == 0 ? leave() : ask();
+    if (session_.state() == State::handshaking && now() > handshake_by_) return fail_over();
+    if (session_.state() != State::ready) return;
+    if (session_.pending().empty() && below(4) == 0) below(50) == 0 ? fail_over() : send_query();
+    write_all(session_, network(), connection_, now());
+    if (!session_.pending().empty() && now() > session_.silence_deadline()) fail_over();
   }
   /// Reads replies sent before the crash, then drops the connection.
   void on_member_crash(std::uint32_t member) {
-    if (at_ == member) read();
-    if (at_ == member) forget();
+    if (!session_.is_connected() || member != member_) return;
+    read();
+    if (session_.is_connected()) session_.on_disconnected("the member crashed");
   }
   [[nodiscard]] std::uint64_t replied() const { return replied_.size(); }
   void report(RegisterHistory& history) const {
@@ -39,86 +43,64 @@ class RegisterReader {
   }
 
  private:
-  static constexpr std::int64_t longest_wait_ns = 300'000'000;
+  using State = client::Session::State;
+  static constexpr std::chrono::milliseconds timeout{300};
 
   std::uint64_t below(std::uint64_t bound) { return random_() % bound; }
   [[nodiscard]] std::int64_t now_ns() const { return members_.clock().steady_ns(); }
-  [[nodiscard]] FakeNetwork& network() const { return members_.at(*at_).network(); }
+  [[nodiscard]] FakeNetwork& network() const { return members_.at(member_).network(); }
+  [[nodiscard]] client::Instant now() const { return client::Instant(std::chrono::nanoseconds(now_ns())); }
 
-  void go_to(std::uint32_t member) {
-    if (!members_.is_up(member)) return;
-    at_ = member;
+  void connect() {
+    // A session has a fixed list of nodes, so a new member requires a new session.
+    if (nodes_ != members_.size() || session_.state() == State::failed) {
+      nodes_ = members_.size();
+      session_ = client::Session({nodes_, timeout, timeout});
+      attempt_.reset();
+    }
+    if (!attempt_) attempt_ = session_.next_attempt(now(), client::Instant::max());
+    if (!attempt_ || now() < attempt_->start_at) return;
+    member_ = static_cast<std::uint32_t>(attempt_->node);
+    handshake_by_ = attempt_->handshake_by;
+    attempt_.reset();
+    if (!members_.is_up(member_)) return session_.on_disconnected("the member is down");
     connection_ = network().connect();
-    const wire::Hello hello{.capabilities = wire::capability_queries};
-    wire::FrameHeader header;
-    header.kind = wire::FrameKind::hello;
-    send(header, std::as_bytes(std::span(&hello, 1)));
+    session_.on_connected();
+    write_all(session_, network(), connection_, now());
   }
-  void leave() {
+  void fail_over() {
     network().client_closes(connection_);
-    forget();
+    session_.fail_over("timed out");
   }
-  void forget() {
-    at_.reset();
-    asked_.reset();
-    input_.clear();
+  void send_query() {
+    query_ = {.key = below(RegisterClient::registers), .begin_ns = now_ns()};
+    session_.send({.kind = wire::FrameKind::query,
+                   .message_type = message_id<bank::GetTotal>,
+                   .actor_type = name_id(Register::name),
+                   .key = query_.key},
+                  builder_.encode<bank::GetTotal>());
   }
-
-  void ask() {
-    asked_ = RegisterHistory::Operation{.key = below(RegisterClient::registers), .begin_ns = now_ns()};
-    wire::FrameHeader header;
-    header.kind = wire::FrameKind::query;
-    header.request = ++last_query_;
-    header.actor_type = name_id(Register::name);
-    header.message_type = message_id<bank::GetTotal>;
-    header.key = asked_->key;
-    send(header, builder_.encode<bank::GetTotal>());
-  }
-  void send(wire::FrameHeader header, std::span<const std::byte> payload) {
-    header.length = static_cast<std::uint32_t>(payload.size());
-    std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
-    network().client_sends(connection_, bytes.append(reinterpret_cast<const char*>(payload.data()), payload.size()));
-  }
-
   void read() {
-    input_ += network().client_reads(connection_);
-    while (at_ && input_.size() >= sizeof(wire::FrameHeader)) {
-      wire::FrameHeader header;
-      std::memcpy(&header, input_.data(), sizeof header);
-      if (input_.size() < sizeof header + header.length) break;
-      const std::string payload = input_.substr(sizeof header, header.length);
-      input_.erase(0, sizeof header + header.length);
-      take(header, payload);
-    }
-    if (at_ && !network().is_open(connection_)) forget();
-  }
-  void take(const wire::FrameHeader& header, const std::string& payload) {
-    if (header.kind == wire::FrameKind::hello_ok) return;
-    if (header.kind == wire::FrameKind::reply) {
-      alignas(16) std::byte aligned[256];
-      std::memcpy(aligned, payload.data(), payload.size());
-      return note(decode<bank::Balance>(aligned).amount());
-    }
-    wire::ErrorBody body;
-    std::memcpy(&body, payload.data(), sizeof body);
-    if (header.request == 0) return leave();
-    if (body.code == wire::WireError::trapped) note(0);  // The actor does not exist before the first write.
-  }
-  void note(std::int64_t value) {
-    asked_->value = value;
-    asked_->end_ns = now_ns();
-    replied_.push_back(*asked_);
-    asked_.reset();
+    read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
+      // The actor does not exist before the first write, so the query traps.
+      const bool unwritten = response.error.code == wire::WireError::trapped;
+      if (response.kind != client::Response::Kind::reply && !unwritten) return;
+      query_.value = unwritten ? 0 : amount_of(response);
+      query_.end_ns = now_ns();
+      replied_.push_back(query_);
+    });
   }
 
   SimulatedMembers& members_;
   std::mt19937_64 random_;
   MessageBuilder builder_{1024};
-  std::optional<std::uint32_t> at_;  ///< Connected member.
+  client::Session session_;
+  std::size_t nodes_ = 0;
+  std::optional<client::ConnectAttempt> attempt_;  ///< Planned but not yet started.
+  client::Instant handshake_by_;
+  std::uint32_t member_ = 0;
   io::ConnectionId connection_{};
-  std::string input_;
-  std::uint64_t last_query_ = 0;
-  std::optional<RegisterHistory::Operation> asked_;
+  RegisterHistory::Operation query_;  ///< The latest query.
   std::vector<RegisterHistory::Operation> replied_;
 };
 

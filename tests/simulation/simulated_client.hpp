@@ -1,81 +1,74 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A bank client that randomly duplicates and reorders requests, disconnects, and resumes its session. Each request
-/// deposits 1 into a private account, so the balance counts executions. Retries must return the original reply.
-/// Subclasses can supply other workloads.
+/// A bank client that adds faults to the production client::Session: it duplicates, reorders and drops requests, and
+/// disconnects at random. Each request deposits 1 into a private account, so the balance counts executions. Duplicates
+/// must return the original reply. The caller chooses the node. Subclasses can supply other workloads.
 
 #include <algorithm>
-#include <cstring>
 #include <map>
 #include <random>
-#include <set>
 #include <span>
 #include <string>
 #include <vector>
 
 #include "bank.hpp"
+#include "clients/cpp/session.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/wire.hpp"
 #include "runtime/testing/fake_network.hpp"
+#include "tests/simulation/simulated_connection.hpp"
 
 namespace lockstep::testing {
 
 class SimulatedClient {
  public:
-  SimulatedClient(std::uint64_t account, std::uint64_t seed) : account_(account), random_(seed) {}
+  SimulatedClient(std::uint64_t account, std::uint64_t seed) : account_(account), random_(seed) {
+    session_.prepare_request({});
+  }
   virtual ~SimulatedClient() = default;
 
-  /// Performs one random step. Reads before reconnecting, because missing a final no_session error would make the
-  /// client retry an expired session forever.
+  /// Performs one random step.
   void act(FakeNetwork& network) {
-    read(network);
-    if (!connected_ || !network.is_open(connection_)) return connect(network);
-    if (!handshake_done_) return;
+    if (!poll(network)) return;
     switch (below(8)) {
       case 0:
-        if (below(4) == 0) cut(network);
+        if (below(4) == 0) disconnect(network);
         return;
       case 1:
-        return send_again(network);
+        return send_duplicates(network);
       case 2:
       case 3:
         return;
       default:
-        if (next_ - oldest() < 40) send(network, *outstanding_.insert(next_++).first);
+        if (session_.can_request() && session_.pending().window_used() < 40) send_request(network);
     }
   }
   /// Retries pending requests without creating new ones.
   void finish(FakeNetwork& network) {
-    read(network);
-    if (!connected_ || !network.is_open(connection_)) return connect(network);
-    if (handshake_done_ && below(4) == 0) send_again(network);
+    if (poll(network) && below(4) == 0) send_duplicates(network);
   }
   /// Marks the connection as lost.
-  void node_lost() { connected_ = handshake_done_ = false; }
+  void node_lost() { session_.on_disconnected("simulated fault"); }
   void read(FakeNetwork& network) {
-    if (!connected_) return;  // A restarted node may have reused the connection id.
-    input_ += network.client_reads(connection_);
-    while (input_.size() >= sizeof(wire::FrameHeader)) {
-      wire::FrameHeader header;
-      std::memcpy(&header, input_.data(), sizeof header);
-      if (input_.size() < sizeof header + header.length) return;
-      take(header, input_.substr(sizeof header, header.length));
-      input_.erase(0, sizeof header + header.length);
-    }
+    const std::uint64_t resuming = is_ready() ? 0 : session_.id();
+    read_all(session_, network, connection_, {}, [this](const client::Response& response) { on_response(response); });
+    if (resuming == 0 || !is_ready()) return;
+    ++resumed_;
+    if (session_.id() != resuming) report_violation("the node resumed the wrong session");
   }
 
-  [[nodiscard]] bool all_replied() const { return outstanding_.empty(); }
+  [[nodiscard]] bool all_replied() const { return session_.pending().empty(); }
   [[nodiscard]] std::uint64_t account() const { return account_; }
   [[nodiscard]] std::uint64_t replied() const { return replies_.size(); }
-  [[nodiscard]] std::uint64_t sent() const { return next_ - 1; }
+  [[nodiscard]] std::uint64_t sent() const { return session_.pending().next_number() - 1; }
   [[nodiscard]] std::uint64_t unknown() const { return unknown_; }
   [[nodiscard]] std::uint64_t resumed() const { return resumed_; }
   /// Returns the first violation (inconsistent replies, a duplicate balance or a rejection), or an empty string.
   [[nodiscard]] const std::string& violation() const { return violation_; }
 
  protected:
-  /// Sets the target and type in `header` and returns the payload. Must produce the same request on every retry.
+  /// Sets the target and type in `header` and returns the payload.
   virtual std::span<const std::byte> compose(wire::FrameHeader& header, std::uint64_t /*number*/) {
     header.message_type = message_id<bank::Deposit>;
     header.actor_type = name_id(bank::Branch::name);
@@ -94,114 +87,67 @@ class SimulatedClient {
   MessageBuilder& builder() { return builder_; }
 
  private:
-  [[nodiscard]] std::uint64_t oldest() const { return outstanding_.empty() ? next_ : *outstanding_.begin(); }
+  [[nodiscard]] bool is_ready() const { return session_.state() == client::Session::State::ready; }
 
-  void connect(FakeNetwork& network) {
-    if (below(3) != 0) return;
-    connection_ = network.connect();
-    connected_ = true;
-    handshake_done_ = false;
-    input_.clear();
-    wire::Hello hello;
-    hello.capabilities = wire::capability_sessions;
-    hello.resume_session = session_;
-    hello.resume_secret = secret_;
-    wire::FrameHeader header;
-    header.kind = wire::FrameKind::hello;
-    write(network, header, {reinterpret_cast<const char*>(&hello), sizeof hello});
+  /// Exchanges data and reconnects after a random delay, even after a fatal error. Returns is_ready().
+  bool poll(FakeNetwork& network) {
+    read(network);
+    if (!session_.is_connected() && below(3) == 0) {
+      connection_ = network.connect();
+      session_.on_connected();
+    }
+    // Sometimes drop the requests that the session resends, so that they first reach the node out of order.
+    if (is_ready() && !session_.output().empty() && below(2) == 0) session_.on_written(session_.output().size(), {});
+    write_all(session_, network, connection_);
+    return is_ready();
   }
-  void cut(FakeNetwork& network) {
+  void disconnect(FakeNetwork& network) {
     network.client_closes(connection_);
     node_lost();
   }
-
-  void send(FakeNetwork& network, std::uint64_t number) {
-    wire::FrameHeader header;
-    const std::span<const std::byte> payload = compose(header, number);
-    header.kind = wire::FrameKind::request;
-    header.request = number;
-    header.ack_distance = static_cast<std::uint16_t>(number - std::min(number, oldest()));
-    write(network, header, {reinterpret_cast<const char*>(payload.data()), payload.size()});
+  void send_request(FakeNetwork& network) {
+    wire::FrameHeader header{.kind = wire::FrameKind::request};
+    const auto payload = compose(header, session_.pending().next_number());
+    session_.send(header, payload);
+    write_all(session_, network, connection_);
   }
-  /// Resends each pending request up to twice, in random order.
-  void send_again(FakeNetwork& network) {
-    std::vector<std::uint64_t> numbers(outstanding_.begin(), outstanding_.end());
+  /// Sends up to two copies of each pending request, in random order.
+  void send_duplicates(FakeNetwork& network) {
+    std::vector<std::uint64_t> numbers = session_.pending().numbers();
     std::ranges::shuffle(numbers, random_);
-    for (const std::uint64_t number : numbers) {
-      for (std::uint64_t copies = below(3); copies > 0; --copies) send(network, number);
-    }
-  }
-  static void write(FakeNetwork& network, io::ConnectionId to, wire::FrameHeader header, std::string_view payload) {
-    header.length = static_cast<std::uint32_t>(payload.size());
-    std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
-    network.client_sends(to, bytes.append(payload));
-  }
-  void write(FakeNetwork& network, const wire::FrameHeader& header, std::string_view payload) {
-    write(network, connection_, header, payload);
+    std::string frames;
+    for (const std::uint64_t number : numbers)
+      for (std::uint64_t copies = below(3); copies > 0; --copies) session_.pending().append_to(frames, number);
+    if (!frames.empty()) network.client_sends(connection_, frames);
   }
 
-  void take(const wire::FrameHeader& header, const std::string& payload) {
-    switch (header.kind) {
-      case wire::FrameKind::hello_ok: {
-        wire::HelloOk ok;
-        std::memcpy(&ok, payload.data(), sizeof ok);
-        if (session_ != 0) ++resumed_;
-        if (session_ != 0 && ok.session != session_) report_violation("the node resumed the wrong session");
-        session_ = ok.session;
-        secret_ = ok.session_secret;
-        handshake_done_ = true;
-        return;
-      }
-      case wire::FrameKind::reply:
-        return take_reply(header.request, payload);
-      case wire::FrameKind::error: {
-        wire::ErrorBody body;
-        std::memcpy(&body, payload.data(), sizeof body);
-        return take_error(header.request, body.code);
-      }
-      default:
-        return;
+  void on_response(const client::Response& response) {
+    const auto original = replies_.find(response.request);
+    const bool is_duplicate = original != replies_.end();
+    switch (response.kind) {
+      case client::Response::Kind::reply:
+        if (is_duplicate && original->second != amount_of(response))
+          report_violation("a retry returned a different reply");
+        if (response.request > sent()) report_violation("reply to a request that was never sent");
+        // The expiry error can overtake a first reply, because it comes from another executor.
+        if (!response.was_pending) return;
+        replies_[response.request] = amount_of(response);
+        return on_first_reply(response.request, replies_[response.request]);
+      case client::Response::Kind::error:
+        // A delayed duplicate is rejected as stale once its reply has been acknowledged.
+        if (is_duplicate && response.error.code == wire::WireError::stale) return;
+        return report_violation("request rejected with error " +
+                                std::to_string(static_cast<unsigned>(response.error.code)));
+      case client::Response::Kind::expired:
+        ++unknown_;
     }
-  }
-  void take_reply(std::uint64_t number, const std::string& payload) {
-    // Ignore replies from an expired session. The expiry error can overtake them because it comes from another
-    // executor.
-    if (number < first_) return;
-    alignas(16) std::byte aligned[256];
-    std::memcpy(aligned, payload.data(), payload.size());
-    const std::int64_t balance = decode<bank::Balance>(aligned).amount();
-    const auto [first, is_new] = replies_.try_emplace(number, balance);
-    outstanding_.erase(number);
-    if (!is_new && first->second != balance) report_violation("a retry returned a different reply");
-    if (is_new) on_first_reply(number, balance);
-  }
-  void take_error(std::uint64_t number, wire::WireError code) {
-    if (number == 0 && code == wire::WireError::no_session) {
-      // Pending requests now have unknown outcomes. Start a new session.
-      unknown_ += outstanding_.size();
-      outstanding_.clear();
-      first_ = next_;
-      session_ = secret_ = 0;
-      return;
-    }
-    if (number == 0) return;  // Connection-level error, such as overload.
-    // A delayed duplicate is rejected as stale once its reply has been acknowledged.
-    if (code == wire::WireError::stale && replies_.contains(number)) return;
-    report_violation("request rejected with error " + std::to_string(static_cast<unsigned>(code)));
   }
 
   std::uint64_t account_;
   std::mt19937_64 random_;
   MessageBuilder builder_{1024};
   io::ConnectionId connection_{};
-  bool connected_ = false;
-  bool handshake_done_ = false;
-  std::string input_;
-  std::uint64_t session_ = 0;
-  std::uint64_t secret_ = 0;
-  std::uint64_t first_ = 1;  ///< First request number of the current session.
-  std::uint64_t next_ = 1;
-  std::set<std::uint64_t> outstanding_;             ///< Pending request numbers.
+  client::Session session_;
   std::map<std::uint64_t, std::int64_t> replies_;   ///< Request number to balance.
   std::map<std::int64_t, std::uint64_t> balances_;  ///< Balance to request number.
   std::uint64_t unknown_ = 0;

@@ -13,6 +13,12 @@ add_project_arguments(cpp.get_supported_arguments([
     '-ffp-contract=off', '-fno-fast-math', '-fno-omit-frame-pointer',
   ]), language: 'cpp')
 
+# __FILE__ is relative to the repository root, so that installed programs do not name the build directory.
+source_from_build = run_command('realpath', '--relative-to', meson.global_build_root(), meson.project_source_root(),
+  check: true).stdout().strip()
+foreach root : [source_from_build, meson.project_source_root(), meson.global_build_root() / source_from_build]
+  add_project_arguments('-fmacro-prefix-map=@0@/='.format(root), language: 'cpp')
+endforeach
 if get_option('unity') != 'off'
   # g++ treats the sources of a unity build as headers, and warns about their file-local types.
   add_project_arguments(cpp.get_supported_arguments('-Wno-subobject-linkage'), language: 'cpp')

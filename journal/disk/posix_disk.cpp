@@ -9,10 +9,7 @@
 #include "base/system_error.hpp"
 
 namespace lockstep {
-namespace {
-
-
-}  // namespace
+namespace {}  // namespace
 
 PosixDisk::~PosixDisk() {
   for (const FileId file : open_) ::close(descriptor_of(file));

@@ -22,7 +22,6 @@ constexpr std::size_t zero_block_bytes = std::size_t{1} << 20;
 // Never written. It is non-const so that it goes into .bss and does not enlarge the executable.
 alignas(4096) std::byte zero_block[zero_block_bytes];
 
-
 /// Returns the path of an open file, for error messages.
 std::string name_of(FileId file) {
   std::error_code ignored;

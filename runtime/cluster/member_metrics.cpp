@@ -8,7 +8,6 @@
 namespace lockstep::cluster {
 namespace {
 
-
 constexpr std::pair<consensus::Role, const char*> roles[] = {
     {consensus::Role::follower, "follower"},
     {consensus::Role::candidate, "candidate"},
@@ -63,7 +62,8 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
       facts.stamps);
   add(Sample::Kind::gauge, "lockstep_cluster_term", "Current Raft term.", status.term);
   add(Sample::Kind::gauge, "lockstep_cluster_leader", "Node ID of the leader, or 0 if unknown.", status.leader);
-  add(Sample::Kind::counter, "lockstep_cluster_leaders_total", "Leader changes seen by this member.", facts.leaders_total);
+  add(Sample::Kind::counter, "lockstep_cluster_leaders_total", "Leader changes seen by this member.",
+      facts.leaders_total);
   add_log(status, all);
   add(Sample::Kind::gauge, "lockstep_cluster_voters", "Number of voting members.",
       static_cast<std::uint64_t>(std::ranges::count_if(

@@ -48,5 +48,5 @@ if get_option('cluster')
   endforeach
 endif
 
-test('own_program', python, suite: 'end_to_end', timeout: 400, depends: installed_lib,
-  args: [files('own_program_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(cpp.cmd_array())])
+test('sdk', python, suite: 'end_to_end', timeout: 400, depends: [installed_lib, lockstep],
+  args: [files('sdk_test.py'), meson.project_build_root(), meson.project_source_root(), ' '.join(cpp.cmd_array())])

@@ -19,7 +19,8 @@ std::unexpected<Error> invalid_snapshot_frame(const char* what) {
 
 Result<SnapshotPiece> read_piece(std::span<const std::byte> body) {
   SnapshotPiece piece;
-  if (body.size() < sizeof piece) return invalid_snapshot_frame("invalid peer frame: snapshot piece header is too short");
+  if (body.size() < sizeof piece)
+    return invalid_snapshot_frame("invalid peer frame: snapshot piece header is too short");
   std::memcpy(&piece, body.data(), sizeof piece);
   const bool aligned = piece.offset % disk_block_bytes == 0 && piece.length % disk_block_bytes == 0;
   if (piece.index == 0 || piece.length > snapshot_piece_bytes || !aligned ||

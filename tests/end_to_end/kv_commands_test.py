@@ -88,7 +88,7 @@ def serve_and_check(work, *arguments):
         keys_expire(redis)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli
-        bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "40000", "-P", "16",
+        bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "200000", "-P", "16",
                     "-c", "50", "-q")
         assert bench.count("requests per second") >= 4, bench
         node.stop()

@@ -109,7 +109,7 @@ int try_zero_copy_send() {
   if (!connected) return errno;
   const std::array<char, 64> bytes{};
   io_uring_sqe* entry = io_uring_get_sqe(ring.get());
-  io_uring_prep_send_zc(entry, connected->near.get(), bytes.data(), bytes.size(), MSG_WAITALL, 0);
+  io_uring_prep_send_zc(entry, connected->near.get(), bytes.data(), bytes.size(), MSG_WAITALL | MSG_NOSIGNAL, 0);
   io_uring_submit(ring.get());
   const auto sent = next_completion(ring.get());
   if (!sent) return ETIME;

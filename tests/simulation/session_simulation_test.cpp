@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "bank.hpp"
-#include "tests/simulation/simulated_client.hpp"
+#include "tests/simulation/test_clients.hpp"
 #include "tools/sim/simulated_members.hpp"
 
 namespace lockstep::session_simulation_test {
@@ -21,43 +21,11 @@ using namespace lockstep::testing;
 
 constexpr std::int64_t expiry_ns = 60'000'000'000;
 
-std::string frame(wire::FrameKind kind, const wire::Hello& hello) {
-  wire::FrameHeader header;
-  header.kind = kind;
-  header.length = sizeof hello;
-  std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
-  return bytes.append(reinterpret_cast<const char*>(&hello), sizeof hello);
-}
-
 /// Queries a balance over a new connection. The account must exist.
 std::int64_t balance_of(SimulatedMembers& simulation, std::uint64_t account) {
-  SimulatedNode& simulated = simulation.at(0);
-  const auto connection = simulated.network().connect();
-  wire::Hello hello;
-  hello.capabilities = wire::capability_queries;
-  simulated.network().client_sends(connection, frame(wire::FrameKind::hello, hello));
-  simulation.settle();
-  MessageBuilder builder(1024);
-  const auto payload = builder.encode<bank::GetBalance>(account);
-  wire::FrameHeader header;
-  header.kind = wire::FrameKind::query;
-  header.request = 1;
-  header.message_type = message_id<bank::GetBalance>;
-  header.actor_type = name_id(bank::Branch::name);
-  header.key = account % bank::branches;
-  header.length = static_cast<std::uint32_t>(payload.size());
-  std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
-  bytes.append(reinterpret_cast<const char*>(payload.data()), payload.size());
-  simulated.network().client_sends(connection, bytes);
-  simulation.settle();
-  const std::string read = simulated.network().client_reads(connection);
-  alignas(16) std::byte aligned[256];
-  const std::size_t hello_bytes = sizeof header + sizeof(wire::HelloOk);
-  REQUIRE(read.size() > hello_bytes + sizeof header);
-  std::memcpy(aligned, read.data() + hello_bytes + sizeof header, read.size() - hello_bytes - sizeof header);
-  std::memcpy(&header, read.data() + hello_bytes, sizeof header);
-  REQUIRE(header.kind == wire::FrameKind::reply);
-  return decode<bank::Balance>(aligned).amount();
+  const auto balance = balance_at(simulation, 0, account, /*flags=*/0);
+  REQUIRE(balance.value_or(0) > 0);
+  return *balance;
 }
 
 class Campaign {

@@ -5,7 +5,6 @@
 /// any member. Not thread-safe.
 
 #include <algorithm>
-#include <cstring>
 #include <deque>
 #include <memory>
 #include <optional>
@@ -95,41 +94,31 @@ class TestClients {
   std::optional<std::uint32_t> at_;
 };
 
-/// Reads an account's balance from `member` with a stale query.
-inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::uint32_t member, std::uint64_t account) {
+/// Queries an account's balance at `member`. Returns 0 for an unknown account, or nullopt if no reply arrives.
+inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::uint32_t member, std::uint64_t account,
+                                              std::uint8_t flags = wire::flag_stale) {
   FakeNetwork& network = members.at(member).network();
   const auto connection = network.connect();
-  wire::FrameHeader header;
-  const auto send = [&](std::span<const std::byte> payload) {
-    header.length = static_cast<std::uint32_t>(payload.size());
-    std::string bytes(reinterpret_cast<const char*>(&header), sizeof header);
-    network.client_sends(connection, bytes.append(reinterpret_cast<const char*>(payload.data()), payload.size()));
-  };
-  wire::Hello hello;
-  hello.capabilities = wire::capability_queries;
-  header.kind = wire::FrameKind::hello;
-  send(std::as_bytes(std::span(&hello, 1)));
+  client::Session session;
+  session.on_connected();
   MessageBuilder builder(1024);
-  header.kind = wire::FrameKind::query;
-  header.flags = wire::flag_stale;
-  header.request = 1;
-  header.message_type = message_id<bank::GetBalance>;
-  header.actor_type = name_id(bank::Branch::name);
-  header.key = account % bank::branches;
-  send(builder.encode<bank::GetBalance>(account));
-  std::string read;
-  const std::size_t reply_at = sizeof header + sizeof(wire::HelloOk);
+  std::optional<std::int64_t> balance;
   const bool replied = members.wait([&] {
-    read += network.client_reads(connection);
-    return read.size() > reply_at + sizeof header;
+    if (session.state() == client::Session::State::ready && session.pending().next_number() == 1)
+      session.send({.kind = wire::FrameKind::query,
+                    .flags = flags,
+                    .message_type = message_id<bank::GetBalance>,
+                    .actor_type = name_id(bank::Branch::name),
+                    .key = account % bank::branches},
+                   builder.encode<bank::GetBalance>(account));
+    write_all(session, network, connection);
+    read_all(session, network, connection, {}, [&](const client::Response& response) {
+      balance = response.message_type == message_id<bank::Balance> ? amount_of(response) : 0;
+    });
+    return balance.has_value();
   });
-  network.client_closes(connection);
-  if (!replied) return std::nullopt;
-  std::memcpy(&header, read.data() + reply_at, sizeof header);
-  if (header.message_type != message_id<bank::Balance>) return 0;  // The account does not exist.
-  alignas(16) std::byte aligned[256];
-  std::memcpy(aligned, read.data() + reply_at + sizeof header, header.length);
-  return decode<bank::Balance>(aligned).amount();
+  if (session.is_connected()) network.client_closes(connection);
+  return replied ? balance : std::nullopt;
 }
 
 }  // namespace lockstep::testing

@@ -12,8 +12,6 @@
 
 namespace lockstep::digest_test {
 
-using lockstep::Digest;
-
 TEST_CASE("XXH3 matches the reference values for short inputs") {
   const std::string_view text = "a";
   const auto bytes = std::as_bytes(std::span(text.data(), text.size()));

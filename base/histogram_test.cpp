@@ -11,8 +11,6 @@
 
 namespace lockstep::histogram_test {
 
-using lockstep::Histogram;
-
 TEST_CASE("an empty histogram returns zero for all statistics") {
   const Histogram empty;
   CHECK(empty.count() == 0);

@@ -42,8 +42,7 @@ void elect(EngineGroup& group, NodeId id, NodeId voter) {
 }
 
 /// Node 3 votes for node 1, restarts, and gets a vote request from node 2 in the same term.
-bool two_votes(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool two_votes(EngineGroup group) {
   isolate(group, 2);
   lose_entries_of(group, 1);
   group.elect(1);
@@ -55,8 +54,7 @@ bool two_votes(const WrapEngine& wrap) {
 }
 
 /// Nodes 2 and 3 receive an entry and crash before it is durable.
-bool lost_by_followers(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool lost_by_followers(EngineGroup group) {
   group.elect(1);
   group.hold_disk(2, true);
   group.hold_disk(3, true);
@@ -68,8 +66,7 @@ bool lost_by_followers(const WrapEngine& wrap) {
 }
 
 /// An isolated leader appends an entry while the majority elects a new leader.
-bool alone(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool alone(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);
   REQUIRE(group.submit(1, 77));
@@ -78,8 +75,7 @@ bool alone(const WrapEngine& wrap) {
 }
 
 /// Node 2 receives an uncommitted entry and loses it in a restart.
-bool uncommitted_at_a_follower(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool uncommitted_at_a_follower(EngineGroup group) {
   group.elect(1);
   group.cut(1, 3);
   group.hold_disk(2, true);
@@ -91,8 +87,7 @@ bool uncommitted_at_a_follower(const WrapEngine& wrap) {
 }
 
 /// Node 3 lacks a committed entry and requests node 2's vote.
-bool shorter_log(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool shorter_log(EngineGroup group) {
   group.elect(1);
   isolate(group, 3);
   REQUIRE(group.submit(1, 77));
@@ -103,8 +98,7 @@ bool shorter_log(const WrapEngine& wrap) {
 }
 
 /// Node 1 rejoins with a conflicting log suffix and receives only heartbeats.
-bool conflicting_suffix(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool conflicting_suffix(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);
   REQUIRE(group.submit(1, 77));
@@ -125,8 +119,7 @@ bool conflicting_suffix(const WrapEngine& wrap) {
 }
 
 /// Node 1 has a conflicting log suffix and receives heartbeats whose commit index covers it.
-bool conflicting_suffix_below_commit(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool conflicting_suffix_below_commit(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);
   REQUIRE(group.submit(1, 77));
@@ -139,8 +132,7 @@ bool conflicting_suffix_below_commit(const WrapEngine& wrap) {
 
 /// Node 1 replicates an old-term entry to node 3, while node 2 has a newer-term entry at that index. See D. Ongaro, J.
 /// Ousterhout, In Search of an Understandable Consensus Algorithm, 2014, figure 8.
-bool figure_eight(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool figure_eight(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);
   REQUIRE(group.submit(1, 77));
@@ -170,8 +162,7 @@ bool figure_eight(const WrapEngine& wrap) {
 }
 
 /// Only the first of two entries reaches a quorum.
-bool one_of_two(const WrapEngine& wrap) {
-  EngineGroup group = three(wrap);
+bool one_of_two(EngineGroup group) {
   group.elect(1);
   group.lose([](NodeId, const Message& message) { return std::holds_alternative<AppendReply>(message.body); });
   const auto first = group.submit(1, 77);
@@ -185,7 +176,7 @@ bool one_of_two(const WrapEngine& wrap) {
 
 struct Script {
   std::string name;
-  bool (*finds)(const WrapEngine&);
+  bool (*finds)(EngineGroup);
   std::initializer_list<std::string_view> mutants;
 };
 
@@ -207,10 +198,10 @@ const Script scripts[] = {
 TEST_CASE("each scenario detects its mutants and passes with a correct engine") {
   for (const Script& script : scripts) {
     CAPTURE(script.name);
-    CHECK_FALSE(script.finds({}));
+    CHECK_FALSE(script.finds(three({})));
     for (const std::string_view name : script.mutants) {
       CAPTURE(name);
-      CHECK(script.finds(engine_mutant(name).wrap));
+      CHECK(script.finds(three(engine_mutant(name).wrap)));
     }
   }
 }

@@ -45,10 +45,7 @@ struct Case {
     REQUIRE(run->append(run->maker().make(lengths)));
     REQUIRE(run->settle());
   }
-  void append_some(int batches) {
-    for (int i = 0; i < batches; ++i) REQUIRE(run->append_random());
-    REQUIRE(run->settle());
-  }
+  void append_some(int batches) { REQUIRE(run->append_durable(batches)); }
   void leave_in_flight(const std::vector<std::vector<std::uint32_t>>& batches) {
     disk.complete_only(0);
     for (const auto& lengths : batches) REQUIRE(run->append(run->maker().make(lengths)));
@@ -141,8 +138,7 @@ TEST_CASE("T05, T06: appends after recovery go to a new segment and survive rest
     REQUIRE_MESSAGE(run, run.error().message);
     const auto sealed =
         std::vector(after.bytes(segment_path(run_number - 1)).begin(), after.bytes(segment_path(run_number - 1)).end());
-    for (int i = 0; i < 3; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    REQUIRE((*run)->append_durable(3));
     CHECK(std::ranges::equal(sealed, after.bytes(segment_path(run_number - 1))));
     CHECK(after.bytes(segment_path(run_number))[sizeof(SegmentHeader)] != std::byte{0});
     run->reset();

@@ -7,8 +7,6 @@
 
 namespace lockstep::fixed_test {
 
-using lockstep::Fixed;
-using lockstep::Rounding;
 using Money = Fixed<2>;
 
 TEST_SUITE("fixed") {

@@ -13,10 +13,6 @@
 
 namespace lockstep::hash_map_test {
 
-using lockstep::HashMap;
-using lockstep::StandaloneArena;
-using lockstep::String;
-using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;

@@ -12,10 +12,6 @@
 
 namespace lockstep::map_test {
 
-using lockstep::Map;
-using lockstep::StandaloneArena;
-using lockstep::String;
-using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;

@@ -14,11 +14,6 @@
 
 namespace lockstep::optional_test {
 
-using lockstep::Array;
-using lockstep::Optional;
-using lockstep::StandaloneArena;
-using lockstep::String;
-using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::TwinState;
 

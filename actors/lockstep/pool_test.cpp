@@ -12,10 +12,6 @@
 
 namespace lockstep::pool_test {
 
-using lockstep::Handle;
-using lockstep::Pool;
-using lockstep::StandaloneArena;
-using lockstep::String;
 using lockstep::testing::TwinState;
 
 struct Order {

@@ -12,9 +12,6 @@
 
 namespace lockstep::ring_test {
 
-using lockstep::Ring;
-using lockstep::StandaloneArena;
-using lockstep::String;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
@@ -32,17 +29,20 @@ std::string name_of(std::uint64_t value) {
   return std::string(value % 30, static_cast<char>('a' + value % 26));
 }
 
-void run(Queues& queues, const Op& op) {
+template <class State>
+void run(State& queues, const Op& op) {
+  constexpr bool is_model = std::is_same_v<State, Model>;
+  using Name = std::conditional_t<is_model, std::string, String>;
   auto& [numbers, names] = queues;
   const auto number = static_cast<std::uint16_t>(op.value);
   switch (op.kind) {
     case 0:
       numbers.push_back(number);
-      names.push_back(String(name_of(op.value)));
+      names.push_back(Name(name_of(op.value)));
       break;
     case 1:
       numbers.push_front(number);
-      names.push_front(String(name_of(op.value)));
+      names.push_front(Name(name_of(op.value)));
       break;
     case 2:
       if (!numbers.empty()) numbers.pop_front(), names.pop_front();
@@ -55,34 +55,9 @@ void run(Queues& queues, const Op& op) {
       break;
     default:
       if (op.key % 50 == 0) numbers.clear(), names.clear();
-      if (op.key % 50 == 1) names = names.clone();
-      break;
-  }
-}
-
-void run_on_model(Model& model, const Op& op) {
-  auto& [numbers, names] = model;
-  const auto number = static_cast<std::uint16_t>(op.value);
-  switch (op.kind) {
-    case 0:
-      numbers.push_back(number);
-      names.push_back(name_of(op.value));
-      break;
-    case 1:
-      numbers.push_front(number);
-      names.push_front(name_of(op.value));
-      break;
-    case 2:
-      if (!numbers.empty()) numbers.pop_front(), names.pop_front();
-      break;
-    case 3:
-      if (!numbers.empty()) numbers.pop_back(), names.pop_back();
-      break;
-    case 4:
-      if (!numbers.empty()) numbers[op.key % numbers.size()] = number, names[op.key % names.size()].append("+more");
-      break;
-    default:
-      if (op.key % 50 == 0) numbers.clear(), names.clear();
+      if constexpr (!is_model) {
+        if (op.key % 50 == 1) names = names.clone();
+      }
       break;
   }
 }
@@ -100,7 +75,7 @@ TEST_SUITE("ring") {
         for (const Op& op : ops) run(queues, op);
       });
       if (keep) {
-        for (const Op& op : ops) run_on_model(model, op);
+        for (const Op& op : ops) run(model, op);
       }
       if (step % 50 == 0) twins.relocate();
       const Queues& queues = twins.state();

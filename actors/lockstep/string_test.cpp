@@ -10,8 +10,6 @@
 
 namespace lockstep::string_test {
 
-using lockstep::StandaloneArena;
-using lockstep::String;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;

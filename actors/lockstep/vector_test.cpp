@@ -12,9 +12,6 @@
 
 namespace lockstep::vector_test {
 
-using lockstep::StandaloneArena;
-using lockstep::String;
-using lockstep::Vector;
 using lockstep::testing::allocated_bytes;
 using lockstep::testing::Op;
 using lockstep::testing::TwinState;
@@ -44,25 +41,37 @@ std::string name_of(std::uint64_t value) {
   return std::string(value % 40, static_cast<char>('a' + value % 26));
 }
 
-void run(Table& table, const Op& op) {
+/// Returns the argument for insert() and erase(): an index for Vector, an iterator for std::vector.
+template <class T>
+std::size_t position(Vector<T>&, std::size_t index) {
+  return index;
+}
+template <class T>
+auto position(std::vector<T>& list, std::size_t index) {
+  return list.begin() + static_cast<std::ptrdiff_t>(index);
+}
+
+template <class State>
+void run(State& table, const Op& op) {
+  using Name = decltype(table.rows[0].name);
   auto& [numbers, rows] = table;
   const auto number = static_cast<std::uint32_t>(op.value);
   switch (op.kind) {
     case 0:
       numbers.push_back(number);
-      rows.push_back({op.value, String(name_of(op.value))});
+      rows.push_back({op.value, Name(name_of(op.value))});
       break;
     case 1:
       if (!numbers.empty()) numbers.pop_back();
       if (!rows.empty()) rows.pop_back();
       break;
     case 2:
-      numbers.insert(op.key % (numbers.size() + 1), number);
-      rows.insert(op.key % (rows.size() + 1), {op.value, String(name_of(op.value))});
+      numbers.insert(position(numbers, op.key % (numbers.size() + 1)), number);
+      rows.insert(position(rows, op.key % (rows.size() + 1)), {op.value, Name(name_of(op.value))});
       break;
     case 3:
-      if (!numbers.empty()) numbers.erase(op.key % numbers.size());
-      if (!rows.empty()) rows.erase(op.key % rows.size());
+      if (!numbers.empty()) numbers.erase(position(numbers, op.key % numbers.size()));
+      if (!rows.empty()) rows.erase(position(rows, op.key % rows.size()));
       break;
     case 4:
       if (!numbers.empty()) numbers[op.key % numbers.size()] = number;
@@ -78,48 +87,9 @@ void run(Table& table, const Op& op) {
       break;
     default:
       if (op.key % 8 == 0) numbers.clear();
-      if (op.key % 8 == 1) rows = rows.clone();
-      break;
-  }
-}
-
-void run(Model& model, const Op& op) {
-  auto& [numbers, rows] = model;
-  const auto number = static_cast<std::uint32_t>(op.value);
-  const auto at = [&op](auto& list, std::size_t size) {
-    return list.begin() + static_cast<std::ptrdiff_t>(op.key % size);
-  };
-  switch (op.kind) {
-    case 0:
-      numbers.push_back(number);
-      rows.push_back({op.value, name_of(op.value)});
-      break;
-    case 1:
-      if (!numbers.empty()) numbers.pop_back();
-      if (!rows.empty()) rows.pop_back();
-      break;
-    case 2:
-      numbers.insert(at(numbers, numbers.size() + 1), number);
-      rows.insert(at(rows, rows.size() + 1), {op.value, name_of(op.value)});
-      break;
-    case 3:
-      if (!numbers.empty()) numbers.erase(at(numbers, numbers.size()));
-      if (!rows.empty()) rows.erase(at(rows, rows.size()));
-      break;
-    case 4:
-      if (!numbers.empty()) *at(numbers, numbers.size()) = number;
-      if (!rows.empty()) at(rows, rows.size())->name.append("+more");
-      break;
-    case 5:
-      for (auto& each : numbers) each += 1;
-      for (auto& row : rows) row.id ^= op.value;
-      break;
-    case 6:
-      numbers.resize(op.key % 64);
-      rows.resize(op.key % 64);
-      break;
-    default:
-      if (op.key % 8 == 0) numbers.clear();
+      if constexpr (std::is_same_v<State, Table>) {
+        if (op.key % 8 == 1) rows = rows.clone();
+      }
       break;
   }
 }

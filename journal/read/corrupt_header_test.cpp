@@ -32,8 +32,7 @@ struct CrashedJournal {
   void run_writer(std::uint64_t seed, int batches) {
     auto run = JournalRun::start(disk, directory, history, seed);
     REQUIRE_MESSAGE(run, run.error().message);
-    for (int i = 0; i < batches; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    REQUIRE((*run)->append_durable(batches));
     (*run)->advance(10'000'000);
     for (int iteration = 0; iteration < 10; ++iteration) (*run)->poll();
   }

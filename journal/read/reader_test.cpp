@@ -75,8 +75,7 @@ TEST_CASE("a reader can start at any batch") {
   std::vector<BatchHeader> history;
   auto run = JournalRun::start(disk, directory, history);
   REQUIRE(run);
-  for (int i = 0; i < 40; ++i) REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
+  REQUIRE((*run)->append_durable(40));
   for (std::uint64_t from = 1; from <= 41; ++from) {
     auto reader = JournalReader::open(disk, directory, from);
     REQUIRE_MESSAGE(reader, reader.error().message);
@@ -196,8 +195,7 @@ TEST_CASE("T25: a reader detects a missing or replaced segment") {
   {
     auto run = JournalRun::start(disk, directory, history);
     REQUIRE(run);
-    for (int i = 0; i < 40; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    REQUIRE((*run)->append_durable(40));
   }
   const auto ids = list_journal(disk, directory)->segments;
   SUBCASE("the oldest segment is missing") {

@@ -443,8 +443,7 @@ TEST_CASE("accept_tail changes nothing if the tail is not ambiguous") {
   {
     auto run = JournalRun::start(disk, directory, history, 1);
     REQUIRE(run);
-    for (int i = 0; i < 12; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    REQUIRE((*run)->append_durable(12));
     if (closed) REQUIRE((*run)->writer().close());
   }
   MemoryDisk left = disk.copy();

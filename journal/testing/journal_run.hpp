@@ -60,6 +60,12 @@ class JournalRun {
     while (!writer_->failure() && writer_->durable_index() < writer_->appended_index()) poll();
     return !writer_->failure();
   }
+  /// Appends `batches` random batches and waits until they are durable.
+  bool append_durable(int batches) {
+    for (int i = 0; i < batches; ++i)
+      if (!append_random()) return false;
+    return settle();
+  }
 
  private:
   JournalRun(std::vector<BatchHeader>& history, std::uint64_t seed, const JournalPosition& after,

@@ -27,8 +27,7 @@ void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint
   auto run = JournalRun::start(disk, directory, history, 98);
   REQUIRE_MESSAGE(run, run.error().message);
   REQUIRE(history.size() == position.index);
-  for (int i = 0; i < 3; ++i) REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
+  REQUIRE((*run)->append_durable(3));
   run->reset();
   auto again = recover(disk, {.directory = directory, .seed = 97});
   REQUIRE_MESSAGE(again, again.error().message);

@@ -30,11 +30,8 @@ SnapshotMark snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t
 /// An open journal of 60 batches in several segments.
 struct Live {
   Live() {
-    auto started = JournalRun::start(disk, directory, history);
-    REQUIRE_MESSAGE(started, started.error().message);
-    run = std::move(*started);
-    for (int i = 0; i < 60; ++i) REQUIRE(run->append_random());
-    REQUIRE(run->settle());
+    restart(1);
+    REQUIRE(run->append_durable(60));
   }
   void run_background_work() {
     for (int i = 0; i < 20; ++i) run->poll();
@@ -78,8 +75,7 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   CHECK(segments_of(live.disk).size() < before);
   CHECK(segments_of(live.disk).front() == live.run->writer().hard_state().oldest_segment_id);
 
-  for (int i = 0; i < 10; ++i) REQUIRE(live.run->append_random());
-  REQUIRE(live.run->settle());
+  REQUIRE(live.run->append_durable(10));
   CHECK(live.read_from(first) == 70 - first + 1);
   CHECK(live.read_from(0) == 70 - first + 1);
   CHECK(live.read_from(50) == 21);

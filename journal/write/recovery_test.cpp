@@ -31,8 +31,7 @@ struct Journal {
   explicit Journal(int batches, std::uint64_t seed = 1, bool marked = true) {
     auto run = JournalRun::start(disk, directory, history, seed);
     REQUIRE_MESSAGE(run, run.error().message);
-    for (int i = 0; i < batches; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    REQUIRE((*run)->append_durable(batches));
     if (marked) (*run)->advance(10'000'000);
     for (int i = 0; i < 10; ++i) (*run)->poll();
   }

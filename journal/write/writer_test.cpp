@@ -137,8 +137,7 @@ TEST_CASE("a closed journal ends with a MARK, or with a SEAL if the segment is f
 TEST_CASE("every used segment starts with a SCHEMA block") {
   const std::vector<std::byte> schema(4500, std::byte{3});
   Run run(small_journal, schema);
-  for (int i = 0; i < 40; ++i) REQUIRE(run.run->append_random());
-  REQUIRE(run.run->settle());
+  REQUIRE(run.run->append_durable(40));
   const auto info = inspect_journal(run.disk, directory, InspectDepth::records);
   REQUIRE_MESSAGE(info, info.error().message);
   CHECK(info->schema_ids == std::vector{schema_id_of(schema)});

@@ -11,8 +11,6 @@
 
 namespace lockstep::hash_tree_test {
 
-using lockstep::Digest;
-using lockstep::HashTree;
 using lockstep::xxh3_128;
 
 /// Reference implementation that recomputes every level.

@@ -8,9 +8,6 @@
 
 namespace lockstep::region_test {
 
-using lockstep::PageKind;
-using lockstep::Region;
-
 TEST_CASE("an allocated region is zeroed, writable and at least the requested size") {
   for (const std::size_t bytes : {std::size_t{100}, std::size_t{3} << 20}) {
     auto region = Region::allocate(bytes, "a test");

@@ -10,14 +10,7 @@
 
 namespace lockstep::shard_memory_test {
 
-using lockstep::Arena;
-using lockstep::Digest;
-using lockstep::HashTree;
-using lockstep::Link;
 using lockstep::page_bytes;
-using lockstep::ShardMemory;
-using lockstep::TrapError;
-using lockstep::WriteBarrier;
 using lockstep::xxh3_128;
 
 constexpr std::uint64_t small_shard_bytes = std::uint64_t{64} << 20;

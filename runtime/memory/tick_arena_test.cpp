@@ -8,8 +8,6 @@
 
 namespace lockstep::tick_arena_test {
 
-using lockstep::TickArena;
-
 TEST_CASE("a tick arena allocates consecutive aligned blocks until it is full") {
   alignas(256) std::byte memory[256];
   TickArena arena(memory);

@@ -16,8 +16,7 @@ using lockstep::wire::WireError;
 TEST_CASE("hello_ok and pipelined requests wait until the session record executes") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame() + deposit_frame(1));
-  fixture.poll_times(5);
+  fixture.send_and_poll(client, hello_frame() + deposit_frame(1), 5);
   CHECK(fixture.read(client).empty());
   CHECK(fixture.network.is_paused(client));
   CHECK(fixture.stamped() == 0);
@@ -34,8 +33,7 @@ TEST_CASE("hello_ok and pipelined requests wait until the session record execute
 TEST_CASE("a client can query without a session or journal record and open a session later") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame(wire::Hello{}));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, hello_frame(wire::Hello{}), 2);
   const auto handshake = fixture.read(client);
   REQUIRE(handshake.size() == 1);
   wire::HelloOk ok;
@@ -44,8 +42,7 @@ TEST_CASE("a client can query without a session or journal record and open a ses
   CHECK((ok.capabilities & wire::capability_sessions) == 0);
   fixture.network.client_sends(
       client, message_frame<GetBalance>(FrameKind::query, 1, 6, payload_of<GetBalance>(std::uint64_t{6})));
-  fixture.network.client_sends(client, deposit_frame(2));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(2));
   CHECK(fixture.execute_queries() == 1);
   fixture.poll_times(2);
   const auto read = fixture.read(client);
@@ -55,8 +52,7 @@ TEST_CASE("a client can query without a session or journal record and open a ses
   CHECK(read[1].header.kind == FrameKind::reply);
   CHECK(fixture.sequencer.last_seq() == 0);
 
-  fixture.network.client_sends(client, hello_frame() + deposit_frame(3));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, hello_frame() + deposit_frame(3), 2);
   fixture.execute();
   fixture.poll_times(3);
   const auto second = fixture.read(client);
@@ -73,8 +69,7 @@ TEST_CASE("a session can be resumed on another connection") {
   hello.resume_session = 1;
   hello.resume_secret = 55;
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame(hello));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, hello_frame(hello), 2);
   fixture.execute();
   fixture.poll_times(2);
   const auto read = fixture.read(client);
@@ -115,15 +110,13 @@ TEST_CASE("the slot of a connection closed while paused can be reused") {
   wire::Hello hello;
   hello.resume_session = 555;
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame(hello) + deposit_frame(1));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, hello_frame(hello) + deposit_frame(1), 2);
   RecordCursor records(fixture.pool.view(2).payload);
   const std::uint64_t route = records.next()->header->request;
   std::string bytes;
   for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
-  fixture.network.client_sends(busy, bytes);
-  fixture.poll_times(10);
+  fixture.send_and_poll(busy, bytes, 10);
   REQUIRE(fixture.network.is_paused(busy));
   fixture.push_reply({.route = route,
                       .request = 555,
@@ -147,8 +140,7 @@ TEST_CASE("the slot of a connection closed while paused can be reused") {
 TEST_CASE("exceeding the session limit returns overload and closes the connection") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame());
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, hello_frame(), 2);
   RecordCursor records(fixture.pool.view(1).payload);
   fixture.push_reply({.route = records.next()->header->request,
                       .request = 1,
@@ -172,8 +164,7 @@ TEST_CASE("a request outside the reply window is rejected before sequencing") {
   header.actor_type = teller_type;
   fixture.network.client_sends(client, frame(header, payload));
   header.ack_distance = 1023;
-  fixture.network.client_sends(client, frame(header, payload));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, frame(header, payload), 2);
   CHECK(fixture.read(client).at(0).error().code == WireError::window);
   CHECK(fixture.stamped() == 1);
 }
@@ -181,17 +172,15 @@ TEST_CASE("a request outside the reply window is rejected before sequencing") {
 TEST_CASE("one reply can complete several retries, and unsolicited replies are forwarded") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(client, deposit_frame(1) + deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(1) + deposit_frame(1));
   for (const std::uint16_t replies : {std::uint16_t{2}, std::uint16_t{0}}) {
     fixture.push_reply({.route = fixture.routes.at(1), .request = 1, .outcome = Outcome::no_reply, .replies = replies},
                        {});
   }
   fixture.poll_times(2);
   CHECK(fixture.read(client).size() == 2);
-  wire::FrameHeader goodbye;
-  goodbye.kind = FrameKind::goodbye;
-  fixture.network.client_sends(client, frame(goodbye, ""));  // Handled immediately: nothing is in flight.
+  fixture.network.client_sends(client,
+                               frame({.kind = FrameKind::goodbye}, ""));  // Handled immediately: nothing is in flight.
   fixture.poll();
   CHECK(fixture.perimeter.metrics().session_records_total.value() == 2);
 }
@@ -201,8 +190,7 @@ TEST_CASE("a follower redirects clients to the leader") {
   leadership.leader = 3;
   PerimeterFixture fixture({.leadership = &leadership});
   const auto client = fixture.network.connect();
-  fixture.network.client_sends(client, hello_frame());
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, hello_frame(), 3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
@@ -217,9 +205,8 @@ TEST_CASE("a member that does not serve queries redirects them to the leader") {
   PerimeterFixture fixture({.with_queries = false, .leadership = &leadership});
   const auto client = fixture.network.connect();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
-  fixture.network.client_sends(client,
-                               hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload));
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, hello_frame(wire::Hello{}) + message_frame<GetBalance>(FrameKind::query, 1, 6, payload),
+                        3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 2);
   CHECK(read[1].error().code == WireError::not_leader);
@@ -234,13 +221,11 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   const auto client = fixture.network.connect();
   const auto reader = fixture.network.connect();
   fixture.network.client_sends(client, hello_frame());
-  fixture.network.client_sends(reader, hello_frame(wire::Hello{}));
-  fixture.poll_times(2);
+  fixture.send_and_poll(reader, hello_frame(wire::Hello{}), 2);
   fixture.execute();
   fixture.poll_times(2);
   REQUIRE(fixture.read(client).size() == 1);
-  fixture.network.client_sends(client, deposit_frame(1));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, deposit_frame(1), 2);
   leadership.stamping = false;
   fixture.poll_times(3);
   const auto read = fixture.read(client);

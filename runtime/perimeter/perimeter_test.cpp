@@ -47,8 +47,7 @@ TEST_CASE("a request is sequenced unchanged and its reply carries the request nu
   header.message_type = message_id<Deposit>;
   header.actor_type = teller_type;
   header.key = 9;
-  fixture.network.client_sends(client, frame(header, payload));
-  fixture.poll();
+  fixture.send_and_poll(client, frame(header, payload));
   REQUIRE(fixture.pool.sealed() == 2);
   RecordCursor records(fixture.pool.view(2).payload);
   const auto record = records.next();
@@ -92,8 +91,7 @@ TEST_CASE("replies from one poll iteration are combined into one send") {
   const auto client = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 50; ++request) bytes += deposit_frame(request);
-  fixture.network.client_sends(client, bytes);
-  fixture.poll();
+  fixture.send_and_poll(client, bytes);
   CHECK(fixture.execute() == 50);
   fixture.poll();
   CHECK(fixture.network.client_reads(client).empty());
@@ -107,8 +105,7 @@ TEST_CASE("an invalid request gets an error, is not journaled and leaves the con
   const std::string good = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
 
   SUBCASE("a message type the actor does not receive") {
-    fixture.network.client_sends(client, message_frame<Withdraw>(FrameKind::request, 1, 1, good));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, message_frame<Withdraw>(FrameKind::request, 1, 1, good), 2);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 1);
     CHECK(read[0].header.kind == FrameKind::error);
@@ -121,34 +118,29 @@ TEST_CASE("an invalid request gets an error, is not journaled and leaves the con
     header.request = 1;
     header.message_type = message_id<Deposit>;
     header.actor_type = 12345;
-    fixture.network.client_sends(client, frame(header, good));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, frame(header, good), 2);
     CHECK(fixture.read(client).at(0).error().code == WireError::unknown_type);
   }
   SUBCASE("a query sent as a request, and a request sent as a query") {
     const std::string query = payload_of<GetBalance>(std::uint64_t{1});
     fixture.network.client_sends(client, message_frame<GetBalance>(FrameKind::request, 1, 1, query));
-    fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::query, 2, 1, good));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, message_frame<Deposit>(FrameKind::query, 2, 1, good), 2);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 2);
     CHECK(read[0].error().code == WireError::unknown_type);
     CHECK(read[1].error().code == WireError::unknown_type);
   }
   SUBCASE("a payload that fails verification") {
-    fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::request, 1, 1, std::string(24, '\xff')));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, message_frame<Deposit>(FrameKind::request, 1, 1, std::string(24, '\xff')), 2);
     CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
   }
   SUBCASE("an empty payload") {
-    fixture.network.client_sends(client, message_frame<Deposit>(FrameKind::request, 1, 1, ""));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, message_frame<Deposit>(FrameKind::request, 1, 1, ""), 2);
     CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
   }
   CHECK(fixture.stamped() == 0);
   CHECK_FALSE(fixture.sequencer.has_open_records());
-  fixture.network.client_sends(client, deposit_frame(2));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(2));
   CHECK(fixture.stamped() == 1);
 }
 
@@ -167,9 +159,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
     fixture.network.client_sends(client, hello_frame() + hello_frame());
   }
   SUBCASE("a server-only frame kind") {
-    wire::FrameHeader header;
-    header.kind = FrameKind::reply;
-    fixture.network.client_sends(client, hello_frame() + frame(header, ""));
+    fixture.network.client_sends(client, hello_frame() + frame({.kind = FrameKind::reply}, ""));
   }
   SUBCASE("request number 0") {
     fixture.network.client_sends(client, hello_frame() + deposit_frame(0));
@@ -218,8 +208,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
   CHECK(fixture.stamped() == 0);
   CHECK(fixture.perimeter.metrics().errors_total[static_cast<std::size_t>(expected)].value() == 1);
 
-  fixture.network.client_sends(other, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(other, deposit_frame(1));
   CHECK(fixture.stamped() == 1);
 }
 
@@ -231,18 +220,18 @@ TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly")
   builder.Finish(node);
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(
-      client, message_frame<Node>(FrameKind::request, 1, 1,
-                                  {reinterpret_cast<const char*>(builder.GetBufferPointer()), builder.GetSize()}));
-  fixture.poll_times(2);
+  fixture.send_and_poll(
+      client,
+      message_frame<Node>(FrameKind::request, 1, 1,
+                          {reinterpret_cast<const char*>(builder.GetBufferPointer()), builder.GetSize()}),
+      2);
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }
 
 TEST_CASE("a trap returns an error with the trap kind") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(client, deposit_frame(8));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
   fixture.poll_times(2);
@@ -256,8 +245,7 @@ TEST_CASE("a trap returns an error with the trap kind") {
 TEST_CASE("a handler that does not reply produces an empty reply frame") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(client, deposit_frame(8));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   RecordHeader record = *records.next()->header;
   record.message_type = 0;
@@ -279,12 +267,10 @@ TEST_CASE("a full pool pauses reading and loses nothing") {
   std::string bytes;
   for (std::uint64_t request = 1; request <= 200; ++request) bytes += deposit_frame(request);
   fixture.network.set_chunk_bytes(3000);
-  fixture.network.client_sends(first, bytes);
-  fixture.poll_times(10);
+  fixture.send_and_poll(first, bytes, 10);
   CHECK(fixture.network.is_paused(first));
   CHECK(fixture.pool.sealed() == 4);
-  fixture.network.client_sends(second, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(second, deposit_frame(1));
   CHECK(fixture.network.is_paused(second));
   int executed = 0;
   for (int i = 0; i != 100; ++i) {
@@ -308,12 +294,10 @@ TEST_CASE("a connection at max_in_flight is paused until replies arrive") {
   const auto other = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 10; ++request) bytes += deposit_frame(request);
-  fixture.network.client_sends(client, bytes);
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, bytes, 3);
   CHECK(fixture.stamped() == 4);
   CHECK(fixture.network.is_paused(client));
-  fixture.network.client_sends(other, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(other, deposit_frame(1));
   CHECK(fixture.stamped() == 5);
   for (int i = 0; i != 10; ++i) {
     fixture.execute();
@@ -339,8 +323,7 @@ TEST_CASE("a client that does not read is disconnected without blocking other cl
   CHECK_FALSE(fixture.network.is_open(stalled));
   CHECK(fixture.perimeter.metrics().cut_off_total.value() == 1);
   CHECK(fixture.replies.is_empty());
-  fixture.network.client_sends(other, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(other, deposit_frame(1));
   fixture.execute();
   fixture.poll_times(2);
   CHECK(fixture.read(other).size() == 1);
@@ -349,8 +332,7 @@ TEST_CASE("a client that does not read is disconnected without blocking other cl
 TEST_CASE("a reply to a closed connection is dropped even if the slot was reused") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(client, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(1));
   fixture.network.client_closes(client);
   fixture.poll();
   const auto next = fixture.connect_client();
@@ -380,8 +362,7 @@ TEST_CASE("a query goes to the executor that owns the actor and is never journal
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
-  fixture.network.client_sends(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
-  fixture.poll();
+  fixture.send_and_poll(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
   CHECK(fixture.stamped() == 0);
   const auto asked = fixture.queries.peek();
   REQUIRE_FALSE(asked.empty());
@@ -403,9 +384,8 @@ TEST_CASE("a node that does not serve queries returns unsupported") {
   options.with_queries = false;
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(
-      client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload_of<GetBalance>(std::uint64_t{6})));
-  fixture.poll_times(2);
+  fixture.send_and_poll(client,
+                        message_frame<GetBalance>(FrameKind::query, 3, 6, payload_of<GetBalance>(std::uint64_t{6})), 2);
   CHECK(fixture.read(client).at(0).error().code == WireError::unsupported);
 }
 
@@ -418,8 +398,7 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
   std::string bytes;
   for (std::uint64_t request = 1; request <= 4000; ++request)
     bytes += message_frame<GetBalance>(FrameKind::query, request, 6, payload);
-  fixture.network.client_sends(client, bytes);
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, bytes, 3);
   CHECK(fixture.network.is_paused(client));
   std::uint64_t expected = 0;
   for (int i = 0; i != 20; ++i) {
@@ -437,10 +416,7 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
 TEST_CASE("goodbye completes in-flight requests before closing the connection") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
-  wire::FrameHeader goodbye;
-  goodbye.kind = FrameKind::goodbye;
-  fixture.network.client_sends(client, deposit_frame(1) + frame(goodbye, ""));
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, deposit_frame(1) + frame({.kind = FrameKind::goodbye}, ""), 3);
   CHECK(fixture.network.is_open(client));
   fixture.execute();
   fixture.poll_times(3);
@@ -456,13 +432,11 @@ TEST_CASE("shutdown completes in-flight requests, ignores new ones, sends goodby
   PerimeterFixture fixture;
   const auto busy = fixture.connect_client();
   const auto idle = fixture.connect_client();
-  fixture.network.client_sends(busy, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(busy, deposit_frame(1));
   fixture.perimeter.request_stop(1000);
   fixture.poll();
   CHECK_FALSE(fixture.network.is_listening());
-  fixture.network.client_sends(busy, deposit_frame(2));
-  fixture.poll_times(3);
+  fixture.send_and_poll(busy, deposit_frame(2), 3);
   CHECK_FALSE(fixture.perimeter.stopped());
   CHECK(fixture.perimeter.deadline_ns() == 1000);
   fixture.execute();
@@ -492,12 +466,10 @@ TEST_CASE("an incomplete handshake or frame times out, but an idle connection do
   const std::string whole = deposit_frame(1);
   fixture.steady_ns = 200;
   fixture.network.client_sends(dripping, whole.substr(0, 5));
-  fixture.network.client_sends(quick, whole.substr(0, 5));
-  fixture.poll();
+  fixture.send_and_poll(quick, whole.substr(0, 5));
   fixture.steady_ns = 1099;
   fixture.network.client_sends(dripping, whole.substr(5, 5));  // Does not extend the deadline.
-  fixture.network.client_sends(quick, whole.substr(5) + deposit_frame(2).substr(0, 5));
-  fixture.poll_times(2);
+  fixture.send_and_poll(quick, whole.substr(5) + deposit_frame(2).substr(0, 5), 2);
   CHECK(fixture.network.open_count() == 4);
   fixture.steady_ns = 1100;
   fixture.poll_times(2);
@@ -507,12 +479,10 @@ TEST_CASE("an incomplete handshake or frame times out, but an idle connection do
   fixture.poll_times(2);
   CHECK(fixture.network.open_count() == 2);
   CHECK(fixture.perimeter.deadline_ns() == 2099);  // Deadline for the second frame of `quick`.
-  fixture.network.client_sends(quick, deposit_frame(2).substr(5));
-  fixture.poll();
+  fixture.send_and_poll(quick, deposit_frame(2).substr(5));
   CHECK(fixture.perimeter.deadline_ns() == INT64_MAX);
   fixture.steady_ns = 1'000'000'000;
-  fixture.network.client_sends(idle, deposit_frame(1));
-  fixture.poll_times(2);
+  fixture.send_and_poll(idle, deposit_frame(1), 2);
   CHECK(fixture.network.open_count() == 2);
   CHECK(fixture.stamped() == 3);
   CHECK(fixture.perimeter.metrics().overdue_total.value() == 2);
@@ -527,8 +497,7 @@ TEST_CASE("the frame timeout does not run while the connection is paused") {
   const auto client = fixture.connect_client();
   std::string bytes;
   for (std::uint64_t request = 1; request <= 8; ++request) bytes += deposit_frame(request);
-  fixture.network.client_sends(client, bytes + deposit_frame(9).substr(0, 7));
-  fixture.poll();
+  fixture.send_and_poll(client, bytes + deposit_frame(9).substr(0, 7));
   fixture.steady_ns = 1'000'000;
   fixture.poll_times(3);
   CHECK(fixture.network.open_count() == 1);
@@ -546,8 +515,7 @@ TEST_CASE("shutdown meets its deadline despite outstanding requests and blocked 
   options.perimeter.linger_ns = 500;
   PerimeterFixture fixture(options);
   const auto client = fixture.connect_client();
-  fixture.network.client_sends(client, deposit_frame(1));
-  fixture.poll();
+  fixture.send_and_poll(client, deposit_frame(1));
   fixture.network.set_reading(client, false);
   fixture.perimeter.request_stop(1000);
   fixture.steady_ns = 1000;

@@ -27,15 +27,11 @@ struct MemberFixture {
   }
   io::ConnectionId connect_client() {
     const io::ConnectionId client = fixture.network.connect();
-    fixture.network.client_sends(client, hello_frame(wire::Hello{}));
-    fixture.poll_times(2);
+    fixture.send_and_poll(client, hello_frame(wire::Hello{}), 2);
     CHECK(fixture.read(client).size() == 1);
     return client;
   }
-  void send(const std::string& frames) {
-    fixture.network.client_sends(reader, frames);
-    fixture.poll_times(2);
-  }
+  void send(const std::string& frames) { fixture.send_and_poll(reader, frames, 2); }
   /// Starts the next ReadIndex round and simulates its confirmation by a quorum.
   void pass_round() { leadership.reads.passed = ++leadership.reads.begun; }
 

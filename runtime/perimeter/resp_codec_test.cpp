@@ -71,8 +71,7 @@ TEST_CASE("a missing argument is an error and does not reuse the previous comman
 TEST_CASE("out-of-order replies are sent in command order") {
   RespFixture fixture;
   const auto client = fixture.client();
-  fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nPING\r\nDEPOSIT 1 3\r\nECHO last\r\n");
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nPING\r\nDEPOSIT 1 3\r\nECHO last\r\n", 2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 3);
   CHECK(records[2].ack_distance == 3);  // Three earlier commands are outstanding.
@@ -135,8 +134,7 @@ TEST_CASE("an invalid command gets an error and leaves the connection open") {
 TEST_CASE("a trap returns an error and an empty reply returns OK") {
   RespFixture fixture;
   const auto client = fixture.client();
-  fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n");
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n", 2);
   const auto records = fixture.waiting();
   fixture.send_reply(records[0], {}, Outcome::trapped, 4);
   fixture.send_reply(records[1], {}, Outcome::no_reply);
@@ -148,8 +146,7 @@ TEST_CASE("a trap returns an error and an empty reply returns OK") {
 TEST_CASE("a second reply to the same command is ignored") {
   RespFixture fixture;
   const auto client = fixture.client();
-  fixture.network.client_sends(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n");
-  fixture.poll_times(2);
+  fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n", 2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 2);
   fixture.reply_amount(records[0], 10);
@@ -164,8 +161,7 @@ TEST_CASE("a protocol error closes the connection after earlier replies are sent
   RespFixture fixture;
   const auto client = fixture.client();
   const auto other = fixture.client();
-  fixture.network.client_sends(client, "DEPOSIT 1 1\r\n*1\r\n:5\r\nPING\r\n");
-  fixture.poll_times(3);
+  fixture.send_and_poll(client, "DEPOSIT 1 1\r\n*1\r\n:5\r\nPING\r\n", 3);
   CHECK(fixture.network.is_open(client));
   fixture.reply_amount(fixture.waiting().at(0), 1);
   fixture.poll_times(3);
@@ -217,8 +213,7 @@ TEST_CASE("buffering of out-of-order replies is bounded and loses nothing") {
     expected += "$1000\r\n" + echoed + "\r\n";
   }
   fixture.network.set_chunk_bytes(3000);
-  fixture.network.client_sends(client, bytes);
-  fixture.poll_times(20);
+  fixture.send_and_poll(client, bytes, 20);
   CHECK(fixture.network.is_paused(client));
   std::string read;
   for (int i = 0; i != 100; ++i) {
@@ -232,8 +227,7 @@ TEST_CASE("buffering of out-of-order replies is bounded and loses nothing") {
 TEST_CASE("a reply to a connection that sent no commands is dropped") {
   RespFixture fixture;
   const auto first = fixture.client();
-  fixture.network.client_sends(first, "DEPOSIT 1 5\r\n");
-  fixture.poll_times(2);
+  fixture.send_and_poll(first, "DEPOSIT 1 5\r\n", 2);
   const std::uint64_t route = fixture.waiting().at(0).session;
   const auto second = fixture.client();
   fixture.poll();

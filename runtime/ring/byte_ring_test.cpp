@@ -14,8 +14,6 @@
 
 namespace lockstep::byte_ring_test {
 
-using lockstep::ByteRing;
-
 std::byte content(std::uint64_t number, std::size_t offset) {
   return static_cast<std::byte>((number * 0x9e3779b97f4a7c15U >> 56) + offset);
 }

@@ -13,8 +13,6 @@
 
 namespace lockstep::spsc_ring_test {
 
-using lockstep::SpscRing;
-
 using Ring = SpscRing<std::uint64_t>;
 
 /// Compares a ring with a deque on one thread. Publishes lazy operations before switching sides.

@@ -9,8 +9,6 @@
 
 namespace lockstep::session_directory_test {
 
-using lockstep::SessionDirectory;
-
 TEST_CASE("only idle sessions expire") {
   SessionDirectory directory(100);
   directory.touch(1, 10);

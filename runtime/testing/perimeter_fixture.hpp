@@ -238,12 +238,16 @@ struct PerimeterFixture : FakeNetworkHolder, NodeFixture {
   /// Connects a client and completes its handshake. Stores the response in `handshake`.
   io::ConnectionId connect_client() {
     const io::ConnectionId client = network.connect();
-    network.client_sends(client, hello_frame());
-    poll_times(2);
+    send_and_poll(client, hello_frame(), 2);
     execute();
     poll_times(2);
     handshake = frames_of(network.client_reads(client)).at(0);
     return client;
+  }
+  /// Sends `bytes` from `client`, then polls `polls` times.
+  void send_and_poll(io::ConnectionId client, std::string_view bytes, int polls = 1) {
+    network.client_sends(client, bytes);
+    poll_times(polls);
   }
   std::vector<ReadFrame> read(io::ConnectionId client) { return frames_of(network.client_reads(client)); }
 

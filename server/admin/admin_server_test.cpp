@@ -54,27 +54,6 @@ int idle_client(const io::Endpoint& to, const std::string& sent) {
   return client;
 }
 
-TEST_CASE("idle connections do not delay other requests") {
-  const auto page = [] { return std::string("x"); };
-  auto server = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
-  REQUIRE(server.has_value());
-  std::string sent;
-  SUBCASE("without a request") {}
-  SUBCASE("in the middle of a request") {
-    sent = "GET /sta";
-  }
-  SUBCASE("after a complete request") {
-    sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
-  }
-  std::vector<int> quiet;
-  for (int i = 0; i < 20; ++i) quiet.push_back(idle_client((*server)->endpoint(), sent));
-  const auto begun = std::chrono::steady_clock::now();
-  const auto reply = admin_get((*server)->endpoint(), "/status", 5000);
-  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // Below the connection timeout.
-  CHECK(reply.value_or("") == "x");
-  for (const int client : quiet) ::close(client);
-}
-
 /// Starts a server whose /hash throws and whose /cluster echoes the request.
 std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
   const auto page = [](auto...) { return std::string("x"); };
@@ -84,6 +63,31 @@ std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
     return text;
   };
   return AdminServer::start(at, {page, page, broken, page, echo}).value();
+}
+
+/// Returns the bytes that a client sends before it goes idle, one subcase each.
+std::string sent_before_idling() {
+  std::string sent;
+  SUBCASE("without a request") {}
+  SUBCASE("in the middle of a request") {
+    sent = "GET /sta";
+  }
+  SUBCASE("after a complete request") {
+    sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
+  }
+  return sent;
+}
+
+TEST_CASE("idle connections do not delay other requests") {
+  auto server = echo_server();
+  const std::string sent = sent_before_idling();
+  std::vector<int> quiet;
+  for (int i = 0; i < 20; ++i) quiet.push_back(idle_client(server->endpoint(), sent));
+  const auto begun = std::chrono::steady_clock::now();
+  const auto reply = admin_get(server->endpoint(), "/status", 5000);
+  CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1500));  // Below the connection timeout.
+  CHECK(reply.value_or("") == "x");
+  for (const int client : quiet) ::close(client);
 }
 
 bool becomes_readable(const Descriptor& client, int timeout_ms) {
@@ -152,21 +156,12 @@ TEST_CASE("the admin server listens on a host name and on IPv6") {
 }
 
 TEST_CASE("idle connections do not delay shutdown") {
-  const auto page = [] { return std::string("x"); };
-  auto server = AdminServer::start({}, {page, page, page, [](bool) { return std::string(); }});
-  REQUIRE(server.has_value());
-  std::string sent;
-  SUBCASE("without a request") {}
-  SUBCASE("in the middle of a request") {
-    sent = "GET /sta";
-  }
-  SUBCASE("after a complete request") {
-    sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
-  }
-  const int client = idle_client((*server)->endpoint(), sent);
+  auto server = echo_server();
+  const std::string sent = sent_before_idling();
+  const int client = idle_client(server->endpoint(), sent);
   std::this_thread::sleep_for(std::chrono::milliseconds(50));  // Let the server accept the connection.
   const auto begun = std::chrono::steady_clock::now();
-  server->reset();
+  server.reset();
   CHECK(std::chrono::steady_clock::now() - begun < std::chrono::milliseconds(1000));
   ::close(client);
 }

@@ -16,15 +16,7 @@
 
 namespace lockstep::arena_test {
 
-using lockstep::Arena;
-using lockstep::ArenaHeader;
-using lockstep::FinalStep;
-using lockstep::Link;
 using lockstep::page_bytes;
-using lockstep::StandaloneArena;
-using lockstep::TrapError;
-using lockstep::TrapKind;
-using lockstep::WriteBarrier;
 
 /// Stores a value through the write barrier, as a container does.
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {

@@ -16,9 +16,6 @@ namespace lockstep::persistent_test {
 
 // Tests fault classification and layout digests. tests/compile_fail checks the compiler messages.
 
-using lockstep::Persistent;
-using lockstep::StateFault;
-
 template <class T>
 constexpr StateFault fault = lockstep::detail::fault_of<T, false>();
 

@@ -4,6 +4,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/skips.hpp"
@@ -28,12 +29,10 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   options.segment_bytes = size.segment_bytes;
   options.max_record_bytes = 16 << 10;
   {
-    auto run = JournalRun::start(disk, directory, history, 3, options);
-    REQUIRE_MESSAGE(run, run.error().message);
-    while ((*run)->writer().counters().segments <= size.segments)
-      REQUIRE((*run)->append((*run)->maker().make({batch_bytes})));
-    REQUIRE((*run)->settle());
-    REQUIRE((*run)->writer().close());
+    auto run = must(JournalRun::start(disk, directory, history, 3, options));
+    while (run->writer().counters().segments <= size.segments) REQUIRE(run->append(run->maker().make({batch_bytes})));
+    REQUIRE(run->settle());
+    REQUIRE(run->writer().close());
   }
   const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
@@ -63,29 +62,25 @@ Peaks measure(const Size& size) {
   const std::uint64_t batches = write_journal(disk, size);
   Peaks peaks;
   peaks.reader = peak_of([&] {
-    auto reader = JournalReader::open(disk, directory);
-    REQUIRE(reader);
+    auto reader = must(JournalReader::open(disk, directory));
     for (std::uint64_t i = 1; i <= batches; ++i) {
-      const auto batch = reader->next();
+      const auto batch = must(reader.next());
       REQUIRE(batch);
-      REQUIRE(*batch);
       // Other reader calls must not invalidate the returned batch.
-      REQUIRE(reader->position().index == (*batch)->header->index);
-      static_cast<void>(reader->schema(0));
-      REQUIRE_FALSE(batch_defect(**batch));
+      REQUIRE(reader.position().index == batch->header->index);
+      static_cast<void>(reader.schema(0));
+      REQUIRE_FALSE(batch_defect(*batch));
     }
-    REQUIRE_FALSE(*reader->next());
+    REQUIRE_FALSE(*reader.next());
   });
   peaks.inspection = peak_of([&] {
-    const auto info = inspect_journal(disk, directory, InspectDepth::records);
-    REQUIRE(info);
-    REQUIRE(info->last.index == batches);
+    const auto info = must(inspect_journal(disk, directory, InspectDepth::records));
+    REQUIRE(info.last.index == batches);
   });
   peaks.skips = peak_of([&] { REQUIRE(read_skips(disk, directory)->size() == 1); });
   peaks.start = peak_of([&] {
-    const auto recovered = recover(disk, {.directory = directory});
-    REQUIRE(recovered);
-    REQUIRE(recovered->position.index == batches);
+    const auto recovered = must(recover(disk, {.directory = directory}));
+    REQUIRE(recovered.position.index == batches);
   });
   return peaks;
 }

@@ -10,6 +10,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
@@ -33,9 +34,7 @@ struct Case {
 
   void start(std::uint64_t seed) {
     run.reset();
-    auto started = JournalRun::start(disk, directory, history, seed);
-    REQUIRE_MESSAGE(started, started.error().message);
-    run = std::move(*started);
+    run = must(JournalRun::start(disk, directory, history, seed));
     poll();
   }
   void poll() {
@@ -86,9 +85,8 @@ std::optional<ErrorCode> rejection(MemoryDisk& disk, std::vector<Finding>* findi
 }
 
 std::uint64_t recovered_index(MemoryDisk& disk) {
-  const auto recovered = recover(disk, {.directory = directory});
-  REQUIRE_MESSAGE(recovered, recovered.error().message);
-  return recovered->position.index;
+  const auto recovered = must(recover(disk, {.directory = directory}));
+  return recovered.position.index;
 }
 
 // A. Torn tails
@@ -134,14 +132,13 @@ TEST_CASE("T05, T06: appends after recovery go to a new segment and survive rest
   MemoryDisk after = torn.disk.after_power_cut([](std::size_t n) { return n % 2 == 1; });
   std::vector<BatchHeader> history = torn.history;
   for (std::uint64_t run_number = 2; run_number <= 4; ++run_number) {
-    auto run = JournalRun::start(after, directory, history, run_number);
-    REQUIRE_MESSAGE(run, run.error().message);
+    auto run = must(JournalRun::start(after, directory, history, run_number));
     const auto sealed =
         std::vector(after.bytes(segment_path(run_number - 1)).begin(), after.bytes(segment_path(run_number - 1)).end());
-    REQUIRE((*run)->append_durable(3));
+    REQUIRE(run->append_durable(3));
     CHECK(std::ranges::equal(sealed, after.bytes(segment_path(run_number - 1))));
     CHECK(after.bytes(segment_path(run_number))[sizeof(SegmentHeader)] != std::byte{0});
-    run->reset();
+    run.reset();
   }
   CHECK(recovered_index(after) == 5 + 3 * 3);
   CHECK(read_and_compare(after, directory, history).value() == 5 + 3 * 3);
@@ -187,18 +184,16 @@ TEST_CASE("T10: a partially created segment is ignored or recreated") {
     MemoryDisk disk(nth);
     std::vector<BatchHeader> history;
     {
-      auto run = JournalRun::start(disk, directory, history, 1);
-      REQUIRE(run);
+      auto run = must(JournalRun::start(disk, directory, history, 1));
       disk.fail_at(nth, DiskFault::power_cut, EIO);
-      for (int i = 0; i < 10; ++i) (*run)->poll();
+      for (int i = 0; i < 10; ++i) run->poll();
     }
     for (std::uint64_t seed = 0; seed < 8; ++seed) {
       MemoryDisk after = disk.after_power_cut(seed);
       std::vector<BatchHeader> none;
-      auto run = JournalRun::start(after, directory, none, 2);
-      REQUIRE_MESSAGE(run, run.error().message);
-      REQUIRE((*run)->append_random());
-      REQUIRE((*run)->settle());
+      auto run = must(JournalRun::start(after, directory, none, 2));
+      REQUIRE(run->append_random());
+      REQUIRE(run->settle());
     }
   }
   for (const std::size_t bytes : {std::size_t{0}, std::size_t{512}, sizeof(SegmentHeader), min_segment_bytes}) {
@@ -329,12 +324,11 @@ TEST_CASE("T30: a segment receives no block until the previous segment's SEAL is
     roll.run->poll();
     MemoryDisk all_kept = roll.disk.after_power_cut([](std::size_t) { return true; });
     MemoryDisk all_lost = roll.disk.after_power_cut([](std::size_t) { return false; });
-    const auto info = inspect_journal(all_lost, directory, InspectDepth::blocks);
-    REQUIRE_MESSAGE(info, info.error().message);
+    const auto info = must(inspect_journal(all_lost, directory, InspectDepth::blocks));
     for (std::uint64_t id = 2; id <= list_journal(all_kept, directory)->segments.size(); ++id) {
       if (all_kept.bytes(segment_path(id))[sizeof(SegmentHeader)] == std::byte{0}) continue;
-      REQUIRE(info->segments.size() >= id - 1);
-      CHECK(info->segments[id - 2].sealed);
+      REQUIRE(info.segments.size() >= id - 1);
+      CHECK(info.segments[id - 2].sealed);
       ++seen;
     }
   }
@@ -380,18 +374,16 @@ TEST_CASE("T38: a partial segment left by a full disk is removed and recreated")
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
-    auto run = JournalRun::start(disk, directory, history, 1);
-    REQUIRE(run);
+    auto run = must(JournalRun::start(disk, directory, history, 1));
     disk.set_free_bytes(3 * disk_block_bytes);
-    for (int i = 0; i < 10; ++i) (*run)->poll();
-    REQUIRE((*run)->writer().out_of_space());
+    for (int i = 0; i < 10; ++i) run->poll();
+    REQUIRE(run->writer().out_of_space());
   }
   disk.put(segment_path(1) + ".tmp", std::vector<std::byte>(3 * disk_block_bytes));
   disk.set_free_bytes(UINT64_MAX);
-  auto run = JournalRun::start(disk, directory, history, 2);
-  REQUIRE_MESSAGE(run, run.error().message);
-  REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
+  auto run = must(JournalRun::start(disk, directory, history, 2));
+  REQUIRE(run->append_random());
+  REQUIRE(run->settle());
   const auto names = disk.list(directory);
   CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
 }
@@ -401,11 +393,10 @@ TEST_CASE("T39: recovery fails cleanly if the hard state's durable index exceeds
   ahead.append_some(5);
   ahead.kill();
   {
-    auto file = HardStateFile::open(ahead.disk, directory);
-    REQUIRE(file);
-    HardState state = file->value();
+    auto file = must(HardStateFile::open(ahead.disk, directory));
+    HardState state = file.value();
     state.durable_index = 18'523'916;
-    REQUIRE(file->store(state));
+    REQUIRE(file.store(state));
   }
   CHECK(rejection(ahead.disk) == ErrorCode::corrupt);
 }
@@ -447,11 +438,10 @@ TEST_CASE("T61: a missing or corrupt hash log is tolerated, but a corrupt SEAL f
   index.append_some(20);
   index.kill();
   {
-    auto log = HashLog::open(index.disk, directory, {}, 0, 20);
-    REQUIRE(log);
+    auto log = must(HashLog::open(index.disk, directory, {}, 0, 20));
     HashEntry entry;
     entry.index = 10;
-    REQUIRE(log->append(entry));
+    REQUIRE(log.append(entry));
   }
   MemoryDisk lost = index.disk.copy();
   REQUIRE(lost.remove(directory + "/" + hash_log_name));
@@ -460,9 +450,8 @@ TEST_CASE("T61: a missing or corrupt hash log is tolerated, but a corrupt SEAL f
 
   MemoryDisk corrupt = index.disk.copy();
   corrupt.flip_bit(directory + "/" + hash_log_name, (sizeof(HashLogHeader) + 70) * 8);
-  auto log = HashLog::open(corrupt, directory, {}, 0, 20);
-  REQUIRE_MESSAGE(log, log.error().message);
-  CHECK_FALSE(log->find(10).value());
+  auto log = must(HashLog::open(corrupt, directory, {}, 0, 20));
+  CHECK_FALSE(log.find(10).value());
 
   for (std::uint64_t bit = 0; bit < 512 * 8; bit += 67) {
     MemoryDisk seal = index.disk.copy();
@@ -479,13 +468,10 @@ TEST_CASE("T67: a reader that reaches corruption returns the error on every late
   middle.idle();
   middle.kill();
   middle.disk.flip_bit(segment_path(1), (middle.blocks(1)[3] + 300) * 8);
-  auto reader = JournalReader::open(middle.disk, directory);
-  REQUIRE(reader);
-  for (int i = 0; i < 3; ++i) REQUIRE(reader->next().value());
+  auto reader = must(JournalReader::open(middle.disk, directory));
+  for (int i = 0; i < 3; ++i) REQUIRE(reader.next().value());
   for (int i = 0; i < 3; ++i) {
-    const auto rejected = reader->next();
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().code == ErrorCode::corrupt);
+    check_error(reader.next(), ErrorCode::corrupt);
   }
 }
 

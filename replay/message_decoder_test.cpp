@@ -8,6 +8,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "replay/flatbuffers_json.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
@@ -27,28 +28,23 @@ std::span<const std::byte> test_schema() {
 }
 
 TEST_CASE("tables and structs are printed using the stored schema") {
-  const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
-  REQUIRE_MESSAGE(decoder.has_value(), decoder.error().message);
-  CHECK(decoder->name(message_id<testing::Deposit>) == "lockstep.testing.Deposit");
-  CHECK(decoder->name(12345).empty());
+  const auto decoder = must(MessageDecoder::from_schema(schema_block(test_schema())));
+  CHECK(decoder.name(message_id<testing::Deposit>) == "lockstep.testing.Deposit");
+  CHECK(decoder.name(12345).empty());
 
   MessageBuilder builder(4096);
-  const auto deposit = decoder->json(message_id<testing::Deposit>, builder.encode<testing::Deposit>(7U, -3));
-  REQUIRE(deposit.has_value());
-  CHECK(*deposit == R"({"account": 7,"amount": -3})");
-  const auto level = decoder->json(message_id<testing::Level>, builder.encode<testing::Level>(101, 5U));
-  REQUIRE(level.has_value());
-  CHECK(*level == R"({"price": 101, "size": 5})");
+  const auto deposit = must(decoder.json(message_id<testing::Deposit>, builder.encode<testing::Deposit>(7U, -3)));
+  CHECK(deposit == R"({"account": 7,"amount": -3})");
+  const auto level = must(decoder.json(message_id<testing::Level>, builder.encode<testing::Level>(101, 5U)));
+  CHECK(level == R"({"price": 101, "size": 5})");
 }
 
 TEST_CASE("invalid UTF-8 is printed as base64 and non-finite numbers as strings") {
-  const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
-  REQUIRE(decoder.has_value());
+  const auto decoder = must(MessageDecoder::from_schema(schema_block(test_schema())));
   MessageBuilder builder(4096);
   const auto printed = [&](std::string_view text) {
-    const auto json = decoder->json(message_id<testing::Do>, builder.encode<testing::Do>(1U, 2U, 3U, text));
-    REQUIRE_MESSAGE(json.has_value(), json.error().message);
-    return json->substr(json->find("\"text\": ") + 8);
+    const auto json = must(decoder.json(message_id<testing::Do>, builder.encode<testing::Do>(1U, 2U, 3U, text)));
+    return json.substr(json.find("\"text\": ") + 8);
   };
   CHECK(printed("plain") == R"("plain"})");
   CHECK(printed("\\x41 \"\\") == R"("\\x41 \"\\"})");
@@ -65,24 +61,19 @@ TEST_CASE("invalid UTF-8 is printed as base64 and non-finite numbers as strings"
 }
 
 TEST_CASE("a payload that does not match its type is rejected") {
-  const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
-  REQUIRE(decoder.has_value());
+  const auto decoder = must(MessageDecoder::from_schema(schema_block(test_schema())));
   alignas(16) const std::byte garbage[32] = {std::byte{0xff}, std::byte{0xff}, std::byte{0xff}, std::byte{0x7f}};
-  CHECK_FALSE(decoder->json(message_id<testing::Deposit>, garbage).has_value());
-  CHECK_FALSE(decoder->json(message_id<testing::Deposit>, {}).has_value());
-  CHECK_FALSE(decoder->json(message_id<testing::Level>, std::span(garbage).first(3)).has_value());
-  CHECK_FALSE(decoder->json(99, garbage).has_value());
+  CHECK_FALSE(decoder.json(message_id<testing::Deposit>, garbage).has_value());
+  CHECK_FALSE(decoder.json(message_id<testing::Deposit>, {}).has_value());
+  CHECK_FALSE(decoder.json(message_id<testing::Level>, std::span(garbage).first(3)).has_value());
+  CHECK_FALSE(decoder.json(99, garbage).has_value());
 }
 
 TEST_CASE("tables and structs round-trip through JSON") {
-  const auto decoder = MessageDecoder::from_schema(schema_block(test_schema()));
-  REQUIRE(decoder.has_value());
+  const auto decoder = must(MessageDecoder::from_schema(schema_block(test_schema())));
   const auto round_trip = [&](std::uint32_t type, const std::string& text) {
-    const auto payload = decoder->encode(type, text);
-    REQUIRE_MESSAGE(payload.has_value(), payload.error().message);
-    const auto json = decoder->json(type, *payload);
-    REQUIRE_MESSAGE(json.has_value(), json.error().message);
-    return *json;
+    const auto payload = must(decoder.encode(type, text));
+    return must(decoder.json(type, payload));
   };
   for (int twice = 0; twice < 2; ++twice) {
     CHECK(round_trip(message_id<testing::Deposit>, R"({"amount": -3, "account": 18446744073709551615})") ==
@@ -92,13 +83,11 @@ TEST_CASE("tables and structs round-trip through JSON") {
   }
   for (const char* wrong : {"", "17", "{", R"({"acount": 1})", R"({"account": -1})", R"({"account": 1} {})"}) {
     CAPTURE(wrong);
-    const auto rejected = decoder->encode(message_id<testing::Deposit>, wrong);
-    REQUIRE_FALSE(rejected.has_value());
-    CHECK(rejected.error().code == ErrorCode::usage);
-    CHECK(rejected.error().message.find("expected fields: account, amount") != std::string::npos);
+    check_error(decoder.encode(message_id<testing::Deposit>, wrong), ErrorCode::usage,
+                "expected fields: account, amount");
   }
-  CHECK_FALSE(decoder->encode(message_id<testing::Level>, R"({"price": 101})").has_value());
-  CHECK_FALSE(decoder->encode(99, "{}").has_value());
+  CHECK_FALSE(decoder.encode(message_id<testing::Level>, R"({"price": 101})").has_value());
+  CHECK_FALSE(decoder.encode(99, "{}").has_value());
 }
 
 TEST_CASE("a corrupt schema is rejected") {

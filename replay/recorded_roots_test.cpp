@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::recorded_roots_test {
 
 Checkpoint at(std::uint64_t batch, std::uint64_t root) {
@@ -36,10 +38,7 @@ TEST_CASE("a matching replay skips intermediate shutdown entries") {
 TEST_CASE("a hash mismatch reports the last equal checkpoint") {
   RecordedRoots roots = recorded({entry(2, 7), entry(5, 8)});
   CHECK(roots.compare(at(2, 7)).has_value());
-  const auto differs = roots.compare(at(5, 80));
-  REQUIRE_FALSE(differs.has_value());
-  CHECK(differs.error().code == ErrorCode::diverged);
-  CHECK(differs.error().message.find("last equal checkpoint is batch 2") != std::string::npos);
+  check_error(roots.compare(at(5, 80)), ErrorCode::diverged, "last equal checkpoint is batch 2");
   CHECK_FALSE(recorded({entry(6, 9, HashKind::closing)}).compare_end(at(6, 90)).has_value());
 }
 

@@ -8,6 +8,7 @@
 #include <cstring>
 #include <random>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/heap_count.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
@@ -34,11 +35,10 @@ void write_journal(MemoryDisk& disk, MemoryJournal& history, std::size_t batches
   JournalOptions options = small_journal;
   options.segment_bytes = 256 << 10;
   options.max_batch_bytes = 64 << 10;
-  auto run = JournalRun::start(disk, directory, appended, 5, options, schema);
-  REQUIRE_MESSAGE(run, run.error().message);
-  for (std::size_t i = 0; i < batches; ++i) REQUIRE((*run)->append(aligned(history.batch(i))));
-  REQUIRE((*run)->settle());
-  REQUIRE((*run)->writer().close());
+  auto run = must(JournalRun::start(disk, directory, appended, 5, options, schema));
+  for (std::size_t i = 0; i < batches; ++i) REQUIRE(run->append(aligned(history.batch(i))));
+  REQUIRE(run->settle());
+  REQUIRE(run->writer().close());
 }
 
 struct Replayed {
@@ -55,18 +55,16 @@ Replayed replay(std::uint64_t seed, std::size_t batches) {
     for (std::size_t i = 0; i < batches; ++i) load.random_batch();
     write_journal(disk, load.history(), batches);
   }
-  auto reader = JournalReader::open(disk, directory);
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(disk, directory));
   Execution execution(workload(), workload_genesis(), {.executors = 2, .slabs = 4, .max_batch_bytes = 64U << 10U});
   ManualClock clock(0);
   reset_heap_peak();
   const std::uint64_t before = heap_count().live_bytes;
   ReplaySettings options;
   options.own_threads = false;
-  const auto run = replay_journal(*reader, execution, clock, options);
-  REQUIRE_MESSAGE(run, run.error().message);
-  REQUIRE(run->last.index == batches);
-  return {run->final_state, heap_count().peak_bytes - before, run->journal_bytes};
+  const auto run = must(replay_journal(reader, execution, clock, options));
+  REQUIRE(run.last.index == batches);
+  return {run.final_state, heap_count().peak_bytes - before, run.journal_bytes};
 }
 
 TEST_CASE("T59: replay memory does not grow with journal length") {

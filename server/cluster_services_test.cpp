@@ -7,6 +7,7 @@
 #include <deque>
 #include <fstream>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
@@ -17,17 +18,14 @@ namespace lockstep::cluster_services_test {
 using namespace lockstep::cluster;
 
 TEST_CASE("parse_members accepts only valid member lists") {
-  const auto members = parse_members("1=10.0.0.1:7100 2=10.0.0.2:7100  63=[::1]:7");
-  REQUIRE(members);
-  REQUIRE(members->size() == 3);
-  CHECK((*members)[1] == consensus::Member{2, "10.0.0.2:7100", consensus::MemberRole::voter});
-  CHECK((*members)[2].address == "[::1]:7");
+  const auto members = must(parse_members("1=10.0.0.1:7100 2=10.0.0.2:7100  63=[::1]:7"));
+  REQUIRE(members.size() == 3);
+  CHECK(members[1] == consensus::Member{2, "10.0.0.2:7100", consensus::MemberRole::voter});
+  CHECK(members[2].address == "[::1]:7");
   for (const char* wrong : {"", "1", "x=10.0.0.1:7", "1=10.0.0.1", "1=10.0.0.1:7 1=10.0.0.2:7",
                             "1=10.0.0.1:7 2=10.0.0.1:7", "0=10.0.0.1:7"}) {
     CAPTURE(wrong);
-    const auto rejected = parse_members(wrong);
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().code == ErrorCode::usage);
+    check_error(parse_members(wrong), ErrorCode::usage);
   }
 }
 
@@ -67,12 +65,10 @@ TEST_CASE("a member restores its log, vote and commit index from the journal") {
   MemoryDisk disk;
   BatchMaker maker(1);
   std::deque<OwnedBatch> batches;
-  auto recovered = recover(disk, {.directory = "data", .cluster = true, .seed = 1});
-  REQUIRE(recovered);
-  auto opened =
-      JournalWriter::open(disk, std::move(*recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 64 << 10}, {});
-  REQUIRE(opened);
-  JournalWriter& writer = **opened;
+  auto recovered = must(recover(disk, {.directory = "data", .cluster = true, .seed = 1}));
+  auto opened = must(
+      JournalWriter::open(disk, std::move(recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 64 << 10}, {}));
+  JournalWriter& writer = *opened;
   std::int64_t now_ns = 0;
   const auto settle = [&] {
     for (int turn = 0; turn < 3000; ++turn) writer.poll(now_ns += 1000);
@@ -85,13 +81,12 @@ TEST_CASE("a member restores its log, vote and commit index from the journal") {
   writer.set_commit_index(2);
   writer.store_vote(4, stored_vote(3));
   settle();
-  const auto log = read_stored_log(disk, "data", writer.hard_state(), nullptr);
-  REQUIRE(log);
-  CHECK(log->commit_index == 2);
-  CHECK(log->state.vote == consensus::HardVote{4, 3});
-  REQUIRE(log->state.entries.size() == 3);
-  CHECK(log->state.entries[0].term == 1);
-  CHECK(log->state.entries[2] == entry_of(2, batches[2].view()).value());
+  const auto log = must(read_stored_log(disk, "data", writer.hard_state(), nullptr));
+  CHECK(log.commit_index == 2);
+  CHECK(log.state.vote == consensus::HardVote{4, 3});
+  REQUIRE(log.state.entries.size() == 3);
+  CHECK(log.state.entries[0].term == 1);
+  CHECK(log.state.entries[2] == entry_of(2, batches[2].view()).value());
 }
 
 }  // namespace lockstep::cluster_services_test

@@ -3,6 +3,8 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::config_test {
 
 TEST_CASE("a dumped configuration round-trips") {
@@ -46,9 +48,8 @@ TEST_CASE("flag values are taken literally, and errors name the flag") {
   CHECK(config.data == "7\n[limits]");
   CHECK(set_config("threads.spin_us", "-1", "--spin-us", config).has_value());
   for (const char* wrong : {"65", "-1", "7\n[limits]", "0x7", "", "7 ", "07", "99999999999999999999"}) {
-    const auto set = set_config("threads.executors", wrong, "--executors", config);
-    REQUIRE_FALSE(set.has_value());
-    CHECK(set.error().message.starts_with("--executors: must be an integer from 0 to 64, not '"));
+    const auto set = must_fail(set_config("threads.executors", wrong, "--executors", config));
+    CHECK(set.message.starts_with("--executors: must be an integer from 0 to 64, not '"));
   }
   CHECK_FALSE(set_config("node.durability", "maybe", "--durability", config).has_value());
   CHECK(config.executors == 7);
@@ -57,9 +58,8 @@ TEST_CASE("flag values are taken literally, and errors name the flag") {
 TEST_CASE("the error for an unreadable configuration file includes its path") {
   NodeConfig config;
   CHECK(load_config("/", config).error().message == "cannot read the configuration /: EISDIR (Is a directory)");
-  const auto loaded = load_config("/nonexistent/node.toml", config);
-  REQUIRE_FALSE(loaded.has_value());
-  CHECK(loaded.error().message.find("/nonexistent/node.toml") != std::string::npos);
+  const auto loaded = must_fail(load_config("/nonexistent/node.toml", config));
+  CHECK(loaded.message.find("/nonexistent/node.toml") != std::string::npos);
 }
 
 TEST_CASE("validation errors name the invalid setting") {

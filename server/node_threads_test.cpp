@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "bank.hpp"
+#include "base/testing/results.hpp"
 #include "clients/cpp/socket.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
@@ -125,11 +126,10 @@ void serve(const NodeConfig& config, Clock& clock) {
   reader.join();
   for (const std::uint64_t count : replied) CHECK(count == requests_each);
   CHECK(rounds != 0);
-  const auto metrics = admin_get((*node)->admin_endpoint(), "/metrics", 10'000);
-  REQUIRE(metrics);
+  const auto metrics = must(admin_get((*node)->admin_endpoint(), "/metrics", 10'000));
   for (const char* name : {"lockstep_completion_queue_overflows_total", "lockstep_receive_buffer_shortages_total",
                            "lockstep_receives_rearmed_total", "lockstep_accept_pauses_total"})
-    CHECK_MESSAGE(metrics->find(name) != std::string::npos, name);
+    CHECK_MESSAGE(metrics.find(name) != std::string::npos, name);
   CHECK_FALSE((*node)->failed());
   CHECK((*node)->stop());
 }
@@ -166,9 +166,7 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
         [&] { return io::make_reactor(config.io, {.max_connections = 64}); },
         [&](std::uint64_t, std::uint64_t) { return ++asked != stop_at; });
   };
-  const auto stopped = open(2);
-  REQUIRE_FALSE(stopped);
-  CHECK(stopped.error().code == ErrorCode::incomplete);
+  check_error(open(2), ErrorCode::incomplete);
   CHECK(asked == 2);
   const auto opened = open(0);
   REQUIRE_MESSAGE(opened, opened.error().message);
@@ -198,9 +196,8 @@ TEST_CASE("a journal written under mixed load and snapshots replays to the recor
   // The restart loads a snapshot and verifies its replay against the first run's hashes.
   serve(threaded_config(directory.path()), clock);
   for (const bool own_threads : {true, false}) {
-    const auto run = replay(directory.path(), 3, own_threads, clock);
-    REQUIRE_MESSAGE(run, run.error().message);
-    CHECK(run->handlers > 2 * 3 * requests_each);
+    const auto run = must(replay(directory.path(), 3, own_threads, clock));
+    CHECK(run.handlers > 2 * 3 * requests_each);
   }
 }
 

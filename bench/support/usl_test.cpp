@@ -7,6 +7,8 @@
 #include <random>
 #include <vector>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::usl_test {
 
 using namespace lockstep::bench;
@@ -28,40 +30,36 @@ std::vector<UslPoint> measured(const UslFit& model, double noise) {
 
 TEST_CASE("the fit recovers the parameters from exact rates") {
   const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(model, 0));
-  REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(model.gamma).epsilon(1e-6));
-  CHECK(fit->alpha == doctest::Approx(model.alpha).epsilon(1e-6));
-  CHECK(fit->beta == doctest::Approx(model.beta).epsilon(1e-6));
-  CHECK(fit->worst_error < 1e-9);
-  REQUIRE(fit->peak());
-  CHECK(*fit->peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
+  const auto fit = must(fit_usl(measured(model, 0)));
+  CHECK(fit.gamma == doctest::Approx(model.gamma).epsilon(1e-6));
+  CHECK(fit.alpha == doctest::Approx(model.alpha).epsilon(1e-6));
+  CHECK(fit.beta == doctest::Approx(model.beta).epsilon(1e-6));
+  CHECK(fit.worst_error < 1e-9);
+  REQUIRE(fit.peak());
+  CHECK(*fit.peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
 }
 
 TEST_CASE("the fit approximates the parameters under 2% noise") {
   const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
-  const auto fit = fit_usl(measured(model, 0.02));
-  REQUIRE(fit);
-  CHECK(fit->gamma == doctest::Approx(model.gamma).epsilon(0.05));
-  CHECK(fit->alpha == doctest::Approx(model.alpha).epsilon(0.3));
-  CHECK(fit->beta == doctest::Approx(model.beta).epsilon(0.2));
-  CHECK(fit->worst_error < 0.06);
+  const auto fit = must(fit_usl(measured(model, 0.02)));
+  CHECK(fit.gamma == doctest::Approx(model.gamma).epsilon(0.05));
+  CHECK(fit.alpha == doctest::Approx(model.alpha).epsilon(0.3));
+  CHECK(fit.beta == doctest::Approx(model.beta).epsilon(0.2));
+  CHECK(fit.worst_error < 0.06);
 }
 
 TEST_CASE("a negative coefficient is fixed at 0 and the others are refitted") {
   SUBCASE("superlinear scaling") {
-    const auto fit = fit_usl(measured({.gamma = 1e6, .alpha = -0.004, .beta = 0}, 0));
-    REQUIRE(fit);
-    CHECK(fit->alpha == 0);
-    CHECK(fit->beta >= 0);
-    CHECK(fit->gamma > 0.9e6);
+    const auto fit = must(fit_usl(measured({.gamma = 1e6, .alpha = -0.004, .beta = 0}, 0)));
+    CHECK(fit.alpha == 0);
+    CHECK(fit.beta >= 0);
+    CHECK(fit.gamma > 0.9e6);
   }
   SUBCASE("no coherence cost") {
-    const auto fit = fit_usl(measured({.gamma = 1e6, .alpha = 0.1, .beta = -1e-6}, 0));
-    REQUIRE(fit);
-    CHECK(fit->beta == 0);
-    CHECK(fit->alpha == doctest::Approx(0.1).epsilon(0.05));
-    CHECK_FALSE(fit->peak());
+    const auto fit = must(fit_usl(measured({.gamma = 1e6, .alpha = 0.1, .beta = -1e-6}, 0)));
+    CHECK(fit.beta == 0);
+    CHECK(fit.alpha == doctest::Approx(0.1).epsilon(0.05));
+    CHECK_FALSE(fit.peak());
   }
 }
 

@@ -11,6 +11,7 @@
 #include <thread>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/served_fixture.hpp"
 
 namespace lockstep::client_test {
@@ -19,9 +20,7 @@ using namespace lockstep::testing;
 using Kind = ClientError::Kind;
 
 Client connected(const ServedFixture& node, std::chrono::milliseconds request_timeout = std::chrono::seconds(20)) {
-  auto client = Client::connect({.port = node.port(), .request_timeout = request_timeout});
-  REQUIRE(client.has_value());
-  return std::move(*client);
+  return must(Client::connect({.port = node.port(), .request_timeout = request_timeout}));
 }
 
 /// A loopback listener that never calls accept().
@@ -45,11 +44,10 @@ TEST_CASE("a request returns a typed reply") {
   for (const io::Backend backend : {io::Backend::epoll, io::Backend::automatic}) {
     ServedFixture node({}, backend);
     Client client = connected(node);
-    const auto reply = client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
-    REQUIRE(reply.has_value());
-    REQUIRE(reply->as<Deposit>() != nullptr);
-    CHECK(reply->as<Deposit>()->amount() == 250);
-    CHECK(reply->as<Withdraw>() == nullptr);
+    const auto reply = must(client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250}));
+    REQUIRE(reply.as<Deposit>() != nullptr);
+    CHECK(reply.as<Deposit>()->amount() == 250);
+    CHECK(reply.as<Withdraw>() == nullptr);
     CHECK(client.node().session != 0);
     CHECK(client.in_flight() == 0);
   }
@@ -58,12 +56,10 @@ TEST_CASE("a request returns a typed reply") {
 TEST_CASE("request() supports struct messages and queries") {
   ServedFixture node;
   Client client = connected(node);
-  const auto bumped = client.request<Bump>(ref<Teller>(1), std::int64_t{-3});
-  REQUIRE(bumped.has_value());
-  CHECK(bumped->as<Bump>()->amount() == -3);
-  const auto asked = client.request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE(asked.has_value());
-  CHECK(asked->as<GetBalance>()->account() == 44);
+  const auto bumped = must(client.request<Bump>(ref<Teller>(1), std::int64_t{-3}));
+  CHECK(bumped.as<Bump>()->amount() == -3);
+  const auto asked = must(client.request<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
+  CHECK(asked.as<GetBalance>()->account() == 44);
 }
 
 TEST_CASE("pipelined requests can be collected in any order") {
@@ -71,14 +67,12 @@ TEST_CASE("pipelined requests can be collected in any order") {
   Client client = connected(node);
   std::vector<std::uint64_t> numbers;
   for (std::int64_t i = 0; i != 20'000; ++i) {
-    const auto number = client.send<Deposit>(ref<Teller>(1), std::uint64_t{1}, i);
-    REQUIRE(number.has_value());
-    numbers.push_back(*number);
+    const auto number = must(client.send<Deposit>(ref<Teller>(1), std::uint64_t{1}, i));
+    numbers.push_back(number);
   }
   for (std::size_t i = numbers.size(); i-- != 10'000;) {
-    const auto reply = client.collect(numbers[i]);
-    REQUIRE(reply.has_value());
-    CHECK(reply->as<Deposit>()->amount() == static_cast<std::int64_t>(i));
+    const auto reply = must(client.collect(numbers[i]));
+    CHECK(reply.as<Deposit>()->amount() == static_cast<std::int64_t>(i));
   }
   std::size_t rest = 0;
   for (; client.in_flight() != 0; ++rest) REQUIRE(client.collect_any().has_value());
@@ -88,13 +82,11 @@ TEST_CASE("pipelined requests can be collected in any order") {
 TEST_CASE("a rejected request returns its error code and keeps the connection open") {
   ServedFixture node;
   Client client = connected(node);
-  const auto number = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {});
-  REQUIRE(number.has_value());
-  const auto rejected = client.collect(*number);
-  REQUIRE_FALSE(rejected.has_value());
-  CHECK(rejected.error().kind == Kind::rejected);
-  CHECK(rejected.error().code == wire::WireError::unknown_type);
-  CHECK(rejected.error().message.find("no handler matches") != std::string::npos);
+  const auto number = must(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), 12345, {}));
+  const auto rejected = must_fail(client.collect(number));
+  CHECK(rejected.kind == Kind::rejected);
+  CHECK(rejected.code == wire::WireError::unknown_type);
+  CHECK(rejected.message.find("no handler matches") != std::string::npos);
   CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
 }
 
@@ -102,9 +94,9 @@ TEST_CASE("a message over the payload limit is not sent") {
   ServedFixture node;
   Client client = connected(node);
   const std::vector<std::byte> large(client.node().max_payload_bytes + 1);
-  const auto sent = client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large);
-  REQUIRE_FALSE(sent.has_value());
-  CHECK(sent.error().kind == Kind::misuse);
+  const auto sent =
+      must_fail(client.send_encoded(wire::FrameKind::request, ref<Teller>(1).address(), message_id<Deposit>, large));
+  CHECK(sent.kind == Kind::misuse);
   CHECK(client.in_flight() == 0);
 }
 
@@ -119,9 +111,7 @@ TEST_CASE("a request times out without affecting later requests") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
-  const auto late = client.request<Bump>(ref<Teller>(1), std::int64_t{1});
-  REQUIRE_FALSE(late.has_value());
-  CHECK(late.error().kind == Kind::timeout);
+  CHECK(must_fail(client.request<Bump>(ref<Teller>(1), std::int64_t{1})).kind == Kind::timeout);
   node.set_silent(false);
   Client patient = connected(node);
   CHECK(patient.request<Bump>(ref<Teller>(1), std::int64_t{2}).has_value());
@@ -157,13 +147,12 @@ TEST_CASE("a timed-out request can be collected later") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
-  const auto number = client.send<Bump>(ref<Teller>(1), std::int64_t{7});
-  REQUIRE(number.has_value());
-  CHECK(client.collect(*number).error().kind == Kind::timeout);
+  const auto number = must(client.send<Bump>(ref<Teller>(1), std::int64_t{7}));
+  CHECK(client.collect(number).error().kind == Kind::timeout);
   CHECK(client.in_flight() == 1);
   node.set_silent(false);
-  auto reply = client.collect(*number);
-  for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(*number);
+  auto reply = client.collect(number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(number);
   REQUIRE(reply.has_value());
   CHECK(reply->as<Bump>()->amount() == 7);
 }
@@ -174,15 +163,13 @@ TEST_CASE("a lost session fails pending requests as unknown and is replaced") {
   Client client = connected(*node);
   REQUIRE(client.request<Bump>(ref<Teller>(1), std::int64_t{1}).has_value());
   node->set_silent(true);
-  const auto open = client.send<Bump>(ref<Teller>(1), std::int64_t{2});
-  REQUIRE(open.has_value());
+  const auto open = must(client.send<Bump>(ref<Teller>(1), std::int64_t{2}));
   REQUIRE(client.flush().has_value());
   node.reset();
   node = std::make_unique<ServedFixture>(NodeFixture::Options{}, io::Backend::epoll, port);
-  CHECK(client.collect(*open).error().kind == Kind::unknown);
-  const auto next = client.request<Bump>(ref<Teller>(1), std::int64_t{3});
-  REQUIRE(next.has_value());
-  CHECK(next->as<Bump>()->amount() == 3);
+  CHECK(client.collect(open).error().kind == Kind::unknown);
+  const auto next = must(client.request<Bump>(ref<Teller>(1), std::int64_t{3}));
+  CHECK(next.as<Bump>()->amount() == 3);
 }
 
 TEST_CASE("queries neither need a session nor keep one alive") {
@@ -208,15 +195,14 @@ TEST_CASE("a closed port and a handshake timeout both report unreachable") {
   {
     free_port = UnresponsiveListener().port;
   }
-  const auto closed_port = Client::connect({.port = free_port});
-  REQUIRE_FALSE(closed_port.has_value());
-  CHECK(closed_port.error().kind == Kind::unreachable);
-  CHECK(closed_port.error().message.find(std::to_string(free_port)) != std::string::npos);
+  const auto closed_port = must_fail(Client::connect({.port = free_port}));
+  CHECK(closed_port.kind == Kind::unreachable);
+  CHECK(closed_port.message.find(std::to_string(free_port)) != std::string::npos);
 
   const UnresponsiveListener silent;
-  const auto timed_out = Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)});
-  REQUIRE_FALSE(timed_out.has_value());
-  CHECK(timed_out.error().kind == Kind::unreachable);
+  const auto timed_out =
+      must_fail(Client::connect({.port = silent.port, .connect_timeout = std::chrono::milliseconds(50)}));
+  CHECK(timed_out.kind == Kind::unreachable);
 }
 
 TEST_CASE("the client finds the leader and fails over when it stops") {
@@ -226,20 +212,18 @@ TEST_CASE("the client finds the leader and fails over when it stops") {
   ServedFixture follower({.leadership = &follows});
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   ServedFixture next({.leadership = &leads});
-  auto client = Client::connect({.port = follower.port(),
-                                 .others = {{.port = leader->port()}, {.port = next.port()}},
-                                 .request_timeout = std::chrono::seconds(20)});
-  REQUIRE_MESSAGE(client.has_value(), client.error().message);
-  const auto reply = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250});
-  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
-  CHECK(reply->as<Deposit>()->amount() == 250);
-  const std::uint64_t first_session = client->node().session;
+  auto client = must(Client::connect({.port = follower.port(),
+                                      .others = {{.port = leader->port()}, {.port = next.port()}},
+                                      .request_timeout = std::chrono::seconds(20)}));
+  const auto reply = must(client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{250}));
+  CHECK(reply.as<Deposit>()->amount() == 250);
+  const std::uint64_t first_session = client.node().session;
   CHECK(first_session != 0);
   leader.reset();
   // These nodes share no state, so the next node does not know the session.
-  const auto again = client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1});
+  const auto again = client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1});
   CHECK((again.has_value() || again.error().kind == Kind::unknown));
-  CHECK(client->request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}).has_value());
+  CHECK(client.request<Deposit>(ref<Teller>(7), std::uint64_t{7}, std::int64_t{1}).has_value());
 }
 
 TEST_CASE("linearizable queries go to the leader and stale queries stay on the follower") {
@@ -248,18 +232,15 @@ TEST_CASE("linearizable queries go to the leader and stale queries stay on the f
   leads.stamping = true;
   ServedFixture follower({.leadership = &follows});
   ServedFixture leader({.leadership = &leads});
-  auto client = Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}});
-  REQUIRE(client.has_value());
+  auto client = must(Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}}));
   for (std::uint64_t account = 1; account <= 3; ++account) {
-    const auto reply = client->query_stale<GetBalance>(ref<Teller>(1), account);
-    REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
-    CHECK(reply->as<GetBalance>()->account() == account);
+    const auto reply = must(client.query_stale<GetBalance>(ref<Teller>(1), account));
+    CHECK(reply.as<GetBalance>()->account() == account);
   }
   CHECK(leader.connections() == 0);
   for (std::uint64_t account = 1; account <= 3; ++account) {
-    const auto reply = client->request<GetBalance>(ref<Teller>(1), account);
-    REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
-    CHECK(reply->as<GetBalance>()->account() == account);
+    const auto reply = must(client.request<GetBalance>(ref<Teller>(1), account));
+    CHECK(reply.as<GetBalance>()->account() == account);
   }
   CHECK(leader.connections() == 1);
   CHECK(follower.connections() == 1);
@@ -270,68 +251,58 @@ TEST_CASE("a query retries with backoff until a leader is elected") {
   Leadership other;
   ServedFixture first({.leadership = &one});
   ServedFixture second({.leadership = &other});
-  auto client = Client::connect(
-      {.port = first.port(), .others = {{.port = second.port()}}, .request_timeout = std::chrono::milliseconds(200)});
-  REQUIRE(client.has_value());
-  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE(number.has_value());
-  const auto early = client->collect(*number);
-  REQUIRE_FALSE(early.has_value());
-  CHECK((early.error().kind == Kind::closed || early.error().kind == Kind::timeout));
+  auto client = must(Client::connect(
+      {.port = first.port(), .others = {{.port = second.port()}}, .request_timeout = std::chrono::milliseconds(200)}));
+  const auto number = must(client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
+  const auto early = must_fail(client.collect(number));
+  CHECK((early.kind == Kind::closed || early.kind == Kind::timeout));
   CHECK(first.connections() + second.connections() < 100);
   other.stamping = true;
-  auto reply = client->collect(*number);
-  for (int i = 0; i < 100 && !reply; ++i) reply = client->collect(*number);
+  auto reply = client.collect(number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(number);
   CHECK(reply.has_value());
 }
 
 TEST_CASE("the client fails over from an unresponsive node") {
   ServedFixture hung;
   ServedFixture node;
-  auto client = Client::connect({.port = hung.port(),
-                                 .others = {{.port = node.port()}},
-                                 .request_timeout = std::chrono::seconds(20),
-                                 .silence_timeout = std::chrono::milliseconds(100)});
-  REQUIRE(client.has_value());
+  auto client = must(Client::connect({.port = hung.port(),
+                                      .others = {{.port = node.port()}},
+                                      .request_timeout = std::chrono::seconds(20),
+                                      .silence_timeout = std::chrono::milliseconds(100)}));
   hung.set_silent(true);
-  const auto reply = client->request<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
-  CHECK(reply->as<GetBalance>()->account() == 44);
+  const auto reply = must(client.request<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
+  CHECK(reply.as<GetBalance>()->account() == 44);
 }
 
 TEST_CASE("a pause in the caller does not trigger failover") {
   ServedFixture node;
   ServedFixture other;
-  auto client = Client::connect({.port = node.port(),
-                                 .others = {{.port = other.port()}},
-                                 .request_timeout = std::chrono::seconds(20),
-                                 .silence_timeout = std::chrono::seconds(1)});
-  REQUIRE(client.has_value());
-  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE(number.has_value());
+  auto client = must(Client::connect({.port = node.port(),
+                                      .others = {{.port = other.port()}},
+                                      .request_timeout = std::chrono::seconds(20),
+                                      .silence_timeout = std::chrono::seconds(1)}));
+  const auto number = must(client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
   std::this_thread::sleep_for(std::chrono::milliseconds(1100));
-  CHECK(client->collect(*number).has_value());
+  CHECK(client.collect(number).has_value());
   CHECK(other.connections() == 0);
 }
 
 TEST_CASE("a request times out if all nodes hang and completes when one recovers") {
   ServedFixture first;
   ServedFixture second;
-  auto client = Client::connect({.port = first.port(),
-                                 .others = {{.port = second.port()}},
-                                 .request_timeout = std::chrono::milliseconds(300),
-                                 .silence_timeout = std::chrono::milliseconds(50)});
-  REQUIRE(client.has_value());
+  auto client = must(Client::connect({.port = first.port(),
+                                      .others = {{.port = second.port()}},
+                                      .request_timeout = std::chrono::milliseconds(300),
+                                      .silence_timeout = std::chrono::milliseconds(50)}));
   first.set_silent(true);
   second.set_silent(true);
-  const auto number = client->send<GetBalance>(ref<Teller>(1), std::uint64_t{44});
-  REQUIRE(number.has_value());
-  const auto late = client->collect(*number);
-  REQUIRE_FALSE(late.has_value());
-  CHECK((late.error().kind == Kind::timeout || late.error().kind == Kind::closed));
+  const auto number = must(client.send<GetBalance>(ref<Teller>(1), std::uint64_t{44}));
+  const auto late = must_fail(client.collect(number));
+  CHECK((late.kind == Kind::timeout || late.kind == Kind::closed));
   first.set_silent(false);
-  auto reply = client->collect(*number);
-  for (int i = 0; i < 100 && !reply; ++i) reply = client->collect(*number);
+  auto reply = client.collect(number);
+  for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(number);
   CHECK(reply.has_value());
 }
 
@@ -342,17 +313,15 @@ TEST_CASE("reconnecting tolerates a slow handshake from the leader") {
   ServedFixture follower({.leadership = &follows});
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   const std::uint16_t port = leader->port();
-  auto client = Client::connect({.port = port,
-                                 .others = {{.port = follower.port()}},
-                                 .connect_timeout = std::chrono::milliseconds(100),
-                                 .request_timeout = std::chrono::seconds(20)});
-  REQUIRE_MESSAGE(client.has_value(), client.error().message);
+  auto client = must(Client::connect({.port = port,
+                                      .others = {{.port = follower.port()}},
+                                      .connect_timeout = std::chrono::milliseconds(100),
+                                      .request_timeout = std::chrono::seconds(20)}));
   leader.reset();
   leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads}, io::Backend::epoll, port);
   leader->set_pause(std::chrono::milliseconds(200));
-  const auto reply = client->request<Bump>(ref<Teller>(1), std::int64_t{7});
-  REQUIRE_MESSAGE(reply.has_value(), reply.error().message);
-  CHECK(reply->as<Bump>()->amount() == 7);
+  const auto reply = must(client.request<Bump>(ref<Teller>(1), std::int64_t{7}));
+  CHECK(reply.as<Bump>()->amount() == 7);
 }
 
 TEST_CASE("an unresponsive node does not consume the whole connect timeout") {

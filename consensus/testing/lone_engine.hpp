@@ -8,6 +8,7 @@
 #include <memory>
 #include <utility>
 
+#include "base/testing/results.hpp"
 #include "consensus/raft_engine.hpp"
 
 namespace lockstep::consensus::testing {
@@ -40,9 +41,7 @@ inline RaftOptions options_of(NodeId id, const RaftRules& rules) {
 class LoneEngine {
  public:
   explicit LoneEngine(StoredState state, const RaftRules& rules = {}, NodeId id = 1) {
-    auto made = make_raft_engine(options_of(id, rules));
-    REQUIRE_MESSAGE(made, made.error().message);
-    engine_ = std::move(*made);
+    engine_ = must(make_raft_engine(options_of(id, rules)));
     REQUIRE(engine_->start(now_ms_, std::move(state), update_));
   }
 

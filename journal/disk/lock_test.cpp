@@ -7,6 +7,7 @@
 #include <chrono>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -17,10 +18,9 @@ namespace lockstep::lock_test {
 /// A one-batch journal on a real file system, with no writer running.
 struct StoppedJournal {
   StoppedJournal() {
-    auto run = JournalRun::start(disk, data, history);
-    REQUIRE_MESSAGE(run, run.error().message);
-    REQUIRE((*run)->append_random());
-    REQUIRE((*run)->settle());
+    auto run = must(JournalRun::start(disk, data, history));
+    REQUIRE(run->append_random());
+    REQUIRE(run->settle());
   }
   ScratchDirectory scratch;
   std::string data = scratch.file("data");
@@ -49,19 +49,16 @@ class HeldLock {
 
 TEST_CASE("the writer locks every segment it may write to") {
   StoppedJournal stopped;
-  auto run = JournalRun::start(stopped.disk, stopped.data, stopped.history, 2);
-  REQUIRE_MESSAGE(run, run.error().message);
-  REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
-  for (int i = 0; i < 10; ++i) (*run)->poll();
-  const auto files = list_journal(stopped.disk, stopped.data);
-  REQUIRE(files);
-  REQUIRE(files->segments.size() == 4);  // One old, one active and two preallocated segments.
-  for (const std::uint64_t id : files->segments) {
-    auto file = stopped.disk.open(stopped.data + "/" + segment_name(id), OpenMode::read);
-    REQUIRE(file);
-    CHECK(stopped.disk.lock(*file).has_value() == (id == 1));
-    stopped.disk.close(*file);
+  auto run = must(JournalRun::start(stopped.disk, stopped.data, stopped.history, 2));
+  REQUIRE(run->append_random());
+  REQUIRE(run->settle());
+  for (int i = 0; i < 10; ++i) run->poll();
+  const auto files = must(list_journal(stopped.disk, stopped.data));
+  REQUIRE(files.segments.size() == 4);  // One old, one active and two preallocated segments.
+  for (const std::uint64_t id : files.segments) {
+    auto file = must(stopped.disk.open(stopped.data + "/" + segment_name(id), OpenMode::read));
+    CHECK(stopped.disk.lock(file).has_value() == (id == 1));
+    stopped.disk.close(file);
   }
 }
 
@@ -82,10 +79,7 @@ TEST_CASE("recovery fails and changes nothing if a killed process's write never 
   StoppedJournal stopped;
   const HeldLock in_flight(stopped.data + "/" + segment_name(1));
   const auto before = load_hard_state(stopped.disk, stopped.data);
-  const auto rejected = recover(stopped.disk, {.directory = stopped.data});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::busy);
-  CHECK(rejected.error().message.find(segment_name(1)) != std::string::npos);
+  check_error(recover(stopped.disk, {.directory = stopped.data}), ErrorCode::busy, segment_name(1));
   CHECK(load_hard_state(stopped.disk, stopped.data)->incarnation == before->incarnation);
 }
 

@@ -10,6 +10,7 @@
 #include <cstring>
 
 #include "base/aligned_buffer.hpp"
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::posix_disk_test {
@@ -35,15 +36,14 @@ TEST_CASE("files created by root inherit the owner of their directory") {
 TEST_CASE("a vectored write is contiguous and completes at the next poll") {
   const ScratchDirectory scratch;
   PosixDisk disk;
-  const auto file = disk.open(scratch.file("data"), OpenMode::create_direct);
-  REQUIRE(file);
-  REQUIRE(disk.zero_fill(*file, 4 * disk_block_bytes));
+  const auto file = must(disk.open(scratch.file("data"), OpenMode::create_direct));
+  REQUIRE(disk.zero_fill(file, 4 * disk_block_bytes));
   AlignedBuffer first(disk_block_bytes), second(disk_block_bytes);
   std::memset(first.data(), 1, first.size());
   std::memset(second.data(), 2, second.size());
   const std::array<iovec, 2> pieces{iovec{first.data(), first.size()}, iovec{second.data(), second.size()}};
-  disk.submit_write(*file, disk_block_bytes, pieces, 7);
-  disk.submit_sync(*file, 8);
+  disk.submit_write(file, disk_block_bytes, pieces, 7);
+  disk.submit_sync(file, 8);
   const auto done = disk.poll();
   REQUIRE(done.size() == 2);
   CHECK((done[0].token == 7 && done[0].result == 8192));
@@ -51,22 +51,21 @@ TEST_CASE("a vectored write is contiguous and completes at the next poll") {
   CHECK(disk.poll().empty());
 
   AlignedBuffer back(4 * disk_block_bytes);
-  CHECK(disk.read(*file, 0, back.span()).value() == 4 * disk_block_bytes);
+  CHECK(disk.read(file, 0, back.span()).value() == 4 * disk_block_bytes);
   CHECK(back.span()[4095] == std::byte{0});
   CHECK(back.span()[4096] == std::byte{1});
   CHECK(back.span()[8192] == std::byte{2});
   CHECK(back.span()[12288] == std::byte{0});
-  CHECK(disk.size(*file).value() == 4 * disk_block_bytes);
-  CHECK(disk.read(*file, 3 * disk_block_bytes, back.span()).value() == disk_block_bytes);
+  CHECK(disk.size(file).value() == 4 * disk_block_bytes);
+  CHECK(disk.read(file, 3 * disk_block_bytes, back.span()).value() == disk_block_bytes);
 }
 
 TEST_CASE("an error names the operation, file and errno") {
   const ScratchDirectory scratch;
   PosixDisk disk;
-  const auto missing = disk.open(scratch.file("missing"), OpenMode::read);
-  REQUIRE_FALSE(missing);
-  CHECK(missing.error().code == ErrorCode::io);
-  CHECK(missing.error().message == "open " + scratch.file("missing") + ": ENOENT (No such file or directory)");
+  const auto missing = must_fail(disk.open(scratch.file("missing"), OpenMode::read));
+  CHECK(missing.code == ErrorCode::io);
+  CHECK(missing.message == "open " + scratch.file("missing") + ": ENOENT (No such file or directory)");
   REQUIRE(disk.open(scratch.file("new"), OpenMode::create_direct));
   CHECK_FALSE(disk.open(scratch.file("new"), OpenMode::create_direct));
 }
@@ -77,9 +76,7 @@ TEST_CASE("a directory lock is exclusive even within one process") {
   const auto holder = disk.open_directory(scratch.path());
   const auto other = disk.open_directory(scratch.path());
   REQUIRE(disk.lock(*holder));
-  const auto rejected = disk.lock(*other);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::busy);
+  check_error(disk.lock(*other), ErrorCode::busy);
   disk.close(*holder);
   CHECK(disk.lock(*other));
 }

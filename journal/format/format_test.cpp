@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/testing/golden.hpp"
@@ -22,16 +23,14 @@ struct Example {
     options.replica_id = 3;
     options.seed = 7;
     REQUIRE(recover(disk, options));
-    auto run = JournalRun::start(disk, "data", history, 7, small_journal, schema);
-    REQUIRE_MESSAGE(run, run.error().message);
-    REQUIRE((*run)->append((*run)->maker().make({0, 40})));
-    REQUIRE((*run)->append((*run)->maker().make({4000, 100})));
-    REQUIRE((*run)->append((*run)->maker().make({})));
-    REQUIRE((*run)->writer().close());
-    run->reset();
+    auto run = must(JournalRun::start(disk, "data", history, 7, small_journal, schema));
+    REQUIRE(run->append(run->maker().make({0, 40})));
+    REQUIRE(run->append(run->maker().make({4000, 100})));
+    REQUIRE(run->append(run->maker().make({})));
+    REQUIRE(run->writer().close());
+    run.reset();
     REQUIRE(recover(disk, options));
-    auto log = HashLog::open(disk, "data", *options.cluster_id, 3, 3);
-    REQUIRE(log);
+    auto log = must(HashLog::open(disk, "data", *options.cluster_id, 3, 3));
     HashEntry entry;
     entry.index = 2;
     entry.last_seq = 4;
@@ -39,12 +38,12 @@ struct Example {
     entry.state_root = {1, 2};
     entry.effects = {3, 4};
     entry.chain = history[1].chain;
-    REQUIRE(log->append(entry));
+    REQUIRE(log.append(entry));
     entry.kind = HashKind::closing;
     entry.flags = hash_entry_durable;
     entry.index = 3;
     entry.chain = history[2].chain;
-    REQUIRE(log->append(entry));
+    REQUIRE(log.append(entry));
   }
   [[nodiscard]] std::span<const std::byte> file(const std::string& name) { return disk.bytes("data/" + name); }
 
@@ -71,11 +70,10 @@ TEST_CASE("T56: the version 1 golden files are readable") {
   CHECK(read_hash_log(disk, "data")->entries.size() == 2);
   RecoveryOptions options;
   options.directory = "data";
-  const auto recovered = recover(disk, options);
-  REQUIRE_MESSAGE(recovered, recovered.error().message);
-  CHECK(recovered->position.index == 3);
-  CHECK(recovered->position.chain == example.history[2].chain);
-  CHECK(recovered->schema_ids == std::vector{schema_id_of(example.schema)});
+  const auto recovered = must(recover(disk, options));
+  CHECK(recovered.position.index == 3);
+  CHECK(recovered.position.chain == example.history[2].chain);
+  CHECK(recovered.schema_ids == std::vector{schema_id_of(example.schema)});
 }
 
 TEST_CASE("a batch header round-trips through a block") {

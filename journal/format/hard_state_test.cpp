@@ -7,6 +7,7 @@
 #include <cstring>
 #include <functional>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/memory_disk.hpp"
 
 namespace lockstep::hard_state_test {
@@ -28,11 +29,10 @@ std::vector<std::byte> copy_at(const MemoryDisk& disk, std::uint64_t offset) {
 }
 
 void store_term(Disk& disk, std::uint64_t term) {
-  auto file = HardStateFile::open(disk, "data");
-  REQUIRE(file);
-  HardState next = file->value();
+  auto file = must(HardStateFile::open(disk, "data"));
+  HardState next = file.value();
   next.term = term;
-  REQUIRE(file->store(next));
+  REQUIRE(file.store(next));
 }
 
 /// Applies `change` to the stored state and recomputes the checksum.
@@ -49,10 +49,9 @@ void rewrite(MemoryDisk& disk, const std::function<void(HardState&)>& change, bo
 TEST_CASE("a store persists the value and increments the sequence") {
   MemoryDisk disk = new_disk();
   store_term(disk, 7);
-  const auto file = HardStateFile::open(disk, "data");
-  REQUIRE(file);
-  CHECK(file->value().term == 7);
-  CHECK(file->value().sequence == 2);
+  const auto file = must(HardStateFile::open(disk, "data"));
+  CHECK(file.value().term == 7);
+  CHECK(file.value().sequence == 2);
 }
 
 TEST_CASE("T42: an acknowledged value survives a power cut at any step plus one stale or corrupt copy") {
@@ -64,12 +63,11 @@ TEST_CASE("T42: an acknowledged value survives a power cut at any step plus one 
       const auto old_copies = std::vector{copy_at(disk, 0), copy_at(disk, hard_state_second_copy)};
       bool acknowledged = false;
       {
-        auto file = HardStateFile::open(disk, "data");
-        REQUIRE(file);
-        HardState next = file->value();
+        auto file = must(HardStateFile::open(disk, "data"));
+        HardState next = file.value();
         next.term = 3;
         disk.fail_at(nth, MemoryDisk::Fault::power_cut, 0);
-        acknowledged = file->store(next).has_value();
+        acknowledged = file.store(next).has_value();
       }
       CHECK(acknowledged == (nth == 5));
       for (int fault = 0; fault < 5; ++fault, ++states) {
@@ -124,9 +122,8 @@ TEST_CASE("T42: a corrupt copy is rewritten first, so a crash never leaves two i
           }
         }
         MemoryDisk after = disk.after_power_cut(seed);
-        const auto file = HardStateFile::open(after, "data");
-        REQUIRE_MESSAGE(file, file.error().message);
-        CHECK(file->value().term >= 2);
+        const auto file = must(HardStateFile::open(after, "data"));
+        CHECK(file.value().term >= 2);
       }
     }
   }
@@ -165,21 +162,18 @@ TEST_CASE("a newer version, unknown flags and nonzero reserved bytes are rejecte
                                                     [](HardState& state) { state.zero2[5] = 1; }}) {
     MemoryDisk disk = new_disk();
     rewrite(disk, change, true);
-    const auto file = HardStateFile::open(disk, "data");
-    REQUIRE_FALSE(file);
-    CHECK(file.error().code == ErrorCode::incompatible);
+    check_error(HardStateFile::open(disk, "data"), ErrorCode::incompatible);
   }
 }
 
 TEST_CASE("a failed store leaves the in-memory value unchanged") {
   MemoryDisk disk = new_disk();
-  auto file = HardStateFile::open(disk, "data");
-  REQUIRE(file);
+  auto file = must(HardStateFile::open(disk, "data"));
   disk.fail_at(2, MemoryDisk::Fault::error, EIO);
-  HardState next = file->value();
+  HardState next = file.value();
   next.term = 5;
-  CHECK_FALSE(file->store(next));
-  CHECK(file->value().term == 1);
+  CHECK_FALSE(file.store(next));
+  CHECK(file.value().term == 1);
 }
 
 }  // namespace lockstep::hard_state_test

@@ -5,6 +5,7 @@
 
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/memory_disk.hpp"
 
 namespace lockstep::hash_log_test {
@@ -36,23 +37,21 @@ Result<HashLog> open_log(Disk& disk, std::uint64_t last_index = 1'000'000) {
 TEST_CASE("entries can be looked up by batch index after reopening") {
   MemoryDisk disk = new_disk();
   for (std::uint64_t run = 0; run < 3; ++run) {
-    auto log = open_log(disk);
-    REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->last_index() == run * 40);
-    for (std::uint64_t n = 1; n <= 20; ++n) REQUIRE(log->append(entry_at(run * 40 + 2 * n)));
-    REQUIRE(log->find(run * 40 + 6).value());
-    CHECK(log->find(run * 40 + 6).value()->last_seq == (run * 40 + 6) * 10);
-    CHECK_FALSE(log->find(run * 40 + 7).value());
-    REQUIRE(log->sync());
+    auto log = must(open_log(disk));
+    CHECK(log.last_index() == run * 40);
+    for (std::uint64_t n = 1; n <= 20; ++n) REQUIRE(log.append(entry_at(run * 40 + 2 * n)));
+    REQUIRE(log.find(run * 40 + 6).value());
+    CHECK(log.find(run * 40 + 6).value()->last_seq == (run * 40 + 6) * 10);
+    CHECK_FALSE(log.find(run * 40 + 7).value());
+    REQUIRE(log.sync());
   }
-  const auto content = read_hash_log(disk, "data");
-  REQUIRE_MESSAGE(content, content.error().message);
-  CHECK(content->entries.size() == 60);
-  CHECK(content->torn_bytes == 0);
-  CHECK(content->header.cluster_id == cluster);
-  REQUIRE(content->find(120) != nullptr);
-  CHECK(content->find(120)->effects == Digest{120, 2});
-  CHECK(content->find(121) == nullptr);
+  const auto content = must(read_hash_log(disk, "data"));
+  CHECK(content.entries.size() == 60);
+  CHECK(content.torn_bytes == 0);
+  CHECK(content.header.cluster_id == cluster);
+  REQUIRE(content.find(120) != nullptr);
+  CHECK(content.find(120)->effects == Digest{120, 2});
+  CHECK(content.find(121) == nullptr);
 }
 
 TEST_CASE("a recomputed entry is compared instead of appended") {
@@ -65,10 +64,7 @@ TEST_CASE("a recomputed entry is compared instead of appended") {
   for (const auto& [member, name] : members) {
     HashEntry other = entry_at(3);
     (other.*member).low ^= 1;
-    const auto diverged = log->append(other);
-    REQUIRE_FALSE(diverged);
-    CHECK(diverged.error().code == ErrorCode::diverged);
-    CHECK(diverged.error().message.find(std::string("the ") + name + " hash differs") != std::string::npos);
+    check_error(log->append(other), ErrorCode::diverged, std::string("the ") + name + " hash differs");
   }
   CHECK(read_hash_log(disk, "data")->entries.size() == 5);
 }
@@ -83,11 +79,10 @@ TEST_CASE("open truncates a torn tail and entries past the end of the journal") 
       for (std::uint64_t n = 11; n <= 40; ++n) REQUIRE(log->append(entry_at(n)));
     }
     MemoryDisk after = disk.after_power_cut(seed);
-    auto log = open_log(after, 30);
-    REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->last_index() >= 10);
-    CHECK(log->last_index() <= 30);
-    for (std::uint64_t n = 1; n <= 50; ++n) REQUIRE(log->append(entry_at(n)));
+    auto log = must(open_log(after, 30));
+    CHECK(log.last_index() >= 10);
+    CHECK(log.last_index() <= 30);
+    for (std::uint64_t n = 1; n <= 50; ++n) REQUIRE(log.append(entry_at(n)));
     CHECK(read_hash_log(after, "data")->entries.size() == 50);
   }
 }
@@ -106,15 +101,13 @@ TEST_CASE("truncated entries do not reappear after a power cut") {
       return entry;
     };
     {
-      auto log = open_log(disk, 20);
-      REQUIRE_MESSAGE(log, log.error().message);
-      for (std::uint64_t n = 21; n <= 30; ++n) REQUIRE(log->append(other_journal(n)));
+      auto log = must(open_log(disk, 20));
+      for (std::uint64_t n = 21; n <= 30; ++n) REQUIRE(log.append(other_journal(n)));
     }
     MemoryDisk after = disk.after_power_cut(seed);
-    auto log = open_log(after, 30);
-    REQUIRE_MESSAGE(log, log.error().message);
+    auto log = must(open_log(after, 30));
     for (std::uint64_t n = 21; n <= 30; ++n) {
-      const auto appended = log->append(other_journal(n));
+      const auto appended = log.append(other_journal(n));
       REQUIRE_MESSAGE(appended, "seed " << seed << ": " << appended.error().message);
     }
   }
@@ -124,18 +117,15 @@ TEST_CASE("a partially created log is recreated") {
   for (std::size_t bytes : {std::size_t{0}, std::size_t{50}, sizeof(HashLogHeader)}) {
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
-    auto log = open_log(disk);
-    REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->append(entry_at(1)));
+    auto log = must(open_log(disk));
+    CHECK(log.append(entry_at(1)));
   }
 }
 
 TEST_CASE("open rejects a foreign log, a newer version and a corrupt header") {
   MemoryDisk disk = new_disk();
   REQUIRE(open_log(disk));
-  const auto other = HashLog::open(disk, "data", ClusterId{9, 9}, 0, 10);
-  REQUIRE_FALSE(other);
-  CHECK(other.error().code == ErrorCode::incompatible);
+  check_error(HashLog::open(disk, "data", ClusterId{9, 9}, 0, 10), ErrorCode::incompatible);
 
   HashLogHeader header;
   std::memcpy(&header, disk.bytes(path).data(), sizeof header);
@@ -163,9 +153,8 @@ TEST_CASE("a single flipped header bit is corrected") {
     REQUIRE_MESSAGE(content, "bit " << bit);
     CHECK(content->entries.size() == 5);
     CHECK(std::memcmp(&content->header, whole.bytes(path).data(), sizeof content->header) == 0);
-    auto log = open_log(disk);
-    REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->last_index() == 5);
+    auto log = must(open_log(disk));
+    CHECK(log.last_index() == 5);
   }
 }
 
@@ -174,9 +163,8 @@ TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
     CHECK(read_hash_log(disk, "data").error().code == ErrorCode::incomplete);
-    auto log = open_log(disk);
-    REQUIRE_MESSAGE(log, log.error().message);
-    CHECK(log->recreated());
+    auto log = must(open_log(disk));
+    CHECK(log.recreated());
     CHECK(read_hash_log(disk, "data")->torn_bytes == 0);
   }
   MemoryDisk disk = new_disk();
@@ -187,10 +175,7 @@ TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is
   }
   disk.overwrite(path, 0, std::vector<std::byte>(sizeof(HashLogHeader)));
   CHECK(read_hash_log(disk, "data").error().code == ErrorCode::corrupt);
-  const auto rejected = open_log(disk);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("batch 7") != std::string::npos);
+  check_error(open_log(disk), ErrorCode::corrupt, "batch 7");
 }
 
 TEST_CASE("last_durable_root skips corruption, foreign logs and entries without the durable flag") {

@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
@@ -30,11 +31,10 @@ struct CrashedJournal {
     REQUIRE(last_used >= 3);
   }
   void run_writer(std::uint64_t seed, int batches) {
-    auto run = JournalRun::start(disk, directory, history, seed);
-    REQUIRE_MESSAGE(run, run.error().message);
-    REQUIRE((*run)->append_durable(batches));
-    (*run)->advance(10'000'000);
-    for (int iteration = 0; iteration < 10; ++iteration) (*run)->poll();
+    auto run = must(JournalRun::start(disk, directory, history, seed));
+    REQUIRE(run->append_durable(batches));
+    run->advance(10'000'000);
+    for (int iteration = 0; iteration < 10; ++iteration) run->poll();
   }
   [[nodiscard]] std::vector<std::byte> content(const std::string& path) const {
     const auto bytes = disk.bytes(path);
@@ -81,9 +81,8 @@ TEST_CASE("a header is restored after any single bit flip, but not after several
   std::memset(other.zero, 0x77, sizeof other.zero);
   other.nonce = header.nonce;
   other.created_ns = header.created_ns;
-  const auto restored = restored_segment_header(other, {});
-  REQUIRE(restored);
-  CHECK(std::memcmp(&*restored, &header, sizeof header) == 0);
+  const auto restored = must(restored_segment_header(other, {}));
+  CHECK(std::memcmp(&restored, &header, sizeof header) == 0);
 }
 
 TEST_CASE("recovery reports and tolerates a corrupt preallocated segment after an unsealed segment") {
@@ -92,11 +91,10 @@ TEST_CASE("recovery reports and tolerates a corrupt preallocated segment after a
       CrashedJournal journal;
       const std::string file = segment_path(journal.last_used + nth);
       corruption(journal, file);
-      const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-      REQUIRE_MESSAGE(info, info.error().message);
-      CHECK(info->valid());
-      REQUIRE(info->findings.size() == 1);
-      CHECK(info->findings[0].file == file);
+      const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
+      CHECK(info.valid());
+      REQUIRE(info.findings.size() == 1);
+      CHECK(info.findings[0].file == file);
       CHECK(repair_journal(journal.disk, directory, false)->left.empty());
       REQUIRE_FALSE(journal.rejection());
       REQUIRE(journal.findings.size() == 1);
@@ -161,10 +159,9 @@ TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents 
   SUBCASE("a lost header makes a cluster member assume that a full segment was acknowledged") {
     CrashedJournal journal;
     journal.zero_header(sealed(journal));
-    const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
-    CHECK(recovered->hard_state.value().recovery_target_index >=
+    const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
+    CHECK(recovered.hard_state.value().recovery_state == RecoveryState::recovering);
+    CHECK(recovered.hard_state.value().recovery_target_index >=
           40 + small_journal.segment_bytes / disk_block_bytes - 2);
   }
   SUBCASE("invalid block data requires --accept-tail") {
@@ -200,10 +197,9 @@ TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents 
     CHECK(journal.rejection() == ErrorCode::corrupt);
     REQUIRE(journal.findings.size() == 1);
     CHECK(journal.findings[0].file == segment_path(id));
-    const auto report = repair_journal(journal.disk, directory, true);
-    REQUIRE(report);
-    REQUIRE(report->left.size() == 1);
-    CHECK(report->left[0].segment_id == id);
+    const auto report = must(repair_journal(journal.disk, directory, true));
+    REQUIRE(report.left.size() == 1);
+    CHECK(report.left[0].segment_id == id);
   }
 }
 
@@ -222,16 +218,13 @@ TEST_CASE("recovery, inspection and repair reject a used or preallocated segment
       CHECK(error.message.find(segment_path(id)) != std::string::npos);
       CHECK(error.message.find("restore the correct file") != std::string::npos);
     };
-    const auto started = recover(journal.disk, {.directory = directory});
-    REQUIRE_FALSE(started);
-    check(started.error());
-    const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-    REQUIRE_FALSE(info);
-    check(info.error());
+    const auto started = must_fail(recover(journal.disk, {.directory = directory}));
+    check(started);
+    const auto info = must_fail(inspect_journal(journal.disk, directory, InspectDepth::records));
+    check(info);
     for (const bool accept_tail : {false, true}) {
-      const auto report = repair_journal(journal.disk, directory, accept_tail);
-      REQUIRE_FALSE(report);
-      check(report.error());
+      const auto report = must_fail(repair_journal(journal.disk, directory, accept_tail));
+      check(report);
     }
   }
 }
@@ -250,12 +243,11 @@ TEST_CASE("repair reports a gap if the last segment has lost all its blocks") {
   journal.disk.put(file, {whole.begin(), whole.begin() + 4096});
   REQUIRE(journal.rejection() == ErrorCode::corrupt);
   for (const bool accept_tail : {false, true}) {
-    const auto report = repair_journal(journal.disk, directory, accept_tail);
-    REQUIRE_MESSAGE(report, report.error().message);
-    CHECK(report->done.empty());
-    REQUIRE(report->left.size() == 1);
-    CHECK(report->left[0].segment_id == journal.last_used);
-    CHECK(report->left[0].last_index == 40);
+    const auto report = must(repair_journal(journal.disk, directory, accept_tail));
+    CHECK(report.done.empty());
+    REQUIRE(report.left.size() == 1);
+    CHECK(report.left[0].segment_id == journal.last_used);
+    CHECK(report.left[0].last_index == 40);
   }
 }
 
@@ -269,15 +261,13 @@ TEST_CASE("a flipped bit in a used segment's header is reported and repair resto
       const auto corrupt = journal.content(file);
       REQUIRE(journal.rejection() == ErrorCode::corrupt);
       CHECK(journal.findings[0].file == file);
-      const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-      REQUIRE(info);
-      REQUIRE(info->findings.size() == 1);
-      CHECK(info->findings[0].file == file);
-      CHECK(info->last.index == 40);
-      const auto report = repair_journal(journal.disk, directory, false);
-      REQUIRE_MESSAGE(report, report.error().message);
-      CHECK(report->done.size() == 1);
-      CHECK(report->left.empty());
+      const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
+      REQUIRE(info.findings.size() == 1);
+      CHECK(info.findings[0].file == file);
+      CHECK(info.last.index == 40);
+      const auto report = must(repair_journal(journal.disk, directory, false));
+      CHECK(report.done.size() == 1);
+      CHECK(report.left.empty());
       CHECK(journal.content(file) == before);
       CHECK(journal.content(file + ".bad") == corrupt);
       CHECK(repair_journal(journal.disk, directory, false)->done.empty());
@@ -297,10 +287,9 @@ TEST_CASE("repeated repairs keep one copy of each distinct corrupt file") {
   }
   CHECK(journal.content(file + ".bad") == corrupt[0]);
   CHECK(journal.content(file + ".2.bad") == corrupt[1]);
-  const auto names = journal.disk.list(directory);
-  REQUIRE(names);
-  CHECK(std::ranges::count_if(*names, [](const std::string& name) { return name.ends_with(".bad"); }) == 2);
-  CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
+  const auto names = must(journal.disk.list(directory));
+  CHECK(std::ranges::count_if(names, [](const std::string& name) { return name.ends_with(".bad"); }) == 2);
+  CHECK(std::ranges::none_of(names, [](const std::string& name) { return name.ends_with(".tmp"); }));
   journal.check_recovers_all();
 }
 
@@ -313,14 +302,12 @@ TEST_CASE("repair rebuilds lost headers from the blocks, even in two adjacent se
       journal.disk.overwrite(segment_path(journal.last_used - back), 0, sector);
     }
     CHECK(journal.rejection() == ErrorCode::corrupt);
-    const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-    REQUIRE(info);
-    CHECK(info->findings.size() == lost.size());
-    CHECK(info->last.index == 40);
-    const auto report = repair_journal(journal.disk, directory, false);
-    REQUIRE_MESSAGE(report, report.error().message);
-    CHECK(report->done.size() == lost.size());
-    CHECK(report->left.empty());
+    const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
+    CHECK(info.findings.size() == lost.size());
+    CHECK(info.last.index == 40);
+    const auto report = must(repair_journal(journal.disk, directory, false));
+    CHECK(report.done.size() == lost.size());
+    CHECK(report.left.empty());
     journal.check_recovers_all();
   }
 }
@@ -334,13 +321,9 @@ TEST_CASE("repairing a lost header does not truncate an ambiguous tail without -
   journal.disk.overwrite(file, round_up_to_block(end), std::vector<std::byte>(disk_block_bytes, std::byte{0x31}));
   journal.zero_header(journal.last_used);
   const auto corrupt = journal.content(file);
-  const auto asked = repair_journal(journal.disk, directory, false);
-  REQUIRE_MESSAGE(asked, asked.error().message);
-  CHECK(asked->done.empty());
+  CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());
   CHECK(journal.content(file) == corrupt);
-  const auto report = repair_journal(journal.disk, directory, true);
-  REQUIRE_MESSAGE(report, report.error().message);
-  CHECK(report->left.empty());
+  CHECK(must(repair_journal(journal.disk, directory, true)).left.empty());
   journal.check_recovers_all();
 }
 
@@ -352,11 +335,10 @@ TEST_CASE("a reader reports a corrupt header once and returns every batch from a
         journal.zero_header(2);
       else
         journal.disk.flip_bit(segment_path(2), 66 * 8 + 1);
-      auto reader = JournalReader::open(journal.disk, directory, from);
-      REQUIRE_MESSAGE(reader, reader.error().message);
+      auto reader = must(JournalReader::open(journal.disk, directory, from));
       int errors = 0;
       for (std::uint64_t expected = from; expected <= 40;) {
-        const auto batch = reader->next();
+        const auto batch = reader.next();
         if (batch) {
           REQUIRE(*batch);
           CHECK((*batch)->header->index == expected++);
@@ -364,9 +346,9 @@ TEST_CASE("a reader reports a corrupt header once and returns every batch from a
         }
         CHECK(batch.error().message.find(segment_name(2)) != std::string::npos);
         REQUIRE(++errors == 1);
-        CHECK(reader->skip_corruption().value());
+        CHECK(reader.skip_corruption().value());
       }
-      CHECK_FALSE(reader->next().value());
+      CHECK_FALSE(reader.next().value());
       CHECK((errors == 1 || from > 1));
     }
   }
@@ -394,10 +376,9 @@ TEST_CASE("header repair is atomic under a power cut at any step") {
       journal.disk.fail_at(step, DiskFault::power_cut, EIO);
       const bool done = repair_journal(journal.disk, directory, false).has_value();
       journal.disk = journal.disk.after_power_cut(seed);
-      const auto again = repair_journal(journal.disk, directory, false);
-      REQUIRE_MESSAGE(again, again.error().message);
-      CHECK((!done || again->done.empty()));
-      CHECK(again->left.empty());
+      const auto again = must(repair_journal(journal.disk, directory, false));
+      CHECK((!done || again.done.empty()));
+      CHECK(again.left.empty());
       journal.check_recovers_all();
     }
   }

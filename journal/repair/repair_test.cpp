@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -23,21 +24,19 @@ std::string segment_path(std::uint64_t id) {
 /// A stopped journal of 60 batches, plus a peer's copy of them.
 struct JournalFixture {
   JournalFixture() {
-    auto run = JournalRun::start(disk, directory, history);
-    REQUIRE_MESSAGE(run, run.error().message);
+    auto run = must(JournalRun::start(disk, directory, history));
     for (int i = 0; i < 60; ++i) {
-      REQUIRE((*run)->append_random());
+      REQUIRE(run->append_random());
       if (i % 7 != 0) continue;
-      REQUIRE((*run)->settle());
-      (*run)->advance(10'000'000);
-      for (int iteration = 0; iteration < 5; ++iteration) (*run)->poll();
+      REQUIRE(run->settle());
+      run->advance(10'000'000);
+      for (int iteration = 0; iteration < 5; ++iteration) run->poll();
     }
-    REQUIRE((*run)->settle());
-    (*run)->advance(10'000'000);
-    for (int iteration = 0; iteration < 5; ++iteration) (*run)->poll();
-    auto reader = JournalReader::open(disk, directory);
-    REQUIRE(reader);
-    while (const auto batch = reader->next().value())
+    REQUIRE(run->settle());
+    run->advance(10'000'000);
+    for (int iteration = 0; iteration < 5; ++iteration) run->poll();
+    auto reader = must(JournalReader::open(disk, directory));
+    while (const auto batch = reader.next().value())
       payloads.emplace_back(batch->payload.begin(), batch->payload.end());
     REQUIRE(payloads.size() == 60);
   }
@@ -70,26 +69,21 @@ struct JournalFixture {
   std::size_t fill_all() {
     std::size_t taken = 0;
     for (int round = 0; round < 20; ++round) {
-      const auto gaps = find_gaps(disk, directory);
-      REQUIRE_MESSAGE(gaps, gaps.error().message);
-      if (gaps->empty()) return taken;
-      const Gap& gap = gaps->front();
-      const auto filled = fill_gap(disk, directory, gap, peer(gap.before.index + 1, gap.last_index));
-      REQUIRE_MESSAGE(filled, filled.error().message);
-      taken += *filled;
+      const auto gaps = must(find_gaps(disk, directory));
+      if (gaps.empty()) return taken;
+      const Gap& gap = gaps.front();
+      const auto filled = must(fill_gap(disk, directory, gap, peer(gap.before.index + 1, gap.last_index)));
+      taken += filled;
     }
     REQUIRE(false);
     return 0;
   }
   void check_repaired() {
-    const auto recovered = start_as_member();
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->gaps.empty());
-    CHECK(recovered->position.index == 60);
+    const auto recovered = must(start_as_member());
+    CHECK(recovered.gaps.empty());
+    CHECK(recovered.position.index == 60);
     CHECK(read_and_compare(disk, directory, history).value() == 60);
-    const auto info = inspect_journal(disk, directory, InspectDepth::records);
-    REQUIRE(info);
-    CHECK(info->valid());
+    CHECK(must(inspect_journal(disk, directory, InspectDepth::records)).valid());
   }
 
   MemoryDisk disk;
@@ -103,13 +97,12 @@ TEST_CASE("a member reports a corrupt batch as a gap and repairs it with a peer'
   journal.flip(2, offset + 700);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   {
-    const auto repairing = journal.start_as_member();
-    REQUIRE_MESSAGE(repairing, repairing.error().message);
-    REQUIRE(repairing->gaps.size() == 1);
-    CHECK(repairing->gaps[0].before.index + 1 == header.index);
-    CHECK(repairing->gaps[0].last_index == header.index);
-    CHECK(repairing->gaps[0].chain == header.chain);
-    CHECK(repairing->hard_state.value().recovery_state == RecoveryState::repairing);
+    const auto repairing = must(journal.start_as_member());
+    REQUIRE(repairing.gaps.size() == 1);
+    CHECK(repairing.gaps[0].before.index + 1 == header.index);
+    CHECK(repairing.gaps[0].last_index == header.index);
+    CHECK(repairing.gaps[0].chain == header.chain);
+    CHECK(repairing.hard_state.value().recovery_state == RecoveryState::repairing);
     CHECK(std::ranges::equal(before, journal.disk.bytes(segment_path(2))));
   }
   CHECK(journal.fill_all() == 1);
@@ -124,10 +117,9 @@ TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readabl
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   journal.disk.make_unreadable(segment_path(2), offset + 700);
-  const auto gaps = find_gaps(journal.disk, directory);
-  REQUIRE_MESSAGE(gaps, gaps.error().message);
-  REQUIRE(gaps->size() == 1);
-  const auto filled = fill_gap(journal.disk, directory, gaps->front(), journal.peer(header.index, header.index));
+  const auto gaps = must(find_gaps(journal.disk, directory));
+  REQUIRE(gaps.size() == 1);
+  const auto filled = fill_gap(journal.disk, directory, gaps.front(), journal.peer(header.index, header.index));
   REQUIRE_MESSAGE(filled, filled.error().message);
   journal.disk.faults().clear_unreadable();  // The new file occupies other sectors.
   journal.check_repaired();
@@ -141,11 +133,9 @@ TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readabl
 TEST_CASE("a writer cannot open a journal with gaps") {
   JournalFixture journal;
   journal.flip(1, journal.block(1, BlockType::batch, 2).first + 700);
-  auto repairing = journal.start_as_member();
-  REQUIRE(repairing);
-  const auto writer = JournalWriter::open(journal.disk, std::move(*repairing), small_journal, {});
-  REQUIRE_FALSE(writer);
-  CHECK(writer.error().message.find("repair the journal first") != std::string::npos);
+  auto repairing = must(journal.start_as_member());
+  const auto writer = must_fail(JournalWriter::open(journal.disk, std::move(repairing), small_journal, {}));
+  CHECK(writer.message.find("repair the journal first") != std::string::npos);
 }
 
 TEST_CASE("multiple gaps are repaired one at a time") {
@@ -178,12 +168,11 @@ TEST_CASE("fill_gap rejects mismatched batches and leaves the segment unchanged"
   JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
-  const auto gaps = find_gaps(journal.disk, directory);
-  REQUIRE(gaps);
-  REQUIRE(gaps->size() == 1);
+  const auto gaps = must(find_gaps(journal.disk, directory));
+  REQUIRE(gaps.size() == 1);
   const std::vector before(journal.disk.bytes(segment_path(2)).begin(), journal.disk.bytes(segment_path(2)).end());
   const auto rejected = [&](const std::vector<StoredBatch>& batches) {
-    const auto filled = fill_gap(journal.disk, directory, gaps->front(), batches);
+    const auto filled = fill_gap(journal.disk, directory, gaps.front(), batches);
     return !filled && filled.error().code == ErrorCode::diverged &&
            std::ranges::equal(before, journal.disk.bytes(segment_path(2)));
   };
@@ -205,12 +194,11 @@ TEST_CASE("fill_gap rejects mismatched batches and leaves the segment unchanged"
 
 /// Marks the member as recovering, as end_before_gap() requires.
 void begin_recovering(MemoryDisk& disk, std::uint64_t recovery_target_index) {
-  auto state = HardStateFile::open(disk, directory);
-  REQUIRE(state);
-  HardState next = state->value();
+  auto state = must(HardStateFile::open(disk, directory));
+  HardState next = state.value();
   next.recovery_state = RecoveryState::recovering;
   next.recovery_target_index = recovery_target_index;
-  REQUIRE(state->store(next));
+  REQUIRE(state.store(next));
 }
 
 TEST_CASE("the journal stays repairable after a power cut at any step of end_before_gap") {
@@ -230,14 +218,13 @@ TEST_CASE("the journal stays repairable after a power cut at any step of end_bef
       }();
       journal.disk = journal.disk.after_power_cut(seed);
       {
-        const auto recovered = journal.start_as_member();
-        REQUIRE_MESSAGE(recovered, recovered.error().message);
-        CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
-        CHECK(recovered->hard_state.value().recovery_target_index == 60);
-        REQUIRE_FALSE(recovered->gaps.empty());
-        CHECK(recovered->gaps[0].before == gap.before);
-        CHECK((!done || !recovered->gaps[0].chain));
-        (recovered->gaps[0].chain ? still_there : ended) += 1;
+        const auto recovered = must(journal.start_as_member());
+        CHECK(recovered.hard_state.value().recovery_state == RecoveryState::recovering);
+        CHECK(recovered.hard_state.value().recovery_target_index == 60);
+        REQUIRE_FALSE(recovered.gaps.empty());
+        CHECK(recovered.gaps[0].before == gap.before);
+        CHECK((!done || !recovered.gaps[0].chain));
+        (recovered.gaps[0].chain ? still_there : ended) += 1;
       }
       journal.fill_all();
     }
@@ -248,9 +235,8 @@ TEST_CASE("the journal stays repairable after a power cut at any step of end_bef
 TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
   JournalFixture journal;
   journal.flip(2, journal.block(2, BlockType::batch, 3).first + 700);
-  const auto gaps = find_gaps(journal.disk, directory);
-  REQUIRE(gaps);
-  const Gap gap = gaps->front();
+  const auto gaps = must(find_gaps(journal.disk, directory));
+  const Gap gap = gaps.front();
   int repaired = 0;
   int still_corrupt = 0;
   for (std::uint64_t step = 1; repaired == 0 || still_corrupt < 5; ++step) {
@@ -262,15 +248,14 @@ TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
       const bool done =
           fill_gap(attempt.disk, directory, gap, attempt.peer(gap.before.index + 1, gap.last_index)).has_value();
       attempt.disk = attempt.disk.after_power_cut(seed);
-      const auto left = find_gaps(attempt.disk, directory);
-      REQUIRE_MESSAGE(left, left.error().message);
-      CHECK((!done || left->empty()));
-      REQUIRE(left->size() <= 1);
-      if (left->empty()) {
+      const auto left = must(find_gaps(attempt.disk, directory));
+      CHECK((!done || left.empty()));
+      REQUIRE(left.size() <= 1);
+      if (left.empty()) {
         ++repaired;
       } else {
         ++still_corrupt;
-        CHECK(left->front().before == gap.before);
+        CHECK(left.front().before == gap.before);
       }
       attempt.fill_all();
       attempt.check_repaired();
@@ -286,18 +271,13 @@ TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair i
   SUBCASE("a MARK") {
     journal.flip(1, journal.block(1, BlockType::mark).first + 3000);
   }
-  const auto rejected = recover(journal.disk, {.directory = directory});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
+  check_error(recover(journal.disk, {.directory = directory}), ErrorCode::corrupt);
   journal.disk.watch_lock(directory);
-  const auto report = repair_journal(journal.disk, directory, false);
-  REQUIRE_MESSAGE(report, report.error().message);
+  const auto report = must(repair_journal(journal.disk, directory, false));
   CHECK(journal.disk.lock_was_held());
-  CHECK(report->done.size() == 1);
-  CHECK(report->left.empty());
-  const auto again = repair_journal(journal.disk, directory, false);
-  REQUIRE(again);
-  CHECK(again->done.empty());
+  CHECK(report.done.size() == 1);
+  CHECK(report.left.empty());
+  CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());
   journal.check_repaired();
 }
 
@@ -305,22 +285,20 @@ TEST_CASE("a standalone repair reports missing batches and changes nothing") {
   JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
-  const auto report = repair_journal(journal.disk, directory, true);
-  REQUIRE_MESSAGE(report, report.error().message);
-  CHECK(report->done.empty());
-  REQUIRE(report->left.size() == 1);
-  CHECK(describe(report->left[0]).find("batches " + std::to_string(header.index) + " to") != std::string::npos);
+  const auto report = must(repair_journal(journal.disk, directory, true));
+  CHECK(report.done.empty());
+  REQUIRE(report.left.size() == 1);
+  CHECK(describe(report.left[0]).find("batches " + std::to_string(header.index) + " to") != std::string::npos);
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
 }
 
 /// A journal whose last batch is corrupt and may or may not have been acknowledged.
 struct AmbiguousTailFixture {
   AmbiguousTailFixture() {
-    auto run = JournalRun::start(disk, directory, history);
-    REQUIRE_MESSAGE(run, run.error().message);
-    for (int i = 0; i < 6; ++i) REQUIRE((*run)->append((*run)->maker().make({100})));
-    REQUIRE((*run)->settle());
-    run->reset();
+    auto run = must(JournalRun::start(disk, directory, history));
+    for (int i = 0; i < 6; ++i) REQUIRE(run->append(run->maker().make({100})));
+    REQUIRE(run->settle());
+    run.reset();
     disk.overwrite(segment_path(1), sizeof(SegmentHeader) + 5 * disk_block_bytes + 300,
                    std::vector(1, std::byte{0xee}));
   }
@@ -331,47 +309,41 @@ struct AmbiguousTailFixture {
 TEST_CASE("T44: a member truncates an ambiguous tail and stays recovering across restarts until end_recovering") {
   AmbiguousTailFixture journal;
   for (int run_number = 0; run_number < 3; ++run_number) {
-    const auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->position.index == 5);
-    CHECK(recovered->hard_state.value().recovery_state == RecoveryState::recovering);
-    CHECK(recovered->hard_state.value().recovery_target_index == 6 + small_journal.max_inflight - 1);
+    const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
+    CHECK(recovered.position.index == 5);
+    CHECK(recovered.hard_state.value().recovery_state == RecoveryState::recovering);
+    CHECK(recovered.hard_state.value().recovery_target_index == 6 + small_journal.max_inflight - 1);
   }
   CHECK_FALSE(journal.disk.bytes(segment_path(1) + ".bad").empty());
-  auto recovered = recover(journal.disk, {.directory = directory, .cluster = true});
-  REQUIRE(recovered);
-  auto writer = JournalWriter::open(journal.disk, std::move(*recovered), small_journal, {});
-  REQUIRE(writer);
-  (*writer)->end_recovering();
-  for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
-  CHECK((*writer)->hard_state().recovery_state == RecoveryState::normal);
+  auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
+  auto writer = must(JournalWriter::open(journal.disk, std::move(recovered), small_journal, {}));
+  writer->end_recovering();
+  for (std::int64_t i = 0; i < 20; ++i) writer->poll(i * 1000);
+  CHECK(writer->hard_state().recovery_state == RecoveryState::normal);
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
 TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted batch was replaced") {
   JournalFixture journal;
   const auto store = [&](RecoveryState recovery_state) {
-    auto state = HardStateFile::open(journal.disk, directory);
-    REQUIRE(state);
-    HardState next = state->value();
+    auto state = must(HardStateFile::open(journal.disk, directory));
+    HardState next = state.value();
     next.recovery_state = recovery_state;
     next.recovery_target_index = recovery_state == RecoveryState::normal ? 0 : 70;
     next.durable_index = 50;
     next.durable_chain = {17, 4};
-    REQUIRE(state->store(next));
+    REQUIRE(state.store(next));
   };
   store(RecoveryState::normal);
   CHECK_FALSE(journal.start_as_member());
   store(RecoveryState::recovering);
-  auto recovered = journal.start_as_member();
-  REQUIRE_MESSAGE(recovered, recovered.error().message);
-  CHECK(recovered->position.index == 60);
+  auto recovered = must(journal.start_as_member());
+  CHECK(recovered.position.index == 60);
   // After end_recovering(), startup verifies the durable chain hash again.
-  auto writer = JournalWriter::open(journal.disk, std::move(*recovered), small_journal, {});
-  REQUIRE(writer);
-  (*writer)->end_recovering();
-  for (std::int64_t i = 0; i < 20; ++i) (*writer)->poll(i * 1000);
-  writer->reset();
+  auto writer = must(JournalWriter::open(journal.disk, std::move(recovered), small_journal, {}));
+  writer->end_recovering();
+  for (std::int64_t i = 0; i < 20; ++i) writer->poll(i * 1000);
+  writer.reset();
   journal.check_repaired();
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
@@ -380,14 +352,12 @@ TEST_CASE("a member with an ambiguous tail stays recovering after an earlier gap
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
-    auto run = JournalRun::start(disk, directory, history);
-    REQUIRE_MESSAGE(run, run.error().message);
-    for (int i = 0; i < 12; ++i) REQUIRE((*run)->append((*run)->maker().make({100})));
-    REQUIRE((*run)->settle());
+    auto run = must(JournalRun::start(disk, directory, history));
+    for (int i = 0; i < 12; ++i) REQUIRE(run->append(run->maker().make({100})));
+    REQUIRE(run->settle());
   }
-  auto reader = JournalReader::open(disk, directory, 3);
-  REQUIRE(reader);
-  const auto read = reader->next().value();
+  auto reader = must(JournalReader::open(disk, directory, 3));
+  const auto read = reader.next().value();
   const std::vector<std::byte> payload(read->payload.begin(), read->payload.end());
   const StoredBatch third{{&history[2], payload}};
   const auto corrupt_batch = [&](std::uint64_t batch) {
@@ -397,20 +367,18 @@ TEST_CASE("a member with an ambiguous tail stays recovering after an earlier gap
   corrupt_batch(3);
   corrupt_batch(12);
   {
-    const auto corrupt = recover(disk, {.directory = directory, .cluster = true});
-    REQUIRE_MESSAGE(corrupt, corrupt.error().message);
-    REQUIRE(corrupt->gaps.size() == 2);
-    CHECK(corrupt->gaps[0].last_index == 3);
-    CHECK(corrupt->gaps[1].before.index == 11);
-    CHECK_FALSE(corrupt->gaps[1].chain);
-    REQUIRE(fill_gap(disk, directory, corrupt->gaps[0], {&third, 1}));
+    const auto corrupt = must(recover(disk, {.directory = directory, .cluster = true}));
+    REQUIRE(corrupt.gaps.size() == 2);
+    CHECK(corrupt.gaps[0].last_index == 3);
+    CHECK(corrupt.gaps[1].before.index == 11);
+    CHECK_FALSE(corrupt.gaps[1].chain);
+    REQUIRE(fill_gap(disk, directory, corrupt.gaps[0], {&third, 1}));
   }
   // The hard state must still record that the member may have lost batch 12.
-  const auto again = recover(disk, {.directory = directory, .cluster = true});
-  REQUIRE_MESSAGE(again, again.error().message);
-  CHECK(again->position.index == 11);
-  CHECK(again->hard_state.value().recovery_state == RecoveryState::recovering);
-  CHECK(again->hard_state.value().recovery_target_index >= 12);
+  const auto again = must(recover(disk, {.directory = directory, .cluster = true}));
+  CHECK(again.position.index == 11);
+  CHECK(again.hard_state.value().recovery_state == RecoveryState::recovering);
+  CHECK(again.hard_state.value().recovery_target_index >= 12);
 }
 
 TEST_CASE("a power cut never leaves an ambiguous tail truncated without the recovering state") {
@@ -421,11 +389,10 @@ TEST_CASE("a power cut never leaves an ambiguous tail truncated without the reco
       journal.disk.fail_at(step, MemoryDisk::Fault::power_cut, EIO);
       const bool started = recover(journal.disk, {.directory = directory, .cluster = true}).has_value();
       MemoryDisk after = journal.disk.after_power_cut(seed);
-      const auto again = recover(after, {.directory = directory, .cluster = true});
-      REQUIRE_MESSAGE(again, again.error().message);
-      CHECK(again->position.index == 5);
-      CHECK(again->hard_state.value().recovery_state == RecoveryState::recovering);
-      CHECK(again->hard_state.value().recovery_target_index >= 6);
+      const auto again = must(recover(after, {.directory = directory, .cluster = true}));
+      CHECK(again.position.index == 5);
+      CHECK(again.hard_state.value().recovery_state == RecoveryState::recovering);
+      CHECK(again.hard_state.value().recovery_target_index >= 6);
       if (started) ++cut_logs;
     }
   }
@@ -441,30 +408,24 @@ TEST_CASE("accept_tail changes nothing if the tail is not ambiguous") {
   }
   SUBCASE("after the process was killed") {}
   {
-    auto run = JournalRun::start(disk, directory, history, 1);
-    REQUIRE(run);
-    REQUIRE((*run)->append_durable(12));
-    if (closed) REQUIRE((*run)->writer().close());
+    auto run = must(JournalRun::start(disk, directory, history, 1));
+    REQUIRE(run->append_durable(12));
+    if (closed) REQUIRE(run->writer().close());
   }
   MemoryDisk left = disk.copy();
   const MemoryDisk before = left.copy();
-  const auto report = repair_journal(left, directory, true);
-  REQUIRE_MESSAGE(report, report.error().message);
-  CHECK(report->done.empty());
+  CHECK(must(repair_journal(left, directory, true)).done.empty());
   CHECK(left.has_files_of(before));
 }
 
 TEST_CASE("a standalone node with an ambiguous tail starts only after a repair with accept_tail") {
   AmbiguousTailFixture journal;
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
-  const auto asked = repair_journal(journal.disk, directory, false);
-  REQUIRE(asked);
-  CHECK(asked->done.empty());
+  CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
-  const auto report = repair_journal(journal.disk, directory, true);
-  REQUIRE_MESSAGE(report, report.error().message);
-  REQUIRE(report->done.size() == 1);
-  CHECK(report->done[0].find("the journal ends at batch 5") != std::string::npos);
+  const auto report = must(repair_journal(journal.disk, directory, true));
+  REQUIRE(report.done.size() == 1);
+  CHECK(report.done[0].find("the journal ends at batch 5") != std::string::npos);
   CHECK(repair_journal(journal.disk, directory, true)->done.empty());
   CHECK_FALSE(journal.disk.bytes(segment_path(1) + ".bad").empty());
   CHECK(recover(journal.disk, {.directory = directory})->position.index == 5);

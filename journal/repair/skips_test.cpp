@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
@@ -15,12 +16,11 @@ namespace lockstep::skips_test {
 /// Writes ten batches of two records each (seqs 1 to 20).
 std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   std::vector<BatchHeader> history;
-  auto run = JournalRun::start(disk, "/j", history, 3);
-  REQUIRE(run);
-  for (int i = 0; i < 10; ++i) REQUIRE((*run)->append((*run)->maker().make({10, 2000})));
-  REQUIRE((*run)->settle());
-  REQUIRE((*run)->writer().close());
-  run->reset();
+  auto run = must(JournalRun::start(disk, "/j", history, 3));
+  for (int i = 0; i < 10; ++i) REQUIRE(run->append(run->maker().make({10, 2000})));
+  REQUIRE(run->settle());
+  REQUIRE(run->writer().close());
+  run.reset();
   const HardState identity = load_hard_state(disk, "/j").value();
   REQUIRE(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, history.size()));
   return history;
@@ -30,29 +30,22 @@ TEST_CASE("skip records are appended to the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   CHECK(read_skips(disk, "/j").value().empty());
-  const auto seq = append_skip(disk, "/j", 17, 17, history.back().last_time_ns + 5, small_journal);
-  REQUIRE_MESSAGE(seq, seq.error().message);
-  CHECK(*seq == 21);
+  CHECK(must(append_skip(disk, "/j", 17, 17, history.back().last_time_ns + 5, small_journal)) == 21);
   CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() == 22);  // Timestamps must not go backwards.
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{4, 17});
 
-  auto reader = JournalReader::open(disk, "/j", 12);
-  REQUIRE(reader);
-  const auto last = reader->next();
+  auto reader = must(JournalReader::open(disk, "/j", 12));
+  const auto last = must(reader.next());
   REQUIRE(last);
-  REQUIRE(*last);
-  CHECK_FALSE(batch_defect(**last));
-  CHECK((*last)->header->last_time_ns == history.back().last_time_ns + 5);
+  CHECK_FALSE(batch_defect(*last));
+  CHECK(last->header->last_time_ns == history.back().last_time_ns + 5);
 }
 
 TEST_CASE("a skip is rejected on a cluster member's journal") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
-  const auto rejected = append_skip(disk, "/m", 1, 1, 0, small_journal);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::usage);
-  CHECK(rejected.error().message.find("member 2 of a cluster") != std::string::npos);
+  check_error(append_skip(disk, "/m", 1, 1, 0, small_journal), ErrorCode::usage, "member 2 of a cluster");
   CHECK(disk.has_files_of(before));
 }
 
@@ -68,11 +61,10 @@ TEST_CASE("inspection reports a missing skip flag, and recovery sets it") {
   CHECK(read_skips(disk, "/j", true).value() == std::vector<std::uint64_t>{17});
   REQUIRE(cut_slice(disk, {.from = "/j", .to = "/slice", .first_seq = 1}));
   CHECK(read_skips(disk, "/slice").value() == std::vector<std::uint64_t>{17});
-  const auto info = inspect_journal(disk, "/j", InspectDepth::blocks);
-  REQUIRE(info);
-  REQUIRE(info->findings.size() == 1);
-  CHECK(info->findings[0].file == "/j/hardstate");
-  CHECK(info->valid());
+  const auto info = must(inspect_journal(disk, "/j", InspectDepth::blocks));
+  REQUIRE(info.findings.size() == 1);
+  CHECK(info.findings[0].file == "/j/hardstate");
+  CHECK(info.valid());
   REQUIRE(recover(disk, {.directory = "/j"}));
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{17});
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
@@ -83,9 +75,8 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t seq : {0U, 21U, 1000U}) {
-    const auto rejected = append_skip(disk, "/j", seq, seq, 0, small_journal);
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().message.find("does not contain seq") != std::string::npos);
+    const auto rejected = must_fail(append_skip(disk, "/j", seq, seq, 0, small_journal));
+    CHECK(rejected.message.find("does not contain seq") != std::string::npos);
   }
   CHECK(disk.has_files_of(before));
   REQUIRE(append_skip(disk, "/j", 9, 9, 0, small_journal));
@@ -96,12 +87,9 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
 TEST_CASE("a message that did not crash the node cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  const auto without_crash = append_skip(disk, "/j", 9, std::nullopt, 0, small_journal);
-  REQUIRE_FALSE(without_crash);
-  CHECK(without_crash.error().code == ErrorCode::usage);
-  const auto another = append_skip(disk, "/j", 9, 11, 0, small_journal);
-  REQUIRE_FALSE(another);
-  CHECK(another.error().message.find("the node crashed twice on seq 11") != std::string::npos);
+  check_error(append_skip(disk, "/j", 9, std::nullopt, 0, small_journal), ErrorCode::usage);
+  const auto another = must_fail(append_skip(disk, "/j", 9, 11, 0, small_journal));
+  CHECK(another.message.find("the node crashed twice on seq 11") != std::string::npos);
   CHECK(read_skips(disk, "/j")->empty());
 }
 
@@ -110,12 +98,11 @@ TEST_CASE("an executed message cannot be skipped") {
   const auto history = write_ten_batches(disk);
   {
     const auto identity = load_hard_state(disk, "/j").value();
-    auto log = HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10);
-    REQUIRE(log);
+    auto log = must(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10));
     HashEntry entry;
     entry.index = 6;
     entry.last_seq = 12;
-    REQUIRE(log->append(entry));
+    REQUIRE(log.append(entry));
   }
   CHECK(append_skip(disk, "/j", 12, 12, 0, small_journal).error().message.find("was executed") != std::string::npos);
   CHECK(append_skip(disk, "/j", 13, 13, 0, small_journal));
@@ -125,10 +112,7 @@ TEST_CASE("a skip is rejected if the hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
-  const auto rejected = append_skip(disk, "/j", 9, 9, 0, small_journal);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::incomplete);
-  CHECK(rejected.error().message.find("start the node once") != std::string::npos);
+  check_error(append_skip(disk, "/j", 9, 9, 0, small_journal), ErrorCode::incomplete, "start the node once");
 }
 
 TEST_CASE("a skip is rejected until a torn hash log has been truncated") {
@@ -139,9 +123,7 @@ TEST_CASE("a skip is rejected until a torn hash log has been truncated") {
   std::vector<std::byte> log(valid.begin(), valid.end());
   log.insert(log.end(), corruption.begin(), corruption.end());
   disk.put("/j/hashlog", log);
-  const auto rejected = append_skip(disk, "/j", 9, 9, 0, small_journal);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::incomplete);
+  check_error(append_skip(disk, "/j", 9, 9, 0, small_journal), ErrorCode::incomplete);
   const auto identity = load_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
   CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal));
@@ -151,16 +133,14 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   {
-    auto recovered = recover(disk, {.directory = "/j"});
-    REQUIRE(recovered);
-    HardState state = recovered->hard_state.value();
+    auto recovered = must(recover(disk, {.directory = "/j"}));
+    HardState state = recovered.hard_state.value();
     state.snapshot_index = 5;
     state.snapshot_chain = history[4].chain;
-    REQUIRE(recovered->hard_state.store(state));
+    REQUIRE(recovered.hard_state.store(state));
   }
-  const auto rejected = append_skip(disk, "/j", 10, 10, 0, small_journal);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("the snapshot of batch 5") != std::string::npos);
+  const auto rejected = must_fail(append_skip(disk, "/j", 10, 10, 0, small_journal));
+  CHECK(rejected.message.find("the snapshot of batch 5") != std::string::npos);
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 
@@ -172,15 +152,14 @@ TEST_CASE("read_skips finds any skip record that survives a power cut during app
     disk.fail_at(step, MemoryDisk::Fault::power_cut, 0);
     const bool done = append_skip(disk, "/j", 8, 8, 0, small_journal).has_value();
     MemoryDisk after = disk.after_power_cut(step);
-    const auto skips = read_skips(after, "/j");
-    REQUIRE(skips);
-    CHECK(skips->size() <= 1);
-    if (done) CHECK(*skips == std::vector<std::uint64_t>{8});
+    const auto skips = must(read_skips(after, "/j"));
+    CHECK(skips.size() <= 1);
+    if (done) CHECK(skips == std::vector<std::uint64_t>{8});
     std::uint64_t found = 0;
     auto reader = JournalReader::open(after, "/j", 11);
     if (reader)
       while (const auto batch = reader->next().value()) found += batch->header->record_count;
-    CHECK(found == skips->size());
+    CHECK(found == skips.size());
     if (step > disk.operations() - before) break;
   }
 }

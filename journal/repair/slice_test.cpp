@@ -5,6 +5,7 @@
 
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
@@ -17,18 +18,16 @@ namespace lockstep::slice_test {
 struct Source {
   Source() {
     const std::string schema(700, 's');
-    auto run = JournalRun::start(disk, "in", history, 1, small_journal, std::as_bytes(std::span(schema)));
-    REQUIRE_MESSAGE(run, run.error().message);
-    for (int i = 0; i < 40; ++i) REQUIRE((*run)->append((*run)->maker().make({100, 200, 3000})));
-    REQUIRE((*run)->settle());
-    const HardState& state = (*run)->writer().hard_state();
-    auto log = HashLog::open(disk, "in", state.cluster_id, state.replica_id, 40);
-    REQUIRE(log);
+    auto run = must(JournalRun::start(disk, "in", history, 1, small_journal, std::as_bytes(std::span(schema))));
+    for (int i = 0; i < 40; ++i) REQUIRE(run->append(run->maker().make({100, 200, 3000})));
+    REQUIRE(run->settle());
+    const HardState& state = run->writer().hard_state();
+    auto log = must(HashLog::open(disk, "in", state.cluster_id, state.replica_id, 40));
     for (std::uint64_t index = 10; index <= 40; index += 10) {
       HashEntry entry;
       entry.index = index;
       entry.chain = history[index - 1].chain;
-      REQUIRE(log->append(entry));
+      REQUIRE(log.append(entry));
     }
   }
   MemoryDisk disk;
@@ -37,24 +36,20 @@ struct Source {
 
 TEST_CASE("a slice from the first batch is a valid, appendable journal with the same chain") {
   Source source;
-  const auto slice = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50});
-  REQUIRE_MESSAGE(slice, slice.error().message);
-  CHECK(slice->last.index == 17);  // Batch 17 contains seq 50.
-  CHECK(slice->last.chain == source.history[16].chain);
-  const auto info = inspect_journal(source.disk, "out", InspectDepth::records);
-  REQUIRE_MESSAGE(info, info.error().message);
-  CHECK(info->valid());
-  CHECK(info->schema_ids.size() == 1);
+  const auto slice = must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50}));
+  CHECK(slice.last.index == 17);  // Batch 17 contains seq 50.
+  CHECK(slice.last.chain == source.history[16].chain);
+  const auto info = must(inspect_journal(source.disk, "out", InspectDepth::records));
+  CHECK(info.valid());
+  CHECK(info.schema_ids.size() == 1);
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 17);
-  const auto roots = read_hash_log(source.disk, "out");
-  REQUIRE(roots);
-  CHECK(roots->entries.size() == 1);
+  CHECK(must(read_hash_log(source.disk, "out")).entries.size() == 1);
 
   const std::string schema(700, 's');
-  auto run = JournalRun::start(source.disk, "out", source.history, 5, small_journal, std::as_bytes(std::span(schema)));
-  REQUIRE_MESSAGE(run, run.error().message);
-  REQUIRE((*run)->append((*run)->maker().make({77})));
-  REQUIRE((*run)->settle());
+  auto run =
+      must(JournalRun::start(source.disk, "out", source.history, 5, small_journal, std::as_bytes(std::span(schema))));
+  REQUIRE(run->append(run->maker().make({77})));
+  REQUIRE(run->settle());
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 18);
 }
 
@@ -62,16 +57,14 @@ TEST_CASE("a slice of a member's journal is standalone") {
   MemoryDisk disk;
   BatchMaker maker(1);
   const OwnedBatch batch = maker.make({100});
-  auto recovered = recover(disk, {.directory = "in", .replica_id = 2, .cluster = true, .seed = 1});
-  REQUIRE(recovered);
-  auto writer = JournalWriter::open(disk, std::move(*recovered), small_journal, {});
-  REQUIRE(writer);
+  auto recovered = must(recover(disk, {.directory = "in", .replica_id = 2, .cluster = true, .seed = 1}));
+  auto writer = must(JournalWriter::open(disk, std::move(recovered), small_journal, {}));
   std::int64_t now_ns = 0;
-  while (!(*writer)->can_append()) (*writer)->poll(now_ns += 1000);
-  (*writer)->append(batch.view(), 7);
-  REQUIRE((*writer)->close());
-  REQUIRE(HashLog::open(disk, "in", (*writer)->hard_state().cluster_id, 2, 1));
-  writer->reset();
+  while (!writer->can_append()) writer->poll(now_ns += 1000);
+  writer->append(batch.view(), 7);
+  REQUIRE(writer->close());
+  REQUIRE(HashLog::open(disk, "in", writer->hard_state().cluster_id, 2, 1));
+  writer.reset();
   const auto slice = cut_slice(disk, {.from = "in", .to = "out"});
   REQUIRE_MESSAGE(slice, slice.error().message);
   CHECK_FALSE(recover(disk, {.directory = "out", .replica_id = 2, .create = false, .cluster = true, .seed = 1}));
@@ -80,30 +73,26 @@ TEST_CASE("a slice of a member's journal is standalone") {
 
 TEST_CASE("a slice that starts after seq 1 requires a snapshot") {
   Source source;
-  const auto rejected = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::usage);
-  CHECK(rejected.error().message.find("--with-snapshot") != std::string::npos);
+  check_error(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50}), ErrorCode::usage,
+              "--with-snapshot");
   CHECK_FALSE(source.disk.open("out/hardstate", OpenMode::read));
 }
 
 TEST_CASE("with_snapshot falls back to the first batch if there is no snapshot") {
   Source source;
   const auto slice =
-      cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50, .with_snapshot = true});
-  REQUIRE_MESSAGE(slice, slice.error().message);
-  CHECK(slice->before.index == 0);
-  CHECK_FALSE(slice->snapshot);
+      must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50, .with_snapshot = true}));
+  CHECK(slice.before.index == 0);
+  CHECK_FALSE(slice.snapshot);
 }
 
 TEST_CASE("slicing rejects a non-empty destination or an empty range and leaves no files") {
   Source source;
   CHECK_FALSE(cut_slice(source.disk, {.from = "in", .to = "in"}));
   CHECK(read_and_compare(source.disk, "in", source.history).value() == 40);
-  const auto rejected =
-      cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600, .with_snapshot = true});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("has no batch at or after seq 500") != std::string::npos);
+  const auto rejected = must_fail(
+      cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600, .with_snapshot = true}));
+  CHECK(rejected.message.find("has no batch at or after seq 500") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
 }
 
@@ -111,9 +100,8 @@ TEST_CASE("slicing fails on a corrupt hash log header but accepts a missing hash
   Source source;
   source.disk.overwrite("in/" + std::string(hash_log_name), 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
   const SliceRequest request{.from = "in", .to = "out", .first_seq = 1, .last_seq = 50};
-  const auto rejected = cut_slice(source.disk, request);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("the header is corrupt") != std::string::npos);
+  const auto rejected = must_fail(cut_slice(source.disk, request));
+  CHECK(rejected.message.find("the header is corrupt") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
   REQUIRE(source.disk.remove("in/" + std::string(hash_log_name)));
   CHECK(cut_slice(source.disk, request));
@@ -126,9 +114,8 @@ TEST_CASE("slicing rejects a hash log from another cluster") {
   REQUIRE(HashLog::open(other, "in", ClusterId{7, 7}, 0, 40));
   const auto foreign = other.bytes("in/" + std::string(hash_log_name));
   source.disk.put("in/" + std::string(hash_log_name), {foreign.begin(), foreign.end()});
-  const auto rejected = cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::incompatible);
+  check_error(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50}),
+              ErrorCode::incompatible);
   CHECK_FALSE(source.disk.list("out"));
 }
 
@@ -140,10 +127,8 @@ TEST_CASE("a slice must end within the valid prefix of a corrupt hash log") {
   const auto before = cut_slice(source.disk, {.from = "in", .to = "before", .first_seq = 1, .last_seq = seq_of(20)});
   REQUIRE_MESSAGE(before, before.error().message);
   CHECK(read_hash_log(source.disk, "before")->entries.size() == 2);
-  const auto beyond = cut_slice(source.disk, {.from = "in", .to = "beyond", .first_seq = 1, .last_seq = seq_of(21)});
-  REQUIRE_FALSE(beyond);
-  CHECK(beyond.error().code == ErrorCode::incomplete);
-  CHECK(beyond.error().message.find("after batch 20") != std::string::npos);
+  check_error(cut_slice(source.disk, {.from = "in", .to = "beyond", .first_seq = 1, .last_seq = seq_of(21)}),
+              ErrorCode::incomplete, "after batch 20");
   CHECK_FALSE(source.disk.list("beyond"));
 }
 
@@ -155,12 +140,11 @@ TEST_CASE("a reader can skip corruption and read the later batches") {
   REQUIRE(first.type == BlockType::schema);
   const std::uint64_t at = sizeof(SegmentHeader) + first.total_bytes + 300;
   source.disk.overwrite(path, at, std::vector(1, std::byte{0xee}));
-  auto reader = JournalReader::open(source.disk, "in");
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(source.disk, "in"));
   std::uint64_t read = 0;
   int corruptions = 0;
   for (;;) {
-    const auto batch = reader->next();
+    const auto batch = reader.next();
     if (batch && !*batch) break;
     if (batch) {
       ++read;
@@ -168,13 +152,12 @@ TEST_CASE("a reader can skip corruption and read the later batches") {
     }
     ++corruptions;
     REQUIRE(corruptions < 5);
-    const auto passed = reader->skip_corruption();
-    REQUIRE(passed);
-    if (!*passed) break;
+    const auto passed = must(reader.skip_corruption());
+    if (!passed) break;
   }
   CHECK(read == 39);
   CHECK(corruptions == 1);
-  CHECK(reader->position().index == 40);
+  CHECK(reader.position().index == 40);
 }
 
 }  // namespace lockstep::slice_test

@@ -7,6 +7,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/example_snapshot.hpp"
@@ -23,10 +24,9 @@ const LogBase base{500, 6, 3, {std::byte{7}, std::byte{8}}};
 /// A member with several segments, a local snapshot, and a fetched snapshot far ahead of its journal.
 struct Member {
   Member() {
-    auto run = JournalRun::start(disk, directory, history, 7);
-    REQUIRE(run);
-    JournalWriter& writer = (*run)->writer();
-    for (int i = 0; i < 60; ++i) REQUIRE((*run)->append_random());
+    auto run = must(JournalRun::start(disk, directory, history, 7));
+    JournalWriter& writer = run->writer();
+    for (int i = 0; i < 60; ++i) REQUIRE(run->append_random());
     writer.store_vote(5, 3);
     REQUIRE(writer.close());
     cluster = writer.hard_state().cluster_id;
@@ -48,28 +48,23 @@ struct Member {
 /// Applies any pending install, runs recovery and returns the last batch index.
 std::uint64_t start(MemoryDisk& disk) {
   disk.watch_lock(directory);
-  const auto installed = apply_pending_install(disk, directory);
-  REQUIRE_MESSAGE(installed, installed.error().message);
-  if (*installed) CHECK(disk.lock_was_held());
-  const auto recovered = recover(disk, {.directory = directory, .seed = 3});
-  REQUIRE_MESSAGE(recovered, recovered.error().message);
-  return recovered->position.index;
+  const auto installed = must(apply_pending_install(disk, directory));
+  if (installed) CHECK(disk.lock_was_held());
+  const auto recovered = must(recover(disk, {.directory = directory, .seed = 3}));
+  return recovered.position.index;
 }
 
 void check_whole(MemoryDisk& disk, const Member& member) {
-  const auto choice = choose_snapshot(disk, directory);
-  REQUIRE_MESSAGE(choice, choice.error().message);
-  REQUIRE(choice->snapshot);
-  CHECK(choice->snapshot->digest() == member.digest);
+  const auto choice = must(choose_snapshot(disk, directory));
+  REQUIRE(choice.snapshot);
+  CHECK(choice.snapshot->digest() == member.digest);
   CHECK(list_snapshots(disk, directory)->size() == 1);
-  const auto state = load_hard_state(disk, directory);
-  REQUIRE(state);
-  CHECK((state->term == 5 && state->voted_for == 3));
-  CHECK((state->snapshot_index == far.index && state->snapshot_term == base.term));
-  CHECK(log_base_of(*state).value() == base);
-  const auto files = list_journal(disk, directory);
-  REQUIRE(files);
-  CHECK(files->segments == std::vector<std::uint64_t>{state->oldest_segment_id});
+  const auto state = must(load_hard_state(disk, directory));
+  CHECK((state.term == 5 && state.voted_for == 3));
+  CHECK((state.snapshot_index == far.index && state.snapshot_term == base.term));
+  CHECK(log_base_of(state).value() == base);
+  const auto files = must(list_journal(disk, directory));
+  CHECK(files.segments == std::vector<std::uint64_t>{state.oldest_segment_id});
   const auto names = disk.list(directory);
   CHECK(std::ranges::find(*names, install_name) == names->end());
   CHECK(std::ranges::find(*names, install_snapshot_name) == names->end());
@@ -81,9 +76,8 @@ TEST_CASE("a member resumes from an installed snapshot and keeps its vote") {
   CHECK(start(member.disk) == far.index);
   check_whole(member.disk, member);
   // The next append would follow the snapshot.
-  const auto again = recover(member.disk, {.directory = directory, .seed = 3});
-  REQUIRE(again);
-  CHECK(again->position == far);
+  const auto again = must(recover(member.disk, {.directory = directory, .seed = 3}));
+  CHECK(again.position == far);
 }
 
 TEST_CASE("startup discards an uncommitted install and keeps the journal") {

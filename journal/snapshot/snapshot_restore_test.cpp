@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
@@ -21,11 +22,10 @@ const std::string target = "target";
 /// A multi-segment journal with one snapshot.
 struct Source {
   explicit Source(std::uint64_t snapshot) : index(snapshot) {
-    auto run = JournalRun::start(disk, source, history, 7);
-    REQUIRE(run);
-    for (int i = 0; i < 60; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->writer().close());
-    const ExampleSnapshot example(position_after(history[index - 1]), (*run)->writer().hard_state().cluster_id,
+    auto run = must(JournalRun::start(disk, source, history, 7));
+    for (int i = 0; i < 60; ++i) REQUIRE(run->append_random());
+    REQUIRE(run->writer().close());
+    const ExampleSnapshot example(position_after(history[index - 1]), run->writer().hard_state().cluster_id,
                                   {{600}, {528, 9000}});
     REQUIRE(example.write(disk, source));
   }
@@ -43,24 +43,20 @@ struct Source {
 /// Checks that the restored directory starts from snapshot `index`, ends at batch `last` and accepts appends.
 void check_resumes(MemoryDisk& disk, const std::vector<BatchHeader>& history, std::uint64_t last, std::uint64_t index) {
   for (int start = 0; start < 2; ++start) {
-    auto choice = choose_snapshot(disk, target);
-    REQUIRE_MESSAGE(choice, choice.error().message);
-    REQUIRE(choice->snapshot);
-    CHECK(choice->snapshot->header().index == index);
-    auto recovered = recover(disk, {.directory = target, .seed = 3});
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->position == position_after(history[last - 1]));
+    auto choice = must(choose_snapshot(disk, target));
+    REQUIRE(choice.snapshot);
+    CHECK(choice.snapshot->header().index == index);
+    auto recovered = must(recover(disk, {.directory = target, .seed = 3}));
+    CHECK(recovered.position == position_after(history[last - 1]));
   }
   std::vector<BatchHeader> after(history.begin(), history.begin() + static_cast<std::ptrdiff_t>(last));
-  auto run = JournalRun::start(disk, target, after, 8);
-  REQUIRE_MESSAGE(run, run.error().message);
-  for (int i = 0; i < 5; ++i) REQUIRE((*run)->append_random());
-  REQUIRE((*run)->writer().close());
-  run->reset();
-  auto reader = JournalReader::open(disk, target, index + 1);
-  REQUIRE_MESSAGE(reader, reader.error().message);
+  auto run = must(JournalRun::start(disk, target, after, 8));
+  for (int i = 0; i < 5; ++i) REQUIRE(run->append_random());
+  REQUIRE(run->writer().close());
+  run.reset();
+  auto reader = must(JournalReader::open(disk, target, index + 1));
   std::uint64_t read = index;
-  for (auto batch = reader->next(); batch && *batch; batch = reader->next()) {
+  for (auto batch = reader.next(); batch && *batch; batch = reader.next()) {
     CHECK((*batch)->header->chain == after[read].chain);
     ++read;
   }
@@ -132,34 +128,30 @@ TEST_CASE("the restored hash log holds the snapshot's hashes and the source's la
   };
   Digest at_snapshot = header.root;
   {
-    auto log = HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60);
-    REQUIRE(log);
-    REQUIRE(log->append(entry(10, HashKind::checkpoint)));
+    auto log = must(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
+    REQUIRE(log.append(entry(10, HashKind::checkpoint)));
     HashEntry same = entry(20, HashKind::checkpoint);
     SUBCASE("the source's root matches the snapshot") {}
     SUBCASE("a conflicting root for the snapshot's batch is rejected") {
       at_snapshot.low ^= 1;
     }
     same.state_root = at_snapshot;
-    REQUIRE(log->append(same));
-    REQUIRE(log->append(entry(40, HashKind::checkpoint)));
-    REQUIRE(log->append(entry(60, HashKind::closing)));
+    REQUIRE(log.append(same));
+    REQUIRE(log.append(entry(40, HashKind::checkpoint)));
+    REQUIRE(log.append(entry(60, HashKind::closing)));
   }
   if (at_snapshot != header.root) {
-    const auto rejected = restore_directory(from.disk, from.request(true));
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().code == ErrorCode::diverged);
+    check_error(restore_directory(from.disk, from.request(true)), ErrorCode::diverged);
     CHECK_FALSE(from.disk.list(target));
     return;
   }
   REQUIRE(restore_directory(from.disk, from.request(true)));
-  const auto content = read_hash_log(from.disk, target);
-  REQUIRE(content);
-  REQUIRE(content->entries.size() == 3);
-  CHECK(content->entries[0].kind == HashKind::resumed);
-  CHECK(content->entries[0].state_root == header.root);
-  CHECK(content->entries[1].index == 40);
-  CHECK(content->entries[2].kind == HashKind::closing);
+  const auto content = must(read_hash_log(from.disk, target));
+  REQUIRE(content.entries.size() == 3);
+  CHECK(content.entries[0].kind == HashKind::resumed);
+  CHECK(content.entries[0].state_root == header.root);
+  CHECK(content.entries[1].index == 40);
+  CHECK(content.entries[2].kind == HashKind::closing);
 
   clear_data_directory(from.disk, target);
   REQUIRE(restore_directory(from.disk, from.request(false)));
@@ -185,9 +177,8 @@ TEST_CASE("restore fails if the source's hash log is unusable") {
     REQUIRE(HashLog::open(from.disk, source, ClusterId{7, 7}, state.replica_id, 60));
     why = "belongs to another cluster";
   }
-  const auto rejected = restore_directory(from.disk, from.request(true));
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find(why) != std::string::npos);
+  const auto rejected = must_fail(restore_directory(from.disk, from.request(true)));
+  CHECK(rejected.message.find(why) != std::string::npos);
   CHECK_FALSE(from.disk.list(target));
   REQUIRE(from.disk.remove(path));
   CHECK(restore_directory(from.disk, from.request(true)));
@@ -201,10 +192,9 @@ void write_fork(MemoryDisk& disk, const std::string& directory, const Source& fr
   REQUIRE(common.write(disk, "common"));
   REQUIRE(restore_directory(disk, {"common/" + snapshot_name(equal_up_to), directory, std::nullopt}));
   std::vector<BatchHeader> fork(from.history.begin(), from.history.begin() + static_cast<std::ptrdiff_t>(equal_up_to));
-  auto run = JournalRun::start(disk, directory, fork, 99);
-  REQUIRE(run);
-  for (int i = 0; i < 40; ++i) REQUIRE((*run)->append_random());
-  REQUIRE((*run)->writer().close());
+  auto run = must(JournalRun::start(disk, directory, fork, 99));
+  for (int i = 0; i < 40; ++i) REQUIRE(run->append_random());
+  REQUIRE(run->writer().close());
 }
 
 // The T32 cases cover snapshots that an operator restores or copies next to a conflicting journal. The consensus layer
@@ -227,10 +217,7 @@ TEST_CASE("T32: restore rejects a non-empty target directory") {
   }
   const MemoryDisk before = from.disk.copy();
   for (const bool with_journal : {false, true}) {
-    const auto rejected = restore_directory(from.disk, from.request(with_journal));
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().code == ErrorCode::usage);
-    CHECK(rejected.error().message.find("target is not empty") != std::string::npos);
+    check_error(restore_directory(from.disk, from.request(with_journal)), ErrorCode::usage, "target is not empty");
     CHECK(from.disk.has_files_of(before));
   }
 }
@@ -274,9 +261,8 @@ TEST_CASE("T32: restore rejects a journal that does not match the snapshot and l
     expected = ErrorCode::io;
     request.journal = "nowhere";
   }
-  const auto rejected = restore_directory(from.disk, request);
-  REQUIRE_FALSE(rejected);
-  CHECK_MESSAGE(rejected.error().code == expected, rejected.error().message);
+  const auto rejected = must_fail(restore_directory(from.disk, request));
+  CHECK_MESSAGE(rejected.code == expected, rejected.message);
   CHECK_FALSE(from.disk.list(target));  // The target directory was removed.
   // A correct restore still succeeds after the failure.
   CHECK(restore_directory(from.disk, from.request(true)));
@@ -287,9 +273,7 @@ TEST_CASE("T32: startup rejects a snapshot copied from a diverged journal") {
   write_fork(from.disk, target, from, 10);
   const auto bytes = from.disk.bytes(source + "/" + snapshot_name(30));
   from.disk.put(target + "/" + snapshot_name(30), {bytes.begin(), bytes.end()});
-  const auto choice = choose_snapshot(from.disk, target);
-  REQUIRE_FALSE(choice);
-  CHECK(choice.error().code == ErrorCode::incompatible);
+  check_error(choose_snapshot(from.disk, target), ErrorCode::incompatible);
 }
 
 TEST_CASE("the directory guard removes only newly created directories") {
@@ -317,9 +301,8 @@ TEST_CASE("the directory guard removes only newly created directories") {
 TEST_CASE("restore rejects a corrupt snapshot") {
   Source from(30);
   from.disk.put(source + "/" + snapshot_name(20), {});
-  const auto rejected = restore_directory(from.disk, {source + "/" + snapshot_name(20), target, std::nullopt});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
+  check_error(restore_directory(from.disk, {source + "/" + snapshot_name(20), target, std::nullopt}),
+              ErrorCode::corrupt);
 }
 
 TEST_CASE("T32: startup never accepts a partial restore after a power cut or error at any step") {
@@ -365,9 +348,7 @@ TEST_CASE("T32: startup never accepts a partial restore after a power cut or err
 TEST_CASE("retention keeps whole segments according to the size and age limits") {
   Source from(20);
   const auto keep = [&](const Retention& retention) {
-    const auto first = first_batch_to_keep(from.disk, source, retention, from.history.back().last_time_ns);
-    REQUIRE(first);
-    return *first;
+    return must(first_batch_to_keep(from.disk, source, retention, from.history.back().last_time_ns));
   };
   CHECK(keep({.max_bytes = UINT64_MAX, .max_age_ns = 0}) == 0);
   const std::uint64_t least = keep({.max_bytes = 0, .max_age_ns = 0});

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "journal/testing/example_snapshot.hpp"
@@ -73,22 +74,21 @@ TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
   MemoryDisk disk = empty_directory();
   disk.put(path_of(42), undump(golden("journal/golden/snapshot.snp.hex", content)));
   REQUIRE(verify_snapshot(disk, path_of(42)));
-  auto reader = SnapshotReader::open(disk, path_of(42));
-  REQUIRE(reader);
-  CHECK(position_of(reader->header()) == somewhere);
-  CHECK(reader->header().root == expected.header.root);
-  CHECK(reader->genesis().size() == 5);
+  auto reader = must(SnapshotReader::open(disk, path_of(42)));
+  CHECK(position_of(reader.header()) == somewhere);
+  CHECK(reader.header().root == expected.header.root);
+  CHECK(reader.genesis().size() == 5);
   std::size_t arena = 0;
   for (const auto& shard : expected.shards) {
     for (const auto& [key, bytes, pages] : shard) {
-      CHECK(reader->arenas()[arena].actor_key == key);
-      std::vector<std::byte> image(reader->arenas()[arena++].image_bytes);
-      REQUIRE(reader->read_image(image));
+      CHECK(reader.arenas()[arena].actor_key == key);
+      std::vector<std::byte> image(reader.arenas()[arena++].image_bytes);
+      REQUIRE(reader.read_image(image));
       CHECK(std::equal(image.begin(), image.end(), pages.begin()));
     }
   }
-  CHECK(arena == reader->arenas().size());
-  CHECK(reader->next(1)->empty());
+  CHECK(arena == reader.arenas().size());
+  CHECK(reader.next(1)->empty());
 }
 
 TEST_CASE("snapshots support images larger than the write buffer and arenas spanning several hash tree nodes") {
@@ -176,11 +176,10 @@ TEST_CASE("T46: writing a snapshot is atomic under a crash or error at any step"
       const bool acknowledged = snapshot.write(disk, directory).has_value();
       MemoryDisk after = disk.after_power_cut(seed);
       REQUIRE(remove_temporary_snapshots(after, directory));
-      const auto found = list_snapshots(after, directory);
-      REQUIRE(found);
-      REQUIRE(found->size() == after.list(directory)->size());
-      if (acknowledged) REQUIRE(found->size() == 1);
-      if (found->empty()) continue;
+      const auto found = must(list_snapshots(after, directory));
+      REQUIRE(found.size() == after.list(directory)->size());
+      if (acknowledged) REQUIRE(found.size() == 1);
+      if (found.empty()) continue;
       ++kept;
       REQUIRE(verify_snapshot(after, path_of(42)));
       REQUIRE(bytes_of(after, path_of(42)) == expected);
@@ -197,11 +196,10 @@ TEST_CASE("T46: writing a snapshot is atomic under a crash or error at any step"
 struct Directory {
   explicit Directory(int batches, std::uint64_t replica = 0) {
     if (replica != 0) REQUIRE(recover(disk, {.directory = directory, .replica_id = replica}));
-    auto run = JournalRun::start(disk, directory, history, 7);
-    REQUIRE(run);
-    for (int i = 0; i < batches; ++i) REQUIRE((*run)->append_random());
-    REQUIRE((*run)->writer().close());
-    cluster_id = (*run)->writer().hard_state().cluster_id;
+    auto run = must(JournalRun::start(disk, directory, history, 7));
+    for (int i = 0; i < batches; ++i) REQUIRE(run->append_random());
+    REQUIRE(run->writer().close());
+    cluster_id = run->writer().hard_state().cluster_id;
   }
   void snapshot(std::uint64_t index, std::uint64_t fork = 0) {
     JournalPosition at = position_after(history[index - 1]);
@@ -225,10 +223,9 @@ TEST_CASE("startup chooses the newest snapshot") {
   data.snapshot(5);
   CHECK(data.choose()->snapshot->header().index == 5);
   data.snapshot(20);
-  const auto chosen = data.choose();
-  REQUIRE(chosen);
-  CHECK(chosen->snapshot->header().index == 20);
-  CHECK(chosen->skip_reasons.empty());
+  const auto chosen = must(data.choose());
+  CHECK(chosen.snapshot->header().index == 20);
+  CHECK(chosen.skip_reasons.empty());
 }
 
 TEST_CASE("a cluster member ignores a snapshot that no quorum has confirmed") {
@@ -236,16 +233,14 @@ TEST_CASE("a cluster member ignores a snapshot that no quorum has confirmed") {
   data.snapshot(5);
   data.snapshot(12);
   {
-    auto file = HardStateFile::open(data.disk, directory);
-    REQUIRE(file);
-    HardState member = file->value();
+    auto file = must(HardStateFile::open(data.disk, directory));
+    HardState member = file.value();
     member.snapshot_index = 5;
-    REQUIRE(file->store(member));
+    REQUIRE(file.store(member));
   }
-  const auto chosen = data.choose();
-  REQUIRE_MESSAGE(chosen, chosen.error().message);
-  REQUIRE(chosen->snapshot);
-  CHECK(chosen->snapshot->header().index == 5);
+  const auto chosen = must(data.choose());
+  REQUIRE(chosen.snapshot);
+  CHECK(chosen.snapshot->header().index == 5);
   data.corrupt_snapshot(5);
   CHECK(!data.choose()->snapshot);
 }
@@ -256,15 +251,13 @@ TEST_CASE("T48: startup falls back from corrupt snapshots to older ones, then to
   data.snapshot(12);
   data.disk.put(path_of(19), {});
   data.corrupt_snapshot(12);
-  const auto chosen = data.choose();
-  REQUIRE(chosen);
-  CHECK(chosen->snapshot->header().index == 5);
-  CHECK(chosen->skip_reasons.size() == 2);
+  const auto chosen = must(data.choose());
+  CHECK(chosen.snapshot->header().index == 5);
+  CHECK(chosen.skip_reasons.size() == 2);
   data.corrupt_snapshot(5);
-  const auto none = data.choose();
-  REQUIRE(none);
-  CHECK(!none->snapshot);
-  CHECK(none->skip_reasons.size() == 3);
+  const auto none = must(data.choose());
+  CHECK(!none.snapshot);
+  CHECK(none.skip_reasons.size() == 3);
 }
 
 TEST_CASE("T49: a snapshot that is foreign, diverged or ahead of the journal is rejected") {

@@ -12,6 +12,7 @@
 #include <set>
 
 #include "base/aligned_buffer.hpp"
+#include "base/testing/results.hpp"
 
 namespace lockstep::memory_disk_test {
 
@@ -137,9 +138,7 @@ TEST_CASE("a full disk fails after a partial fill, and removing a file frees spa
   Fixture fixture;
   fixture.disk.set_free_bytes(3 * sector_bytes);
   const FileId large = fixture.disk.open("d/large", OpenMode::create_direct).value();
-  const auto rejected = fixture.disk.zero_fill(large, 8 * sector_bytes);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::full);
+  check_error(fixture.disk.zero_fill(large, 8 * sector_bytes), ErrorCode::full);
   CHECK(fixture.disk.bytes("d/large").size() == 3 * sector_bytes);
   CHECK_FALSE(fixture.disk.write(large, 3 * sector_bytes, fixture.ones.span()));
   fixture.disk.close(large);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/heap_count.hpp"
 #include "journal/testing/memory_disk.hpp"
@@ -59,11 +60,9 @@ class AcceptingDisk final : public Disk {
 
 TEST_CASE("appending and polling allocate nothing within a segment") {
   AcceptingDisk disk;
-  auto recovered = recover(disk, {.directory = "data"});
-  REQUIRE(recovered);
-  auto writer = JournalWriter::open(disk, std::move(*recovered), {.segment_bytes = 32 << 20}, {});
-  REQUIRE(writer);
-  for (int i = 0; i < 20; ++i) (*writer)->poll(0);
+  auto recovered = must(recover(disk, {.directory = "data"}));
+  auto writer = must(JournalWriter::open(disk, std::move(recovered), {.segment_bytes = 32 << 20}, {}));
+  for (int i = 0; i < 20; ++i) writer->poll(0);
   BatchMaker maker(1);
   std::vector<OwnedBatch> batches;
   batches.reserve(500);
@@ -72,14 +71,14 @@ TEST_CASE("appending and polling allocate nothing within a segment") {
   const std::uint64_t before = heap_count().allocations;
   std::int64_t now_ns = 0;
   for (const OwnedBatch& batch : batches) {
-    while (!(*writer)->can_append()) (*writer)->poll(now_ns += 1000);
-    (*writer)->append(batch.view());
+    while (!writer->can_append()) writer->poll(now_ns += 1000);
+    writer->append(batch.view());
     if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Idle long enough for a MARK block.
-    (*writer)->poll(now_ns += 1000);
+    writer->poll(now_ns += 1000);
   }
-  while ((*writer)->durable_index() < batches.size()) (*writer)->poll(now_ns += 1000);
+  while (writer->durable_index() < batches.size()) writer->poll(now_ns += 1000);
   CHECK(heap_count().allocations == before);
-  CHECK((*writer)->counters().segments == 1);
+  CHECK(writer->counters().segments == 1);
 }
 
 }  // namespace lockstep::allocation_test

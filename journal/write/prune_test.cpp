@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -43,20 +44,16 @@ struct Live {
   }
   /// Checks the batches starting at `from` against those appended. Returns their count.
   [[nodiscard]] std::uint64_t read_from(std::uint64_t from) {
-    auto reader = JournalReader::open(disk, directory, from);
-    REQUIRE_MESSAGE(reader, reader.error().message);
+    auto reader = must(JournalReader::open(disk, directory, from));
     for (std::uint64_t count = 0;; ++count) {
-      const auto batch = reader->next();
-      REQUIRE_MESSAGE(batch, batch.error().message);
-      if (!*batch) return count;
-      REQUIRE(std::memcmp((*batch)->header, &history[reader->position().index - 1], sizeof(BatchHeader)) == 0);
+      const auto batch = must(reader.next());
+      if (!batch) return count;
+      REQUIRE(std::memcmp(batch->header, &history[reader.position().index - 1], sizeof(BatchHeader)) == 0);
     }
   }
   void restart(std::uint64_t seed) {
     run.reset();
-    auto started = JournalRun::start(disk, directory, history, seed);
-    REQUIRE_MESSAGE(started, started.error().message);
-    run = std::move(*started);
+    run = must(JournalRun::start(disk, directory, history, seed));
   }
 
   MemoryDisk disk;
@@ -79,11 +76,10 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   CHECK(live.read_from(first) == 70 - first + 1);
   CHECK(live.read_from(0) == 70 - first + 1);
   CHECK(live.read_from(50) == 21);
-  const auto info = inspect_journal(live.disk, directory, InspectDepth::records);
-  REQUIRE(info);
-  CHECK(info->valid());
-  CHECK(info->first_index == first);
-  CHECK(info->last.index == 70);
+  const auto info = must(inspect_journal(live.disk, directory, InspectDepth::records));
+  CHECK(info.valid());
+  CHECK(info.first_index == first);
+  CHECK(info.last.index == 70);
 
   live.restart(2);
   CHECK(live.run->writer().first_index() == first);
@@ -100,15 +96,12 @@ TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
   live.run_background_work();
   const std::uint64_t first = live.run->writer().first_index();
   for (std::uint64_t from = first; from <= 61; ++from) {
-    const auto reader = JournalReader::open(live.disk, directory, from);
-    REQUIRE_MESSAGE(reader, reader.error().message);
-    CHECK(reader->position().index == from - 1);
-    CHECK(reader->position().chain == live.history[from - 2].chain);
+    const auto reader = must(JournalReader::open(live.disk, directory, from));
+    CHECK(reader.position().index == from - 1);
+    CHECK(reader.position().chain == live.history[from - 2].chain);
   }
-  const auto rejected = JournalReader::open(live.disk, directory, first - 1);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::incomplete);
-  CHECK(rejected.error().message.find("begins at batch " + std::to_string(first)) != std::string::npos);
+  check_error(JournalReader::open(live.disk, directory, first - 1), ErrorCode::incomplete,
+              "begins at batch " + std::to_string(first));
 }
 
 TEST_CASE("pruning keeps the batches after the previous snapshot and the last durable batch") {
@@ -156,20 +149,17 @@ TEST_CASE("T50: the journal survives a power cut at any step of recording a snap
     for (std::uint64_t seed = 1; seed <= 8; ++seed) {
       MemoryDisk cut = live.disk.after_power_cut(seed);
       std::vector<BatchHeader> history = live.history;
-      auto after = JournalRun::start(cut, directory, history, 7);
-      REQUIRE_MESSAGE(after, after.error().message);
-      CHECK((*after)->writer().appended_index() == 60);
-      const std::uint64_t first = (*after)->writer().first_index();
+      auto after = must(JournalRun::start(cut, directory, history, 7));
+      CHECK(after->writer().appended_index() == 60);
+      const std::uint64_t first = after->writer().first_index();
       CHECK(first <= 46);
-      CHECK(list_journal(cut, directory)->segments.front() == (*after)->writer().hard_state().oldest_segment_id);
-      REQUIRE((*after)->append_random());
-      REQUIRE((*after)->settle());
-      auto reader = JournalReader::open(cut, directory, 46);
-      REQUIRE_MESSAGE(reader, reader.error().message);
+      CHECK(list_journal(cut, directory)->segments.front() == after->writer().hard_state().oldest_segment_id);
+      REQUIRE(after->append_random());
+      REQUIRE(after->settle());
+      auto reader = must(JournalReader::open(cut, directory, 46));
       for (std::uint64_t index = 46; index <= 61; ++index) {
-        const auto batch = reader->next();
-        REQUIRE_MESSAGE(batch, batch.error().message);
-        REQUIRE(std::memcmp((*batch)->header, &history[index - 1], sizeof(BatchHeader)) == 0);
+        const auto batch = must(reader.next());
+        REQUIRE(std::memcmp(batch->header, &history[index - 1], sizeof(BatchHeader)) == 0);
       }
     }
     ++cuts;
@@ -187,9 +177,7 @@ TEST_CASE("zeroed blocks in the oldest segment of a pruned journal are corruptio
   const std::string path = directory + "/" + segment_name(segments_of(live.disk).front());
   const std::vector<std::byte> zeros(live.disk.bytes(path).size() - sizeof(SegmentHeader));
   live.disk.overwrite(path, sizeof(SegmentHeader), zeros);
-  const auto rejected = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
+  check_error(recover(live.disk, {.directory = directory}), ErrorCode::corrupt);
   auto reader = JournalReader::open(live.disk, directory, 60);
   if (reader) CHECK_FALSE(reader->next());
 }
@@ -210,18 +198,14 @@ TEST_CASE("recovery fails if the journal does not contain the newest snapshot's 
     }
   }
   SUBCASE("the snapshot has a different chain hash") {
-    auto file = HardStateFile::open(live.disk, directory);
-    REQUIRE(file);
-    HardState state = file->value();
+    auto file = must(HardStateFile::open(live.disk, directory));
+    HardState state = file.value();
     state.snapshot_chain = xxh3_128(object_bytes(valid.chain));
-    REQUIRE(file->store(state));
+    REQUIRE(file.store(state));
   }
-  const auto rejected = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
-  const auto info = inspect_journal(live.disk, directory, InspectDepth::blocks);
-  REQUIRE(info);
-  CHECK_FALSE(info->valid());
+  check_error(recover(live.disk, {.directory = directory}), ErrorCode::corrupt);
+  const auto info = must(inspect_journal(live.disk, directory, InspectDepth::blocks));
+  CHECK_FALSE(info.valid());
 }
 
 TEST_CASE("recovery fails if batches after the newest snapshot were pruned") {
@@ -231,16 +215,12 @@ TEST_CASE("recovery fails if batches after the newest snapshot were pruned") {
   live.run_background_work();
   live.run.reset();
   {
-    auto file = HardStateFile::open(live.disk, directory);
-    REQUIRE(file);
-    HardState state = file->value();
+    auto file = must(HardStateFile::open(live.disk, directory));
+    HardState state = file.value();
     state.snapshot_index = 5;
-    REQUIRE(file->store(state));
+    REQUIRE(file.store(state));
   }
-  const auto rejected = recover(live.disk, {.directory = directory});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the newest snapshot is at batch 5") != std::string::npos);
+  check_error(recover(live.disk, {.directory = directory}), ErrorCode::corrupt, "the newest snapshot is at batch 5");
 }
 
 }  // namespace lockstep::prune_test

@@ -9,6 +9,7 @@
 #include <cstring>
 #include <functional>
 
+#include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
@@ -29,11 +30,10 @@ std::string segment_path(std::uint64_t id) {
 /// A journal whose process was killed after `batches` batches were durable.
 struct Journal {
   explicit Journal(int batches, std::uint64_t seed = 1, bool marked = true) {
-    auto run = JournalRun::start(disk, directory, history, seed);
-    REQUIRE_MESSAGE(run, run.error().message);
-    REQUIRE((*run)->append_durable(batches));
-    if (marked) (*run)->advance(10'000'000);
-    for (int i = 0; i < 10; ++i) (*run)->poll();
+    auto run = must(JournalRun::start(disk, directory, history, seed));
+    REQUIRE(run->append_durable(batches));
+    if (marked) run->advance(10'000'000);
+    for (int i = 0; i < 10; ++i) run->poll();
   }
 
   [[nodiscard]] Result<Recovered> start(RecoveryOptions options = {}) {
@@ -94,15 +94,13 @@ struct Journal {
 
   /// Appends a hash log entry for batch `index` with the given HashEntry flags.
   void record_root(std::uint64_t index, std::uint32_t flags) {
-    const auto state = load_hard_state(disk, directory);
-    REQUIRE(state);
-    auto log = HashLog::open(disk, directory, state->cluster_id, state->replica_id, UINT64_MAX);
-    REQUIRE_MESSAGE(log, log.error().message);
+    const auto state = must(load_hard_state(disk, directory));
+    auto log = must(HashLog::open(disk, directory, state.cluster_id, state.replica_id, UINT64_MAX));
     HashEntry entry;
     entry.flags = flags;
     entry.index = index;
     entry.chain = history[index - 1].chain;
-    REQUIRE(log->append(entry));
+    REQUIRE(log.append(entry));
   }
   /// Zeroes segment 1 from block `from` to the end, as if those blocks were never written.
   void lose_from(std::size_t from) {
@@ -118,11 +116,10 @@ struct Journal {
 TEST_CASE("a killed process's journal recovers automatically and repeatedly") {
   Journal journal(40);
   for (std::uint64_t run_number = 2; run_number < 6; ++run_number) {
-    const auto recovered = journal.start();
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    CHECK(recovered->position.index == 40);
-    CHECK(recovered->hard_state.value().incarnation == run_number);
-    CHECK_FALSE(recovered->created);
+    const auto recovered = must(journal.start());
+    CHECK(recovered.position.index == 40);
+    CHECK(recovered.hard_state.value().incarnation == run_number);
+    CHECK_FALSE(recovered.created);
     CHECK(journal.findings.empty());
   }
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 40);
@@ -300,10 +297,9 @@ TEST_CASE("T57: a reader skips an unknown block marked as ignorable") {
   Journal journal(3);
   journal.forge(1, journal.blocks(1).back(),
                 [](BlockHeader& header) { header.type = BlockType{6 | ignorable_block_bit}; });
-  auto run = JournalRun::start(journal.disk, directory, journal.history, 2);
-  REQUIRE_MESSAGE(run, run.error().message);
-  REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
+  auto run = must(JournalRun::start(journal.disk, directory, journal.history, 2));
+  REQUIRE(run->append_random());
+  REQUIRE(run->settle());
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 4);
 }
 
@@ -348,17 +344,16 @@ TEST_CASE("T27: recovery keeps unrelated files and removes temporary segments") 
 TEST_CASE("T37: a journal opens on a full disk and accepts appends once space is free") {
   Journal journal(30);
   journal.disk.set_free_bytes(0);
-  auto run = JournalRun::start(journal.disk, directory, journal.history, 2);
-  REQUIRE_MESSAGE(run, run.error().message);
+  auto run = must(JournalRun::start(journal.disk, directory, journal.history, 2));
   journal.disk.set_free_bytes(0);  // Take away the space that recovery freed.
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 30);
-  CHECK_FALSE((*run)->append_random());
-  CHECK_FALSE((*run)->writer().failure());
-  REQUIRE((*run)->writer().out_of_space());
+  CHECK_FALSE(run->append_random());
+  CHECK_FALSE(run->writer().failure());
+  REQUIRE(run->writer().out_of_space());
   journal.disk.set_free_bytes(UINT64_MAX);
-  (*run)->advance(small_journal.space_retry_ns);
-  REQUIRE((*run)->append_random());
-  REQUIRE((*run)->settle());
+  run->advance(small_journal.space_retry_ns);
+  REQUIRE(run->append_random());
+  REQUIRE(run->settle());
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 31);
 }
 
@@ -391,25 +386,21 @@ TEST_CASE("a journal that ends cleanly before a durable state root is corrupt") 
   journal.lose_from(3);
   const auto before = journal.files();
   for (const bool accept : {false, true}) {
-    const auto rejected = journal.start({.directory = directory, .accept_tail = accept});
-    REQUIRE_FALSE(rejected);
-    CHECK(rejected.error().code == ErrorCode::corrupt);
-    CHECK(rejected.error().message.find("the hash log records batch 6 as durable") != std::string::npos);
-    CHECK(rejected.error().message.find("move that file away") != std::string::npos);
+    const auto rejected = must_fail(journal.start({.directory = directory, .accept_tail = accept}));
+    CHECK(rejected.code == ErrorCode::corrupt);
+    CHECK(rejected.message.find("the hash log records batch 6 as durable") != std::string::npos);
+    CHECK(rejected.message.find("move that file away") != std::string::npos);
     CHECK(journal.files() == before);
   }
-  const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-  REQUIRE(info);
-  CHECK_FALSE(info->valid());
-  const auto repaired = repair_journal(journal.disk, directory, true);
-  REQUIRE_MESSAGE(repaired, repaired.error().message);
-  REQUIRE(repaired->left.size() == 1);
-  CHECK(repaired->left[0].last_index == 6);
+  const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
+  CHECK_FALSE(info.valid());
+  const auto repaired = must(repair_journal(journal.disk, directory, true));
+  REQUIRE(repaired.left.size() == 1);
+  CHECK(repaired.left[0].last_index == 6);
 
-  const auto member = journal.start({.directory = directory, .cluster = true});
-  REQUIRE_MESSAGE(member, member.error().message);
-  CHECK(member->hard_state.value().recovery_state == RecoveryState::recovering);
-  CHECK(member->hard_state.value().recovery_target_index >= 6);
+  const auto member = must(journal.start({.directory = directory, .cluster = true}));
+  CHECK(member.hard_state.value().recovery_state == RecoveryState::recovering);
+  CHECK(member.hard_state.value().recovery_target_index >= 6);
 }
 
 TEST_CASE("a sealed journal that ends before a durable state root recovers only without the hash log") {
@@ -418,10 +409,7 @@ TEST_CASE("a sealed journal that ends before a durable state root recovers only 
   journal.lose_from(3);
   REQUIRE(journal.start());
   journal.record_root(6, hash_entry_durable);
-  const auto rejected = journal.start();
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the hash log's last durable entry is at batch 6") != std::string::npos);
+  check_error(journal.start(), ErrorCode::corrupt, "the hash log's last durable entry is at batch 6");
   REQUIRE(journal.disk.rename(directory + "/" + hash_log_name, directory + "/hashlog.bad"));
   CHECK(journal.start());
 }
@@ -430,11 +418,10 @@ TEST_CASE("a non-durable state root beyond the journal end is reported but is no
   Journal journal(6);
   journal.record_root(6, 0);
   journal.lose_from(3);
-  const auto info = inspect_journal(journal.disk, directory, InspectDepth::records);
-  REQUIRE(info);
-  CHECK(info->valid());
-  REQUIRE_FALSE(info->findings.empty());
-  CHECK(info->findings.back().evidence.find("roots up to batch 6") != std::string::npos);
+  const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
+  CHECK(info.valid());
+  REQUIRE_FALSE(info.findings.empty());
+  CHECK(info.findings.back().evidence.find("roots up to batch 6") != std::string::npos);
   CHECK(journal.start());
 }
 
@@ -442,10 +429,7 @@ TEST_CASE("recovery fails if a durable state root has a different chain hash") {
   Journal journal(20);
   std::swap(journal.history[11], journal.history[12]);
   journal.record_root(12, hash_entry_durable);
-  const auto rejected = journal.start();
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::corrupt);
-  CHECK(rejected.error().message.find("the files come from different journals") != std::string::npos);
+  check_error(journal.start(), ErrorCode::corrupt, "the files come from different journals");
 }
 
 TEST_CASE("inspection reports a torn or corrupt hash log") {
@@ -454,11 +438,10 @@ TEST_CASE("inspection reports a torn or corrupt hash log") {
   const std::string path = directory + "/" + hash_log_name;
   const auto is_valid = [&](const MemoryDisk& disk) {
     MemoryDisk copy = disk.copy();
-    const auto info = inspect_journal(copy, directory, InspectDepth::records);
-    REQUIRE_MESSAGE(info, info.error().message);
-    REQUIRE(info->findings.size() == 1);
-    CHECK(info->findings[0].file == path);
-    return info->valid();
+    const auto info = must(inspect_journal(copy, directory, InspectDepth::records));
+    REQUIRE(info.findings.size() == 1);
+    CHECK(info.findings[0].file == path);
+    return info.valid();
   };
   MemoryDisk torn = journal.disk.copy();
   torn.put(path, std::vector<std::byte>(100));

@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/gaps.hpp"
@@ -25,12 +26,9 @@ struct Member {
   }
   void start(std::uint64_t seed) {
     writer.reset();
-    auto recovered = recover(disk, {.directory = directory, .cluster = true, .seed = seed});
-    REQUIRE_MESSAGE(recovered, recovered.error().message);
-    REQUIRE(recovered->position.index == history.size());
-    auto opened = JournalWriter::open(disk, std::move(*recovered), small_journal, {});
-    REQUIRE(opened);
-    writer = std::move(*opened);
+    auto recovered = must(recover(disk, {.directory = directory, .cluster = true, .seed = seed}));
+    REQUIRE(recovered.position.index == history.size());
+    writer = must(JournalWriter::open(disk, std::move(recovered), small_journal, {}));
   }
   void poll(int iterations = 1) {
     for (int i = 0; i < iterations; ++i) writer->poll(now_ns += 1000);
@@ -67,10 +65,9 @@ struct Member {
   }
   void check_history(MemoryDisk& where) {
     CHECK(read_and_compare(where, directory, history).value() == history.size());
-    const auto info = inspect_journal(where, directory, InspectDepth::records);
-    REQUIRE_MESSAGE(info, info.error().message);
-    CHECK(info->valid());
-    CHECK(info->last.index == history.size());
+    const auto info = must(inspect_journal(where, directory, InspectDepth::records));
+    CHECK(info.valid());
+    CHECK(info.last.index == history.size());
     CHECK(find_gaps(where, directory)->empty());
   }
 
@@ -84,10 +81,9 @@ struct Member {
 };
 
 std::vector<std::vector<std::byte>> payloads_of(MemoryDisk& disk) {
-  auto reader = JournalReader::open(disk, directory);
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(disk, directory));
   std::vector<std::vector<std::byte>> payloads;
-  while (const auto batch = reader->next().value()) payloads.emplace_back(batch->payload.begin(), batch->payload.end());
+  while (const auto batch = reader.next().value()) payloads.emplace_back(batch->payload.begin(), batch->payload.end());
   return payloads;
 }
 
@@ -128,15 +124,13 @@ TEST_CASE("a reader skips truncated batches from any starting index") {
   REQUIRE(member.rewind_to(20));
   member.append(9);
   for (std::uint64_t from = 1; from <= member.history.size(); ++from) {
-    auto reader = JournalReader::open(member.disk, directory, from);
-    REQUIRE_MESSAGE(reader, reader.error().message);
+    auto reader = must(JournalReader::open(member.disk, directory, from));
     for (std::uint64_t index = from; index <= member.history.size(); ++index) {
-      const auto batch = reader->next();
-      REQUIRE_MESSAGE(batch, batch.error().message);
-      REQUIRE(*batch);
-      REQUIRE(std::memcmp((*batch)->header, &member.history[index - 1], sizeof(BatchHeader)) == 0);
+      const auto batch = must(reader.next());
+      REQUIRE(batch);
+      REQUIRE(std::memcmp(batch->header, &member.history[index - 1], sizeof(BatchHeader)) == 0);
     }
-    CHECK_FALSE(reader->next().value());
+    CHECK_FALSE(reader.next().value());
   }
 }
 
@@ -150,9 +144,8 @@ TEST_CASE("a reader opens at the correct position when a TRUNCATE reaches into a
   REQUIRE(member.rewind_to(6));
   member.append(9);
   for (std::uint64_t from = 2; from <= member.history.size() + 1; ++from) {
-    const auto reader = JournalReader::open(member.disk, directory, from);
-    REQUIRE_MESSAGE(reader, reader.error().message);
-    CHECK(reader->position() == position_after(member.history[from - 2]));
+    const auto reader = must(JournalReader::open(member.disk, directory, from));
+    CHECK(reader.position() == position_after(member.history[from - 2]));
   }
 }
 
@@ -160,12 +153,11 @@ TEST_CASE("a reader follows the writer into new segments after a truncation") {
   Member member(6);
   REQUIRE(member.rewind_to(4));
   member.append(2);
-  auto reader = JournalReader::open(member.disk, directory);
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(member.disk, directory));
   std::size_t read = 0;
   for (int round = 0; round < 20; ++round) {
     member.append(7);
-    while (const auto batch = reader->next().value()) {
+    while (const auto batch = reader.next().value()) {
       REQUIRE(read < member.history.size());
       CHECK(batch->header->chain == member.history[read++].chain);
     }
@@ -192,17 +184,14 @@ TEST_CASE("a TRUNCATE below the recorded commit index is corruption") {
   member.append(1);
   // Simulate a bug: reopen the writer without restoring its commit index.
   member.writer.reset();
-  auto recovered = recover(member.disk, {.directory = directory, .cluster = true, .seed = 5});
-  REQUIRE(recovered);
-  auto writer = JournalWriter::open(member.disk, std::move(*recovered), small_journal, {});
-  REQUIRE(writer);
-  REQUIRE((*writer)->truncate_to(position_after(member.history[3])));
-  for (std::int64_t i = 0; i < 50; ++i) (*writer)->poll(i * 1000);
-  CHECK_FALSE((*writer)->truncating());
-  writer->reset();
-  const auto rejected = recover(member.disk, {.directory = directory});
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().message.find("discards committed batches") != std::string::npos);
+  auto recovered = must(recover(member.disk, {.directory = directory, .cluster = true, .seed = 5}));
+  auto writer = must(JournalWriter::open(member.disk, std::move(recovered), small_journal, {}));
+  REQUIRE(writer->truncate_to(position_after(member.history[3])));
+  for (std::int64_t i = 0; i < 50; ++i) writer->poll(i * 1000);
+  CHECK_FALSE(writer->truncating());
+  writer.reset();
+  const auto rejected = must_fail(recover(member.disk, {.directory = directory}));
+  CHECK(rejected.message.find("discards committed batches") != std::string::npos);
 }
 
 TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable state root") {
@@ -214,14 +203,13 @@ TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a dura
     member.writer.reset();
     {
       const HardState state = load_hard_state(member.disk, directory).value();
-      auto roots = HashLog::open(member.disk, directory, state.cluster_id, state.replica_id, 12);
-      REQUIRE(roots);
+      auto roots = must(HashLog::open(member.disk, directory, state.cluster_id, state.replica_id, 12));
       HashEntry root;
       root.index = root_index;
       root.flags = hash_entry_durable;
       root.chain = {17, 4};
-      REQUIRE(roots->append(root));
-      REQUIRE(roots->sync());
+      REQUIRE(roots.append(root));
+      REQUIRE(roots.sync());
     }
     CHECK_FALSE(recover(member.disk, {.directory = directory}));
     const auto recovered = recover(member.disk, {.directory = directory, .cluster = true});
@@ -332,11 +320,10 @@ TEST_CASE("T31: a power cut during truncation leaves the old suffix or the new o
     done = done && member.settle();
     for (std::uint64_t seed = 1; seed <= 6; ++seed) {
       MemoryDisk after = member.disk.after_power_cut(seed);
-      const auto recovered = recover(after, {.directory = directory});
-      REQUIRE_MESSAGE(recovered, recovered.error().message);
-      const std::uint64_t last = recovered->position.index;
+      const auto recovered = must(recover(after, {.directory = directory}));
+      const std::uint64_t last = recovered.position.index;
       const auto agrees = [&](const std::vector<BatchHeader>& history) {
-        return last <= history.size() && (last == 0 || recovered->position.chain == history[last - 1].chain);
+        return last <= history.size() && (last == 0 || recovered.position.chain == history[last - 1].chain);
       };
       const bool is_old = last == before.size() && agrees(before);
       const bool is_new = last >= 6 && agrees(member.history);
@@ -365,12 +352,11 @@ TEST_CASE("blocks record the Raft term and the commit index") {
     member.writer->set_commit_index(member.history.size() - 1);
   }
   member.poll(1100);  // Long enough for a MARK to be written.
-  auto reader = JournalReader::open(member.disk, directory);
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(member.disk, directory));
   std::vector<std::uint64_t> terms;
-  while (const auto batch = reader->next().value()) terms.push_back(reader->term());
+  while (const auto batch = reader.next().value()) terms.push_back(reader.term());
   CHECK(terms == std::vector<std::uint64_t>{3, 3, 5});
-  CHECK(reader->commit_index() == 2);  // Recorded in the final MARK.
+  CHECK(reader.commit_index() == 2);  // Recorded in the final MARK.
 }
 
 TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches") {
@@ -386,19 +372,17 @@ TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches
     corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == BlockType::batch && header.index == lost && header.chain == member.history[lost - 1].chain;
     });
-    const auto gaps = find_gaps(member.disk, directory);
-    REQUIRE(gaps);
-    REQUIRE(gaps->size() == 1);
-    CHECK(gaps->front().before.index == lost - 1);
-    CHECK(gaps->front().last_index == lost);
+    const auto gaps = must(find_gaps(member.disk, directory));
+    REQUIRE(gaps.size() == 1);
+    CHECK(gaps.front().before.index == lost - 1);
+    CHECK(gaps.front().last_index == lost);
     const StoredBatch missing{{&member.history[lost - 1], payloads[lost - 1]}, 7};
-    const auto filled = fill_gap(member.disk, directory, gaps->front(), {&missing, 1});
+    const auto filled = fill_gap(member.disk, directory, gaps.front(), {&missing, 1});
     REQUIRE_MESSAGE(filled, filled.error().message);
     member.check_history(member.disk);
-    auto again = JournalReader::open(member.disk, directory, lost);
-    REQUIRE(again);
-    REQUIRE(again->next().value());
-    CHECK(again->term() == 7);
+    auto again = must(JournalReader::open(member.disk, directory, lost));
+    REQUIRE(again.next().value());
+    CHECK(again.term() == 7);
   }
 }
 
@@ -417,27 +401,24 @@ TEST_CASE("a gap in truncated batches or at the TRUNCATE block reports the last 
     corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 7);
     });
-    const auto gaps = find_gaps(member.disk, directory);
-    REQUIRE(gaps);
-    REQUIRE_FALSE(gaps->empty());
-    Gap gap = gaps->front();
+    const auto gaps = must(find_gaps(member.disk, directory));
+    REQUIRE_FALSE(gaps.empty());
+    Gap gap = gaps.front();
     CHECK(gap.before.index == (lost == BlockType::batch ? 6 : 7));
     REQUIRE(gap.committed == position_after(member.history[3]));
     // Repair from the committed position.
     gap.before = gap.committed;
     gap.segment_id = gap.committed_segment_id;
-    auto state = HardStateFile::open(member.disk, directory);
-    REQUIRE(state);
-    HardState recovering = state->value();
+    auto state = must(HardStateFile::open(member.disk, directory));
+    HardState recovering = state.value();
     recovering.recovery_state = RecoveryState::recovering;
-    REQUIRE(state->store(recovering));
-    REQUIRE(end_before_gap(member.disk, directory, *state, gap));
+    REQUIRE(state.store(recovering));
+    REQUIRE(end_before_gap(member.disk, directory, state, gap));
     gap.chain.reset();
     std::vector<StoredBatch> batches;
     for (std::size_t i = 4; i < payloads.size(); ++i) batches.push_back({{&member.history[i], payloads[i]}, 7});
-    const auto filled = fill_gap(member.disk, directory, gap, batches);
-    REQUIRE_MESSAGE(filled, filled.error().message);
-    CHECK(*filled == batches.size());
+    const auto filled = must(fill_gap(member.disk, directory, gap, batches));
+    CHECK(filled == batches.size());
     member.check_history(member.disk);
   }
 }
@@ -455,16 +436,13 @@ TEST_CASE("fill_gap rejects a batch with a higher term than the batch after the 
   const auto payloads = payloads_of(member.disk);
   corrupt_block(member.disk,
                 [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 2; });
-  const auto gaps = find_gaps(member.disk, directory);
-  REQUIRE(gaps);
-  REQUIRE(gaps->size() == 1);
+  const auto gaps = must(find_gaps(member.disk, directory));
+  REQUIRE(gaps.size() == 1);
   const auto fill = [&](std::uint64_t term) {
     const StoredBatch missing{{&member.history[1], payloads[1]}, term};
-    return fill_gap(member.disk, directory, gaps->front(), {&missing, 1});
+    return fill_gap(member.disk, directory, gaps.front(), {&missing, 1});
   };
-  const auto rejected = fill(5);
-  REQUIRE_FALSE(rejected);
-  CHECK(rejected.error().code == ErrorCode::diverged);
+  check_error(fill(5), ErrorCode::diverged);
   CHECK(fill(4));
 }
 
@@ -476,16 +454,14 @@ TEST_CASE("a repaired batch is marked committed only if the source peer reports 
     const auto payloads = payloads_of(member.disk);
     corrupt_block(member.disk,
                   [](const BlockHeader& header) { return header.type == BlockType::batch && header.index == 3; });
-    const auto gaps = find_gaps(member.disk, directory);
-    REQUIRE(gaps);
-    REQUIRE(gaps->size() == 1);
+    const auto gaps = must(find_gaps(member.disk, directory));
+    REQUIRE(gaps.size() == 1);
     const StoredBatch missing{{&member.history[2], payloads[2]}, 7, is_committed};
-    REQUIRE(fill_gap(member.disk, directory, gaps->front(), {&missing, 1}));
-    auto reader = JournalReader::open(member.disk, directory);
-    REQUIRE(reader);
-    while (reader->next().value()) {
+    REQUIRE(fill_gap(member.disk, directory, gaps.front(), {&missing, 1}));
+    auto reader = must(JournalReader::open(member.disk, directory));
+    while (reader.next().value()) {
     }
-    CHECK(reader->commit_index() == (is_committed ? 3 : 0));
+    CHECK(reader.commit_index() == (is_committed ? 3 : 0));
   }
 }
 
@@ -499,20 +475,19 @@ TEST_CASE("in a corrupt journal, a reader skips truncated batches or flags them 
     corrupt_block(member.disk, [&](const BlockHeader& header) {
       return header.type == lost && (lost == BlockType::truncate || header.index == 11);
     });
-    auto reader = JournalReader::open(member.disk, directory);
-    REQUIRE(reader);
+    auto reader = must(JournalReader::open(member.disk, directory));
     std::size_t others = 0;
     for (std::uint64_t last = 0; last < member.history.size();) {
-      const auto batch = reader->next();
+      const auto batch = reader.next();
       if (!batch) {
-        REQUIRE(reader->skip_corruption().value());
+        REQUIRE(reader.skip_corruption().value());
         continue;
       }
       REQUIRE(*batch);
       last = (*batch)->header->index;
       if ((*batch)->header->chain == member.history[last - 1].chain) continue;
       ++others;
-      CHECK(reader->corruption_ahead());
+      CHECK(reader.corruption_ahead());
     }
     CHECK(others == (lost == BlockType::truncate ? 2 : 0));
   }
@@ -524,10 +499,9 @@ TEST_CASE("the latest vote is durable once hard_state() shows it") {
   member.poll();
   member.writer->store_vote(8, 3);
   REQUIRE(member.wait([&] { return member.writer->hard_state().term == 8; }));
-  const auto stored = load_hard_state(member.disk, directory);
-  REQUIRE(stored);
-  CHECK(stored->term == 8);
-  CHECK(stored->voted_for == 3);
+  const auto stored = must(load_hard_state(member.disk, directory));
+  CHECK(stored.term == 8);
+  CHECK(stored.voted_for == 3);
   member.start(2);
   CHECK(member.writer->hard_state().voted_for == 3);
 }

@@ -6,6 +6,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "base/testing/results.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/testing/journal_run.hpp"
@@ -41,9 +42,7 @@ std::vector<BlockType> block_types(const MemoryDisk& disk, std::uint64_t segment
 
 struct Run {
   explicit Run(const JournalOptions& options = small_journal, std::span<const std::byte> schema = {}) {
-    auto started = JournalRun::start(disk, directory, history, 1, options, schema);
-    REQUIRE_MESSAGE(started, started.error().message);
-    run = std::move(*started);
+    run = must(JournalRun::start(disk, directory, history, 1, options, schema));
   }
   MemoryDisk disk;
   std::vector<BatchHeader> history;
@@ -138,10 +137,9 @@ TEST_CASE("every used segment starts with a SCHEMA block") {
   const std::vector<std::byte> schema(4500, std::byte{3});
   Run run(small_journal, schema);
   REQUIRE(run.run->append_durable(40));
-  const auto info = inspect_journal(run.disk, directory, InspectDepth::records);
-  REQUIRE_MESSAGE(info, info.error().message);
-  CHECK(info->schema_ids == std::vector{schema_id_of(schema)});
-  for (const SegmentInfo& segment : info->segments)
+  const auto info = must(inspect_journal(run.disk, directory, InspectDepth::records));
+  CHECK(info.schema_ids == std::vector{schema_id_of(schema)});
+  for (const SegmentInfo& segment : info.segments)
     if (!segment.preallocated) CHECK(block_types(run.disk, segment.segment_id).front() == BlockType::schema);
 }
 
@@ -204,9 +202,8 @@ TEST_CASE("a batch whose payload changed after it was sealed is not stored") {
 TEST_CASE("open rejects invalid options") {
   MemoryDisk disk;
   const auto rejects = [&](JournalOptions options) {
-    auto recovered = recover(disk, {.directory = directory});
-    REQUIRE(recovered);
-    const auto writer = JournalWriter::open(disk, std::move(*recovered), options, {});
+    auto recovered = must(recover(disk, {.directory = directory}));
+    const auto writer = JournalWriter::open(disk, std::move(recovered), options, {});
     return !writer && writer.error().code == ErrorCode::usage;
   };
   CHECK(rejects({.segment_bytes = 64 << 10, .max_batch_bytes = 64 << 10}));

@@ -8,6 +8,7 @@
 #include <memory>
 
 #include "base/clock.hpp"
+#include "base/testing/results.hpp"
 #include "journal/testing/batches.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "runtime/cluster/log_entry.hpp"
@@ -126,17 +127,14 @@ struct Leader final : BatchSource, RaftHandler {
 /// Node 1 runs the replicator. The test acts as its leader, node 2.
 struct Fixture {
   explicit Fixture(RecoveryState found = RecoveryState::normal, bool is_voter = false) : fabric(clock, 1) {
-    auto recovered = recover(disk, {.directory = "data", .cluster = true, .seed = 1});
-    REQUIRE(recovered);
-    HardState state = recovered->hard_state.value();
+    auto recovered = must(recover(disk, {.directory = "data", .cluster = true, .seed = 1}));
+    HardState state = recovered.hard_state.value();
     state.recovery_state = found;
     state.recovery_target_index = found == RecoveryState::normal ? 0 : 1;
-    REQUIRE(recovered->hard_state.store(state));
+    REQUIRE(recovered.hard_state.store(state));
     engine.status_.recovering = found != RecoveryState::normal;
-    auto opened =
-        JournalWriter::open(disk, std::move(*recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, {});
-    REQUIRE(opened);
-    writer = std::move(*opened);
+    writer =
+        must(JournalWriter::open(disk, std::move(recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, {}));
     sequencer.set_stamping(false);
     mesh = make_mesh(1, 2);
     leader_mesh = make_mesh(2, 1);
@@ -219,10 +217,9 @@ TEST_CASE("a message is not sent until the preceding vote is durable") {
   CHECK(fixture.leader.inbox.empty());
   fixture.disk.complete_only(UINT64_MAX);
   REQUIRE(fixture.wait([&] { return !fixture.leader.inbox.empty(); }));
-  const auto stored = load_hard_state(fixture.disk, "data");
-  REQUIRE(stored);
-  CHECK(stored->term == 5);
-  CHECK(stored->voted_for == 3);
+  const auto stored = must(load_hard_state(fixture.disk, "data"));
+  CHECK(stored.term == 5);
+  CHECK(stored.voted_for == 3);
 }
 
 TEST_CASE("votes and replies overtake a barrier that is waiting for a slab") {
@@ -250,12 +247,11 @@ TEST_CASE("a journal block records the commit index of the request that carried 
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
   fixture.send(1, 3, 1);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 3; }));
-  auto reader = JournalReader::open(fixture.disk, "data");
-  REQUIRE(reader);
-  REQUIRE(reader->next().value());
-  CHECK(reader->commit_index() == 0);
-  REQUIRE(reader->next().value());
-  CHECK(reader->commit_index() == 1);
+  auto reader = must(JournalReader::open(fixture.disk, "data"));
+  REQUIRE(reader.next().value());
+  CHECK(reader.commit_index() == 0);
+  REQUIRE(reader.next().value());
+  CHECK(reader.commit_index() == 1);
 }
 
 TEST_CASE("leaving the recovering state is persisted") {
@@ -310,15 +306,13 @@ TEST_CASE("batches awaiting truncation are not executed even if their indexes ar
   CHECK_MESSAGE(!fixture.replicator->failed(), fixture.replicator->failure().message);
   CHECK(fixture.pool.view(3).header->chain == fixture.leader.batches[2].header.chain);
   CHECK(fixture.engine.persisted_tickets.back() == 3);
-  auto reader = JournalReader::open(fixture.disk, "data");
-  REQUIRE(reader);
+  auto reader = must(JournalReader::open(fixture.disk, "data"));
   for (const OwnedBatch& batch : fixture.leader.batches) {
-    const auto read = reader->next();
+    const auto read = must(reader.next());
     REQUIRE(read);
-    REQUIRE(*read);
-    CHECK((*read)->header->chain == batch.header.chain);
+    CHECK(read->header->chain == batch.header.chain);
   }
-  CHECK(reader->term() == 2);
+  CHECK(reader.term() == 2);
 }
 
 TEST_CASE("a batch can be sent after a truncated batch has reused its slab") {

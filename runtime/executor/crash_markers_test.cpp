@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
@@ -11,16 +12,14 @@ namespace lockstep::crash_markers_test {
 /// Simulates a crash while `executor` runs `seq` by leaving its marker set.
 void crash_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t seq) {
   PosixDisk disk;
-  auto crash_markers = CrashMarkers::open(disk, scratch.path());
-  REQUIRE(crash_markers);
-  crash_markers->slots()[executor].enter(seq);
+  auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+  crash_markers.slots()[executor].enter(seq);
 }
 
 std::optional<CrashMarkers::Crashes> poison_after(const ScratchDirectory& scratch) {
   PosixDisk disk;
-  auto crash_markers = CrashMarkers::open(disk, scratch.path());
-  REQUIRE(crash_markers);
-  return crash_markers->poison();
+  auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+  return crash_markers.poison();
 }
 
 TEST_CASE("two crashes at one sequence number mark it as poison, even on different executors") {
@@ -28,10 +27,9 @@ TEST_CASE("two crashes at one sequence number mark it as poison, even on differe
   crash_at(scratch, 0, 42);
   CHECK_FALSE(poison_after(scratch));
   crash_at(scratch, 3, 42);
-  const auto poison = poison_after(scratch);
-  REQUIRE(poison);
-  CHECK(poison->seq == 42);
-  CHECK(poison->count == 2);
+  const auto poison = must(poison_after(scratch));
+  CHECK(poison.seq == 42);
+  CHECK(poison.count == 2);
   CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
 
@@ -39,14 +37,13 @@ TEST_CASE("poison() ignores skipped sequence numbers") {
   const ScratchDirectory scratch;
   for (const std::uint64_t seq : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, seq);
   PosixDisk disk;
-  auto crash_markers = CrashMarkers::open(disk, scratch.path());
-  REQUIRE(crash_markers);
-  CHECK(crash_markers->poison()->seq == 7);
+  auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+  CHECK(crash_markers.poison()->seq == 7);
   const std::uint64_t skipped[] = {3, 7};
-  REQUIRE(crash_markers->poison(skipped));
-  CHECK(crash_markers->poison(skipped)->seq == 9);
+  REQUIRE(crash_markers.poison(skipped));
+  CHECK(crash_markers.poison(skipped)->seq == 9);
   const std::uint64_t both[] = {7, 9};
-  CHECK_FALSE(crash_markers->poison(both));
+  CHECK_FALSE(crash_markers.poison(both));
 }
 
 TEST_CASE("inspection counts crashes without modifying the file") {
@@ -64,10 +61,9 @@ TEST_CASE("an exit between handler calls does not count as a crash") {
   const ScratchDirectory scratch;
   for (int start = 0; start < 3; ++start) {
     PosixDisk disk;
-    auto crash_markers = CrashMarkers::open(disk, scratch.path());
-    REQUIRE(crash_markers);
-    crash_markers->slots()[0].enter(7);
-    crash_markers->slots()[0].leave();
+    auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+    crash_markers.slots()[0].enter(7);
+    crash_markers.slots()[0].leave();
   }
   CHECK_FALSE(poison_after(scratch));
 }
@@ -78,10 +74,9 @@ TEST_CASE("crashes are counted per sequence number and the lowest poison message
   CHECK_FALSE(poison_after(scratch));
   for (int i = 0; i < 2; ++i) {
     PosixDisk disk;
-    auto crash_markers = CrashMarkers::open(disk, scratch.path());
-    REQUIRE(crash_markers);
-    crash_markers->slots()[0].enter(90);
-    crash_markers->slots()[1].enter(80);
+    auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+    crash_markers.slots()[0].enter(90);
+    crash_markers.slots()[1].enter(80);
   }
   REQUIRE(poison_after(scratch));
   CHECK(poison_after(scratch)->seq == 80);
@@ -92,9 +87,8 @@ TEST_CASE("forget() clears crash counts") {
   crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
-    auto crash_markers = CrashMarkers::open(disk, scratch.path());
-    REQUIRE(crash_markers);
-    crash_markers->forget();
+    auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+    crash_markers.forget();
   }
   crash_at(scratch, 0, 5);
   CHECK_FALSE(poison_after(scratch));
@@ -105,9 +99,8 @@ TEST_CASE("forget() keeps crash counts after the given sequence number") {
   for (const std::uint64_t seq : {7U, 5U, 7U}) {
     crash_at(scratch, 0, seq);
     PosixDisk disk;
-    auto crash_markers = CrashMarkers::open(disk, scratch.path());
-    REQUIRE(crash_markers);
-    crash_markers->forget(6);
+    auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+    crash_markers.forget(6);
   }
   CHECK(poison_after(scratch)->seq == 7);
 }
@@ -118,9 +111,8 @@ TEST_CASE("a corrupt crash marker file is reset") {
   crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
-    const auto memory = disk.map_shared(scratch.file(CrashMarkers::file_name), 8320);
-    REQUIRE(memory);
-    (*memory)[3] ^= std::byte{1};
+    const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 8320));
+    memory[3] ^= std::byte{1};
   }
   CHECK_FALSE(poison_after(scratch));
 }

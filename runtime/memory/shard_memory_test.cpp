@@ -8,6 +8,8 @@
 #include <random>
 #include <vector>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::shard_memory_test {
 
 using lockstep::page_bytes;
@@ -21,9 +23,8 @@ struct Fixture {
       : log(1 << 16), barrier(log), memory(std::move(*ShardMemory::make(image_bytes, barrier, colour))) {}
 
   Arena& create(std::uint64_t capacity = arena_bytes) {
-    const auto index = memory->create_arena(capacity);
-    REQUIRE(index.has_value());
-    return memory->arena(*index);
+    const auto index = must(memory->create_arena(capacity));
+    return memory->arena(index);
   }
 
   std::vector<std::byte> log;
@@ -277,9 +278,8 @@ TEST_CASE("an observer is notified of the first write to a page after each diges
 TEST_CASE("create_arena fails when the shard is full") {
   Fixture fixture(4 * page_bytes);
   static_cast<void>(fixture.create(3 * page_bytes));
-  const auto too_much = fixture.memory->create_arena(2 * page_bytes);
-  REQUIRE_FALSE(too_much.has_value());
-  CHECK(too_much.error().code == lockstep::ErrorCode::full);
+  const auto too_much = must_fail(fixture.memory->create_arena(2 * page_bytes));
+  CHECK(too_much.code == lockstep::ErrorCode::full);
   CHECK(fixture.memory->create_arena(page_bytes) == 1);
 }
 

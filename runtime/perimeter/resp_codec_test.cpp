@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/bank_resp.hpp"
 #include "runtime/testing/perimeter_fixture.hpp"
 
@@ -259,9 +260,7 @@ TEST_CASE("a full pool pauses a pipeline without losing or repeating a command")
 
 TEST_CASE("listening for RESP fails without a command mapping") {
   PerimeterFixture fixture;
-  const auto rejected = fixture.perimeter.listen({}, CodecKind::resp);
-  REQUIRE_FALSE(rejected.has_value());
-  CHECK(rejected.error().code == ErrorCode::usage);
+  check_error(fixture.perimeter.listen({}, CodecKind::resp), ErrorCode::usage);
 }
 
 }  // namespace lockstep::resp_codec_test

@@ -3,20 +3,19 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::membership_endpoint_test {
 
 using namespace lockstep::cluster;
 using Kind = MembershipRequest::Kind;
 
 TEST_CASE("membership requests are parsed from URL parameters") {
-  const auto add = read_membership_request("add", {{"node", "4"}, {"address", "10.0.0.4:7100"}});
-  REQUIRE(add);
-  CHECK(add->kind == Kind::add);
-  CHECK(add->node == 4);
-  CHECK(add->address == "10.0.0.4:7100");
-  const auto forced = read_membership_request("remove", {{"node", "2"}, {"below_three", "yes"}});
-  REQUIRE(forced);
-  CHECK(forced->below_three);
+  const auto add = must(read_membership_request("add", {{"node", "4"}, {"address", "10.0.0.4:7100"}}));
+  CHECK(add.kind == Kind::add);
+  CHECK(add.node == 4);
+  CHECK(add.address == "10.0.0.4:7100");
+  CHECK(must(read_membership_request("remove", {{"node", "2"}, {"below_three", "yes"}})).below_three);
   CHECK(read_membership_request("transfer", {})->node == 0);
   CHECK(read_membership_request("transfer", {{"to", "3"}})->node == 3);
 }

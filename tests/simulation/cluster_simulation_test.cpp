@@ -8,6 +8,7 @@
 #include <cstdio>
 #include <cstdlib>
 
+#include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "tests/simulation/cluster_campaign.hpp"
 
@@ -135,14 +136,12 @@ TEST_CASE("a checkpoint is marked durable only after its batch is on the local d
     members.stall_disk(*first, true);
     // The followers form a quorum, so commits continue until the leader runs out of batch buffers.
     members.wait([&] { return test_clients.act(), false; }, 200'000'000);
-    const auto status = members.at(*first).node().consensus_status();
-    REQUIRE(status);
-    CHECK(status->applied_index > status->durable_index);
-    const auto recorded = read_hash_log(members.at(*first).disk(), "/node");
-    REQUIRE(recorded);
-    for (const HashEntry& entry : recorded->entries) {
+    const auto status = must(members.at(*first).node().consensus_status());
+    CHECK(status.applied_index > status.durable_index);
+    const auto recorded = must(read_hash_log(members.at(*first).disk(), "/node"));
+    for (const HashEntry& entry : recorded.entries) {
       CAPTURE(entry.index);
-      CHECK(entry.flags == (entry.index <= status->durable_index ? hash_entry_durable : 0));
+      CHECK(entry.flags == (entry.index <= status.durable_index ? hash_entry_durable : 0));
       ahead += entry.flags == 0 ? 1 : 0;
     }
     // The unwritten batches were never durable locally, so the node restarts normally and catches up.

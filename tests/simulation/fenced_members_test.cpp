@@ -5,6 +5,7 @@
 #include <map>
 
 #include "bank.hpp"
+#include "base/testing/results.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
@@ -21,9 +22,8 @@ using namespace lockstep::testing;
 void halt(SimulatedMembers& members, std::uint32_t member) {
   members.kill(member, SimulatedMembers::Crash::process_dies);
   MemoryDisk disk = members.disk_of(member).copy();
-  auto reader = JournalReader::open(disk, "/node", 50);
-  REQUIRE(reader);
-  const std::uint64_t poison_seq = reader->position().seq + 1;
+  auto reader = must(JournalReader::open(disk, "/node", 50));
+  const std::uint64_t poison_seq = reader.position().seq + 1;
   for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash)
     CrashMarkers::open(disk, "/node").value().slots()[0].enter(poison_seq);
   members.replace_disk(member, std::move(disk));
@@ -57,11 +57,10 @@ struct BiasedCluster {
   cluster::Unfenced unfence_member(std::uint32_t member) {
     crash_member(member, SimulatedMembers::Crash::process_dies);
     MemoryDisk disk = members.disk_of(member).copy();
-    const auto unfenced = cluster::unfence(disk, "/node");
-    REQUIRE_MESSAGE(unfenced, unfenced.error().message);
+    const auto unfenced = must(cluster::unfence(disk, "/node"));
     members.replace_disk(member, std::move(disk));
     members.start(member);
-    return *unfenced;
+    return unfenced;
   }
   /// Checks that the cluster converges and all hash logs match.
   void check_convergence_and_hashes() {
@@ -78,9 +77,8 @@ struct BiasedCluster {
     std::map<std::uint64_t, Digest> roots;
     std::uint64_t compared = 0;
     for (std::uint32_t i = 0; i < members.size(); ++i) {
-      const auto recorded = read_hash_log(members.at(i).disk(), "/node");
-      REQUIRE(recorded);
-      for (const HashEntry& entry : recorded->entries) {
+      const auto recorded = must(read_hash_log(members.at(i).disk(), "/node"));
+      for (const HashEntry& entry : recorded.entries) {
         const auto [known, is_new] = roots.emplace(entry.index, entry.state_root);
         CHECK(known->second == entry.state_root);
         compared += is_new ? 0 : 1;
@@ -196,8 +194,7 @@ TEST_CASE("unfencing is crash-safe and can be retried") {
   REQUIRE(cluster::unfence(whole, "/node"));
   CHECK(whole.lock_was_held());
   CHECK_FALSE(cluster::read_fence(whole, "/node").value());
-  const auto right = read_hash_log(whole, "/node");
-  REQUIRE(right);
+  const auto right = must(read_hash_log(whole, "/node"));
   std::uint64_t again = 0;
   for (std::uint64_t at = 1; at <= whole.operations(); ++at) {
     CAPTURE(at);
@@ -205,16 +202,14 @@ TEST_CASE("unfencing is crash-safe and can be retried") {
     disk.fail_at(at, MemoryDisk::Fault::power_cut, EIO);
     (void)cluster::unfence(disk, "/node");
     MemoryDisk after = disk.after_power_cut(at);
-    const auto fence = cluster::read_fence(after, "/node");
-    REQUIRE(fence);
-    if (*fence) {
+    const auto fence = must(cluster::read_fence(after, "/node"));
+    if (fence) {
       ++again;
       REQUIRE(cluster::unfence(after, "/node"));
     }
-    const auto recorded = read_hash_log(after, "/node");
-    REQUIRE(recorded);
-    CHECK(recorded->entries.size() == right->entries.size());
-    CHECK(recorded->entries.back().state_root == right->entries.back().state_root);
+    const auto recorded = must(read_hash_log(after, "/node"));
+    CHECK(recorded.entries.size() == right.entries.size());
+    CHECK(recorded.entries.back().state_root == right.entries.back().state_root);
   }
   CHECK(again > 5);
   CHECK(cluster::unfence(whole, "/node").error().code == ErrorCode::usage);
@@ -236,9 +231,8 @@ TEST_CASE("a halted member keeps voting and serves stale queries") {
   REQUIRE_MESSAGE(serves(300), members.describe());
   CHECK(members.leader() == 3 - dead - halted);
   for (const SimulatedClient* client : test_clients.depositors()) {
-    const auto balance = balance_at(members, halted, client->account());
-    REQUIRE(balance);
-    CHECK(*balance < static_cast<std::int64_t>(client->replied()) / 2);
+    const auto balance = must(balance_at(members, halted, client->account()));
+    CHECK(balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
   // Copying the disk drops the crash markers, so the restart clears the halt.
   for (const std::uint32_t each : {halted, dead}) {

@@ -9,6 +9,7 @@
 #include <optional>
 #include <random>
 
+#include "base/testing/results.hpp"
 #include "journal/snapshot/snapshots.hpp"
 #include "kv.hpp"
 #include "kv_resp.hpp"
@@ -114,12 +115,10 @@ TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writ
     int acknowledged = write_until_power_cut(simulation, cut_at, 0, cut_at, every_bytes);
     if (cut_at % 4 == 0) acknowledged = write_until_power_cut(simulation, cut_at + 1, acknowledged, 60, every_bytes);
     MemoryDisk disk = simulation.disk_of(0).copy();
-    const auto names = disk.list("/node");
-    REQUIRE(names);
-    const auto snapshots = list_snapshots(disk, "/node");
-    REQUIRE(snapshots);
-    if (!snapshots->empty()) ++named;
-    if (std::ranges::any_of(*names, is_temporary_snapshot)) ++half_made;
+    const auto names = must(disk.list("/node"));
+    const auto snapshots = must(list_snapshots(disk, "/node"));
+    if (!snapshots.empty()) ++named;
+    if (std::ranges::any_of(names, is_temporary_snapshot)) ++half_made;
     restart_and_check(simulation, acknowledged, every_bytes);
   }
   CHECK(named > 10);

@@ -7,6 +7,8 @@
 #include <algorithm>
 #include <nlohmann/json.hpp>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::cluster_status_test {
 
 using nlohmann::json;
@@ -47,9 +49,7 @@ json page_of(const MemberState& state) {
 }
 
 ClusterRow row_of(const MemberState& state) {
-  auto row = read_cluster_row(fmt::format("127.0.0.1:900{}", state.node), page_of(state).dump());
-  REQUIRE(row);
-  return *row;
+  return must(read_cluster_row(fmt::format("127.0.0.1:900{}", state.node), page_of(state).dump()));
 }
 
 ClusterRow unreachable_row(const std::string& admin) {
@@ -93,10 +93,9 @@ TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
 TEST_CASE("a newly started member is shown with its own role and durable index") {
   json page = page_of({.node = 2, .last = 95});
   page["cluster"]["members"] = json::array();
-  auto started = read_cluster_row("127.0.0.1:9002", page.dump());
-  REQUIRE(started);
-  CHECK(started->role == "follower");
-  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), *started}, {});
+  auto started = must(read_cluster_row("127.0.0.1:9002", page.dump()));
+  CHECK(started.role == "follower");
+  const auto summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), started}, {});
   CHECK(node_in(summary, 2).lag == 5);
 }
 
@@ -156,9 +155,9 @@ TEST_CASE("a response that is not a member status is rejected") {
   CHECK_FALSE(read_cluster_row("a", "<html>"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/1"})"));
   CHECK_FALSE(read_cluster_row("a", R"({"schema":"lockstep.status/2","cluster":{}})"));
-  const auto odd = read_cluster_row("a", R"({"schema":"lockstep.status/1","cluster":{"node":-1,"members":[7,{}]}})");
-  REQUIRE(odd);
-  CHECK(odd->node == 0);
+  const auto odd =
+      must(read_cluster_row("a", R"({"schema":"lockstep.status/1","cluster":{"node":-1,"members":[7,{}]}})"));
+  CHECK(odd.node == 0);
 }
 
 TEST_CASE("a failure and a full disk appear as notes") {
@@ -166,10 +165,9 @@ TEST_CASE("a failure and a full disk appear as notes") {
   page["failed"] = true;
   page["failure"] = "the disk is gone";
   page["cluster"]["disk_full"] = true;
-  const auto row = read_cluster_row("a", page.dump());
-  REQUIRE(row);
-  REQUIRE(row->notes.size() == 2);
-  CHECK(row->notes[0] == "FAILED: the disk is gone");
+  const auto row = must(read_cluster_row("a", page.dump()));
+  REQUIRE(row.notes.size() == 2);
+  CHECK(row.notes[0] == "FAILED: the disk is gone");
 }
 
 TEST_CASE("a fenced member's notes include the unfence command and a peer's report") {
@@ -213,15 +211,14 @@ TEST_CASE("a repairing member reports its gaps and does not count toward the quo
                 {"last_batch", 19},
                 {"fetched_batches", 1},
                 {"activity", "fetching batches"}}}}}};
-  const auto repairing = read_cluster_row("127.0.0.1:9002", page.dump());
-  REQUIRE(repairing);
-  CHECK(repairing->is_recovering);  // Its gaps do not count as data loss.
-  REQUIRE(repairing->notes.size() == 1);
-  CHECK(repairing->notes[0].find("batches 17 to 19") != std::string::npos);
-  CHECK(repairing->notes[0].find("2 gaps") != std::string::npos);
+  const auto repairing = must(read_cluster_row("127.0.0.1:9002", page.dump()));
+  CHECK(repairing.is_recovering);  // Its gaps do not count as data loss.
+  REQUIRE(repairing.notes.size() == 1);
+  CHECK(repairing.notes[0].find("batches 17 to 19") != std::string::npos);
+  CHECK(repairing.notes[0].find("2 gaps") != std::string::npos);
   page["cluster"]["repairing"] = {{"gaps", 0}, {"activity", "opens the journal"}};
   CHECK(read_cluster_row("127.0.0.1:9002", page.dump())->notes[0] == "repairing its journal: opens the journal");
-  const ClusterReport summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), *repairing}, {});
+  const ClusterReport summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), repairing}, {});
   CHECK(summary.reachable == 1);
   CHECK(summary.verdict == ExitCode::incomplete);
 }

@@ -11,6 +11,7 @@
 #include <nlohmann/json.hpp>
 #include <thread>
 
+#include "base/testing/results.hpp"
 #include "runtime/testing/served_fixture.hpp"
 #include "tools/load/load_report.hpp"
 
@@ -99,13 +100,12 @@ TEST_CASE("a closed loop sends every request once and excludes warm-up from late
   options.threads = 2;
   options.depth = 16;
   options.warmup = 1'000;
-  const auto result = run_load(options, deposits());
-  REQUIRE(result.has_value());
-  CHECK(result->sent == 10'000);
-  CHECK(result->replied == 10'000);
-  CHECK(result->lost == 0);
-  CHECK(result->latency_ns.count() == 9'000);
-  CHECK(result->rate() > 0);
+  const auto result = must(run_load(options, deposits()));
+  CHECK(result.sent == 10'000);
+  CHECK(result.replied == 10'000);
+  CHECK(result.lost == 0);
+  CHECK(result.latency_ns.count() == 9'000);
+  CHECK(result.rate() > 0);
 }
 
 TEST_CASE("an open loop does not exceed the target rate") {
@@ -115,10 +115,9 @@ TEST_CASE("an open loop does not exceed the target rate") {
   options.requests = 200;
   options.rate = 2'000;
   options.connections = 4;
-  const auto result = run_load(options, deposits());
-  REQUIRE(result.has_value());
-  CHECK(result->replied == 200);
-  CHECK(result->elapsed_ns >= 199 * 500'000);  // The schedule spans 99.5 ms.
+  const auto result = must(run_load(options, deposits()));
+  CHECK(result.replied == 200);
+  CHECK(result.elapsed_ns >= 199 * 500'000);  // The schedule spans 99.5 ms.
 }
 
 TEST_CASE("latency during a stall is measured from the scheduled send time") {
@@ -146,18 +145,17 @@ TEST_CASE("rejections are counted separately from replies") {
   LoadOptions options;
   options.port = node.port();
   options.requests = 1'000;
-  const auto result = run_load(options, deposits(10));
-  REQUIRE(result.has_value());
-  CHECK(result->rejected == 100);
-  CHECK(result->replied == 900);
-  CHECK(result->complete());
-  CHECK(result->first_error.find("no handler matches") != std::string::npos);
-  const auto report = nlohmann::json::parse(load_json(options, *result));
+  const auto result = must(run_load(options, deposits(10)));
+  CHECK(result.rejected == 100);
+  CHECK(result.replied == 900);
+  CHECK(result.complete());
+  CHECK(result.first_error.find("no handler matches") != std::string::npos);
+  const auto report = nlohmann::json::parse(load_json(options, result));
   CHECK(report["schema"] == "lockstep.bench/1");
   CHECK(report["rejected"] == 100);
   CHECK(report["unsent"] == 0);
   CHECK(report["latency_ns"]["p99.99"].get<std::uint64_t>() >= report["latency_ns"]["p50"].get<std::uint64_t>());
-  CHECK(load_text(options, *result).find("p99.9") != std::string::npos);
+  CHECK(load_text(options, result).find("p99.9") != std::string::npos);
 }
 
 TEST_CASE("requests in flight when the node stops are counted as lost") {
@@ -195,17 +193,15 @@ TEST_CASE("the reply timeout runs only while requests are in flight") {
   options.connections = 1;
   options.rate = 4;  // One request every 250 ms.
   options.reply_timeout_ns = 100'000'000;
-  const auto patient = run_load(options, deposits());
-  REQUIRE(patient.has_value());
-  CHECK(patient->replied == 3);
-  CHECK(patient->complete());
+  const auto patient = must(run_load(options, deposits()));
+  CHECK(patient.replied == 3);
+  CHECK(patient.complete());
   node.set_silent(true);
-  const auto silent = run_load(options, deposits());
-  REQUIRE(silent.has_value());
-  CHECK(silent->lost == 1);
-  CHECK(silent->unsent == 2);
-  CHECK_FALSE(silent->disconnected);
-  CHECK(silent->ended_by == "no reply within 0.1 s");
+  const auto silent = must(run_load(options, deposits()));
+  CHECK(silent.lost == 1);
+  CHECK(silent.unsent == 2);
+  CHECK_FALSE(silent.disconnected);
+  CHECK(silent.ended_by == "no reply within 0.1 s");
 }
 
 TEST_CASE("invalid options and unreachable addresses are errors") {
@@ -219,9 +215,8 @@ TEST_CASE("invalid options and unreachable addresses are errors") {
   }
   options.rate = 0;
   options.port = 1;
-  const auto unreachable = run_load(options, deposits());
-  REQUIRE_FALSE(unreachable.has_value());
-  CHECK(unreachable.error().message.find("127.0.0.1:1") != std::string::npos);
+  const auto unreachable = must_fail(run_load(options, deposits()));
+  CHECK(unreachable.message.find("127.0.0.1:1") != std::string::npos);
 }
 
 }  // namespace lockstep::load_test

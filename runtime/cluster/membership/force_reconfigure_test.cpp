@@ -3,6 +3,7 @@
 
 #include <doctest/doctest.h>
 
+#include "base/testing/results.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/testing/memory_disk.hpp"
 #include "journal/write/append_record.hpp"
@@ -23,51 +24,45 @@ const auto schema = std::as_bytes(std::span(schema_text));
 void make_member(MemoryDisk& disk, std::uint64_t node) {
   const consensus::Membership three{{1, "10.0.0.1:7100"}, {2, "10.0.0.2:7100"}, {3, "10.0.0.3:7100"}};
   for (const std::uint64_t term : {1U, 4U}) {
-    auto recovered = recover(disk, {.directory = directory, .replica_id = node, .cluster = true, .seed = term});
-    REQUIRE(recovered);
-    HardState state = recovered->hard_state.value();
+    auto recovered = must(recover(disk, {.directory = directory, .replica_id = node, .cluster = true, .seed = term}));
+    HardState state = recovered.hard_state.value();
     state.term = term;
-    REQUIRE(recovered->hard_state.store(state));
+    REQUIRE(recovered.hard_state.store(state));
     const RecordHeader record{.kind = term == 1 ? RecordKind::membership : RecordKind::barrier};
-    REQUIRE(append_record(disk, std::move(*recovered), record, term == 1 ? encode(three) : std::vector<std::byte>{}, 10,
+    REQUIRE(append_record(disk, std::move(recovered), record, term == 1 ? encode(three) : std::vector<std::byte>{}, 10,
                           schema, {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, term));
   }
 }
 
 StoredLog log_of(MemoryDisk& disk) {
-  const auto state = load_hard_state(disk, directory);
-  REQUIRE(state);
-  auto log = read_stored_log(disk, directory, *state, nullptr);
-  REQUIRE_MESSAGE(log, log.error().message);
-  return std::move(*log);
+  const auto state = must(load_hard_state(disk, directory));
+  return must(read_stored_log(disk, directory, state, nullptr));
 }
 
 ErrorCode rejection_of(MemoryDisk& disk, ForceReconfigureRequest request) {
   request.directory = directory;
   std::vector<Finding> findings;
-  const auto rejected = force_reconfigure(disk, request, &findings);
-  REQUIRE_FALSE(rejected);
-  return rejected.error().code;
+  const auto rejected = must_fail(force_reconfigure(disk, request, &findings));
+  return rejected.code;
 }
 
 TEST_CASE("force_reconfigure appends a single-member configuration in a new term") {
   MemoryDisk disk;
   make_member(disk, 2);
   std::vector<Finding> findings;
-  const auto reconfigured = force_reconfigure(disk, {.directory = directory, .address = "", .now_ns = 5}, &findings);
-  REQUIRE_MESSAGE(reconfigured, reconfigured.error().message);
-  CHECK(reconfigured->member == consensus::Member{2, "10.0.0.2:7100"});
-  CHECK(reconfigured->batch == 3);
-  CHECK(reconfigured->left_out == std::vector<consensus::NodeId>{1, 3});
+  const auto reconfigured =
+      must(force_reconfigure(disk, {.directory = directory, .address = "", .now_ns = 5}, &findings));
+  CHECK(reconfigured.member == consensus::Member{2, "10.0.0.2:7100"});
+  CHECK(reconfigured.batch == 3);
+  CHECK(reconfigured.left_out == std::vector<consensus::NodeId>{1, 3});
   const StoredLog log = log_of(disk);
   CHECK(log.state.vote == consensus::HardVote{5, 2});
   REQUIRE(log.state.entries.size() == 3);
   CHECK(log.state.entries[2].term == 5);
-  CHECK(MembershipHistory(log.state).newest()->membership == consensus::Membership{reconfigured->member});
+  CHECK(MembershipHistory(log.state).newest()->membership == consensus::Membership{reconfigured.member});
 
-  auto reader = JournalReader::open(disk, directory, 3);
-  REQUIRE(reader);
-  const auto batch = reader->next();
+  auto reader = must(JournalReader::open(disk, directory, 3));
+  const auto batch = reader.next();
   REQUIRE((batch && *batch));
   CHECK((*batch)->header->schema_id == schema_id_of(schema));  // Peers reject any other schema.
   CHECK((*batch)->header->last_time_ns == 10);                 // Timestamps never decrease.
@@ -106,12 +101,11 @@ TEST_CASE("force_reconfigure requires accept_tail if acknowledged batches may be
   MemoryDisk disk;
   make_member(disk, 1);
   {
-    auto file = HardStateFile::open(disk, directory);
-    REQUIRE(file);
-    HardState state = file->value();
+    auto file = must(HardStateFile::open(disk, directory));
+    HardState state = file.value();
     state.recovery_state = RecoveryState::recovering;
     state.recovery_target_index = 9;
-    REQUIRE(file->store(state));
+    REQUIRE(file.store(state));
   }
   CHECK(rejection_of(disk, {}) == ErrorCode::ambiguous);
   std::vector<Finding> findings;

@@ -5,6 +5,8 @@
 
 #include <algorithm>
 
+#include "base/testing/results.hpp"
+
 namespace lockstep::membership_changer_test {
 
 using namespace lockstep::cluster;
@@ -87,15 +89,9 @@ struct Log final : MembershipLog {
 struct Fixture {
   MembershipReply work(std::uint64_t request_id, std::uint64_t now_ms) {
     changer.work(now_ms, engine, log);
-    const auto reply = changer.reply(request_id);
-    REQUIRE(reply);
-    return *reply;
+    return must(changer.reply(request_id));
   }
-  std::uint64_t post(MembershipRequest request) {
-    const auto request_id = changer.post(std::move(request));
-    REQUIRE(request_id);
-    return *request_id;
-  }
+  std::uint64_t post(MembershipRequest request) { return must(changer.post(std::move(request))); }
 
   StubEngine engine;
   Log log;
@@ -108,22 +104,19 @@ std::string rejection_of(const Membership& members, const MembershipRequest& req
 }
 
 TEST_CASE("plan_change applies valid requests and explains rejections") {
-  const auto added = plan_change(voters(3), {Kind::add, 4, "10.0.0.4:7100"});
-  REQUIRE(added);
-  CHECK(added->back() == Member{4, "10.0.0.4:7100", MemberRole::learner});
-  CHECK(plan_change(*added, {Kind::add, 4, "10.0.0.4:7100"}) == *added);
-  CHECK(rejection_of(*added, {Kind::add, 4, "10.0.0.5:7100"}).find("already a member") != std::string::npos);
-  CHECK(rejection_of(*added, {Kind::add, 5, "10.0.0.4:7100"}).find("duplicate member address") != std::string::npos);
-  CHECK(rejection_of(*added, {Kind::add, 5, "nowhere"}).find("HOST:PORT") != std::string::npos);
-  CHECK(rejection_of(*added, {Kind::add, 64, "10.0.0.9:7100"}).find("1 to 63") != std::string::npos);
-  const auto promoted = plan_change(*added, {Kind::promote, 4});
-  REQUIRE(promoted);
-  CHECK(voter_count(*promoted) == 4);
+  const auto added = must(plan_change(voters(3), {Kind::add, 4, "10.0.0.4:7100"}));
+  CHECK(added.back() == Member{4, "10.0.0.4:7100", MemberRole::learner});
+  CHECK(plan_change(added, {Kind::add, 4, "10.0.0.4:7100"}) == added);
+  CHECK(rejection_of(added, {Kind::add, 4, "10.0.0.5:7100"}).find("already a member") != std::string::npos);
+  CHECK(rejection_of(added, {Kind::add, 5, "10.0.0.4:7100"}).find("duplicate member address") != std::string::npos);
+  CHECK(rejection_of(added, {Kind::add, 5, "nowhere"}).find("HOST:PORT") != std::string::npos);
+  CHECK(rejection_of(added, {Kind::add, 64, "10.0.0.9:7100"}).find("1 to 63") != std::string::npos);
+  const auto promoted = must(plan_change(added, {Kind::promote, 4}));
+  CHECK(voter_count(promoted) == 4);
   CHECK(rejection_of(voters(3), {Kind::promote, 4}).find("add it first") != std::string::npos);
-  const auto removed = plan_change(*promoted, {Kind::remove, 2});
-  REQUIRE(removed);
-  CHECK(find_member(*removed, 2) == nullptr);
-  CHECK(plan_change(*removed, {Kind::remove, 2}) == *removed);
+  const auto removed = must(plan_change(promoted, {Kind::remove, 2}));
+  CHECK(find_member(removed, 2) == nullptr);
+  CHECK(plan_change(removed, {Kind::remove, 2}) == removed);
 }
 
 TEST_CASE("leaving two voters requires force, and leaving one is rejected") {

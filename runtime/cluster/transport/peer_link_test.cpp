@@ -9,6 +9,7 @@
 #include <random>
 #include <string>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::peer_link_test {
@@ -216,9 +217,7 @@ TEST_CASE("the cluster key file must be private and long enough") {
   };
   CHECK(read_cluster_key(path).error().message.find(path) != std::string::npos);
   write("0123456789abcdef\n", 0600);
-  const auto key = read_cluster_key(path);
-  REQUIRE(key);
-  CHECK(key->size() == 16);
+  CHECK(must(read_cluster_key(path)).size() == 16);
   write("0123456789abcdef", 0640);
   CHECK(read_cluster_key(path).error().message.find("chmod 600") != std::string::npos);
   write("0123456789abcde\n", 0600);

@@ -9,6 +9,7 @@
 #include <memory>
 
 #include "base/clock.hpp"
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/reactor.hpp"
@@ -149,8 +150,7 @@ TEST_CASE("members connect over TLS and a stalled handshake times out") {
   REQUIRE(net.wait([&] { return !net.inboxes[2].messages.empty(); }));
 
   io::Network& silent = net.fabric.plug_in(7, "d:4");
-  const auto id = silent.connect({.host = "a", .port = 1});
-  REQUIRE(id);
+  const auto id = must(silent.connect({.host = "a", .port = 1}));
   const std::string beginning = "\x16\x03\x01\x02";
   bool began = false;
   bool ended = false;
@@ -159,7 +159,7 @@ TEST_CASE("members connect over TLS and a stalled handshake times out") {
         for (const io::NetworkEvent& event : silent.poll()) {
           began |= event.kind == io::NetworkEventKind::connected;
           ended |= event.kind == io::NetworkEventKind::closed;
-          if (event.kind == io::NetworkEventKind::connected) silent.send(*id, std::as_bytes(std::span(beginning)));
+          if (event.kind == io::NetworkEventKind::connected) silent.send(id, std::as_bytes(std::span(beginning)));
         }
         return ended;
       },
@@ -218,14 +218,12 @@ TEST_CASE("peers and clients share a reactor with real sockets") {
   std::array<std::unique_ptr<io::NetworkSplit>, 3> splits;
   std::array<io::Endpoint, 3> at;
   for (std::size_t i = 0; i < 3; ++i) {
-    auto made = io::make_reactor(io::Backend::automatic);
-    REQUIRE_MESSAGE(made, made.error().message);
-    reactors[i] = std::move(*made);
+    auto made = must(io::make_reactor(io::Backend::automatic));
+    reactors[i] = std::move(made);
     splits[i] = std::make_unique<io::NetworkSplit>(reactors[i]->network());
     REQUIRE(splits[i]->first().listen({}));
-    auto bound = splits[i]->second().listen({});
-    REQUIRE(bound);
-    at[i] = *bound;
+    auto bound = must(splits[i]->second().listen({}));
+    at[i] = bound;
   }
   std::array<std::unique_ptr<PeerMesh>, 3> meshes;
   for (std::size_t i = 0; i < 3; ++i)

@@ -7,6 +7,7 @@
 #include <ctime>
 #include <fstream>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/io/testing/test_authority.hpp"
 
@@ -17,10 +18,9 @@ using lockstep::testing::TestAuthority;
 
 /// Requires loading to fail and returns the error message.
 std::string rejection(const TlsFiles& files) {
-  const auto loaded = TlsCredentials::load(files);
-  REQUIRE_FALSE(loaded);
-  CHECK(loaded.error().code == ErrorCode::usage);
-  return loaded.error().message;
+  const auto loaded = must_fail(TlsCredentials::load(files));
+  CHECK(loaded.code == ErrorCode::usage);
+  return loaded.message;
 }
 
 bool contains_text(const std::string& text, const std::string& part) {
@@ -31,13 +31,11 @@ bool contains_text(const std::string& text, const std::string& part) {
 TEST_CASE("credentials expire with the earliest certificate in the chain") {
   const ScratchDirectory scratch;
   TestAuthority authority(scratch.path(), "authority");
-  const auto near = TlsCredentials::load(authority.issue("near"));
-  REQUIRE_MESSAGE(near, near.error().message);
-  CHECK(near->expiry_s() - std::time(nullptr) > 89 * TestAuthority::day_s);
-  CHECK(near->expiry_s() - std::time(nullptr) <= 90 * TestAuthority::day_s);
-  const auto far = TlsCredentials::load(authority.issue("far", 0, 1000 * TestAuthority::day_s));
-  REQUIRE(far);
-  CHECK(far->expiry_s() - std::time(nullptr) <= 365 * TestAuthority::day_s);
+  const auto near = must(TlsCredentials::load(authority.issue("near")));
+  CHECK(near.expiry_s() - std::time(nullptr) > 89 * TestAuthority::day_s);
+  CHECK(near.expiry_s() - std::time(nullptr) <= 90 * TestAuthority::day_s);
+  const auto far = must(TlsCredentials::load(authority.issue("far", 0, 1000 * TestAuthority::day_s)));
+  CHECK(far.expiry_s() - std::time(nullptr) <= 365 * TestAuthority::day_s);
 }
 
 TEST_CASE("invalid credentials fail to load and the error names the file") {

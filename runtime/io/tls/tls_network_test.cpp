@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/clock.hpp"
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/io/network_split.hpp"
 #include "runtime/io/testing/test_authority.hpp"
@@ -71,9 +72,8 @@ struct Pair {
   void connect(const TlsCredentials* dialler_has, const TlsCredentials* acceptor_has) {
     acceptor.emplace(plug_in(1, acceptor_has));
     dialler.emplace(plug_in(0, dialler_has));
-    const auto id = dialler->network.connect({.host = "b", .port = 2});
-    REQUIRE(id);
-    dialler->id = *id;
+    const auto id = must(dialler->network.connect({.host = "b", .port = 2}));
+    dialler->id = id;
   }
   Network& plug_in(std::uint32_t node, const TlsCredentials* credentials) {
     Network& plain = fabric.plug_in(node, node == 0 ? "a:1" : "b:2");
@@ -272,11 +272,10 @@ TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
                                      test::reactor_of(backend)};
     TlsNetwork there(reactors[0]->network(), nodes.two);
     TlsNetwork here(reactors[1]->network(), nodes.one);
-    const auto at = there.listen({});
-    REQUIRE(at);
+    const auto at = must(there.listen({}));
     End acceptor(there);
     End dialler(here);
-    REQUIRE(here.connect(*at));
+    REQUIRE(here.connect(at));
     const std::string request = random_text(4 << 20, 1);
     const std::string replied = random_text(1 << 20, 2);
     std::mt19937 random(3);

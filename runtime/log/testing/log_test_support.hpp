@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "base/testing/results.hpp"
 #include "journal/testing/scratch_directory.hpp"
 #include "runtime/log/record_log.hpp"
 
@@ -74,9 +75,7 @@ inline void with_each_writer(const std::function<void(RecordLogOptions)>& body) 
 }
 
 [[nodiscard]] inline std::unique_ptr<RecordLog> open_log(const RecordLogOptions& options) {
-  auto opened = RecordLog::open(options);
-  REQUIRE_MESSAGE(opened, opened.error().message);
-  return std::move(*opened);
+  return must(RecordLog::open(options));
 }
 
 /// Appends `count` records and checks that all are accepted.

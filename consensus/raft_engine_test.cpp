@@ -42,11 +42,15 @@ TEST_CASE("a quorum of followers commits without the leader's disk") {
   CHECK(group[1].status().applied_index == 3);
 }
 
-TEST_CASE("hint() sends the commit index to an idle follower") {
-  LoneEngine leader(bootstrap_state(voters(3)));
+/// The leader of three voters, whose first append is durable.
+struct Elected {
+  Elected() { leader.persisted(begun.appends.at(0).ticket); }
+  LoneEngine leader{bootstrap_state(voters(3))};
   const Update begun = leader.elect(2);
   const Term term = leader.status().term;
-  leader.persisted(begun.appends.at(0).ticket);
+};
+
+TEST_CASE_FIXTURE(Elected, "hint() sends the commit index to an idle follower") {
   leader.receive(2, AppendReply{term, 0, 2});
   REQUIRE(leader.status().commit_index == 2);
   Update update;
@@ -55,11 +59,7 @@ TEST_CASE("hint() sends the commit index to an idle follower") {
   CHECK(update.messages.size() == 1);  // Node 3 has no match index yet.
 }
 
-TEST_CASE("a slow follower receives the commit index after it catches up") {
-  LoneEngine leader(bootstrap_state(voters(3)));
-  const Update begun = leader.elect(2);
-  const Term term = leader.status().term;
-  leader.persisted(begun.appends.at(0).ticket);
+TEST_CASE_FIXTURE(Elected, "a slow follower receives the commit index after it catches up") {
   CHECK(leader.receive(2, AppendReply{term, 0, 2}).messages.empty());  // Commits the entry.
   REQUIRE(leader.status().commit_index == 2);
   const Update hinted = leader.receive(3, AppendReply{term, 0, 2});
@@ -68,11 +68,7 @@ TEST_CASE("a slow follower receives the commit index after it catches up") {
   CHECK(leader.receive(3, AppendReply{term, 0, 2}).messages.empty());  // The hint is not repeated.
 }
 
-TEST_CASE("no separate commit hint is sent while entries are pending") {
-  LoneEngine leader(bootstrap_state(voters(3)));
-  const Update begun = leader.elect(2);
-  const Term term = leader.status().term;
-  leader.persisted(begun.appends.at(0).ticket);
+TEST_CASE_FIXTURE(Elected, "no separate commit hint is sent while entries are pending") {
   leader.receive(2, AppendReply{term, 0, 2});
   leader.submit(1);
   const Update reply = leader.receive(3, AppendReply{term, 0, 2});
@@ -157,11 +153,7 @@ TEST_CASE("a follower ignores a second snapshot while installing the first") {
   CHECK(follower->mark(51)->membership == four);
 }
 
-TEST_CASE("a leader sends its snapshot to a follower that needs compacted entries") {
-  LoneEngine leader(bootstrap_state(voters(3)));
-  const Update begun = leader.elect(2);
-  const Term term = leader.status().term;
-  leader.persisted(begun.appends.at(0).ticket);
+TEST_CASE_FIXTURE(Elected, "a leader sends its snapshot to a follower that needs compacted entries") {
   const Update submitted = leader.submit(8);
   leader.persisted(submitted.appends.at(0).ticket);
   leader.receive(2, AppendReply{term, 0, 10});

@@ -40,10 +40,7 @@ struct Case {
   void poll() {
     for (int i = 0; i < 10; ++i) run->poll();
   }
-  void append(const std::vector<std::uint32_t>& lengths) {
-    REQUIRE(run->append(run->maker().make(lengths)));
-    REQUIRE(run->settle());
-  }
+  void append(const std::vector<std::uint32_t>& lengths) { REQUIRE(run->write_batch(lengths)); }
   void append_some(int batches) { REQUIRE(run->append_durable(batches)); }
   void leave_in_flight(const std::vector<std::vector<std::uint32_t>>& batches) {
     disk.complete_only(0);
@@ -192,8 +189,7 @@ TEST_CASE("T10: a partially created segment is ignored or recreated") {
       MemoryDisk after = disk.after_power_cut(seed);
       std::vector<BatchHeader> none;
       auto run = must(JournalRun::start(after, directory, none, 2));
-      REQUIRE(run->append_random());
-      REQUIRE(run->settle());
+      REQUIRE(run->append_durable(1));
     }
   }
   for (const std::size_t bytes : {std::size_t{0}, std::size_t{512}, sizeof(SegmentHeader), min_segment_bytes}) {
@@ -382,8 +378,7 @@ TEST_CASE("T38: a partial segment left by a full disk is removed and recreated")
   disk.put(segment_path(1) + ".tmp", std::vector<std::byte>(3 * disk_block_bytes));
   disk.set_free_bytes(UINT64_MAX);
   auto run = must(JournalRun::start(disk, directory, history, 2));
-  REQUIRE(run->append_random());
-  REQUIRE(run->settle());
+  REQUIRE(run->append_durable(1));
   const auto names = disk.list(directory);
   CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
 }

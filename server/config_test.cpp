@@ -58,8 +58,7 @@ TEST_CASE("flag values are taken literally, and errors name the flag") {
 TEST_CASE("the error for an unreadable configuration file includes its path") {
   NodeConfig config;
   CHECK(load_config("/", config).error().message == "cannot read the configuration /: EISDIR (Is a directory)");
-  const auto loaded = must_fail(load_config("/nonexistent/node.toml", config));
-  CHECK(loaded.message.find("/nonexistent/node.toml") != std::string::npos);
+  CHECK(must_fail(load_config("/nonexistent/node.toml", config)).message.contains("/nonexistent/node.toml"));
 }
 
 TEST_CASE("validation errors name the invalid setting") {

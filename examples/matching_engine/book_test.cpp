@@ -153,9 +153,13 @@ TEST_CASE("the book matches the model on adversarial input") {
   }
 }
 
-TEST_CASE("the book matches the model on a realistic order flow") {
-  StandaloneArena arena(arena_bytes);
+/// An empty book and its model.
+struct Empty {
+  StandaloneArena arena{arena_bytes};
   BookAndModel both;
+};
+
+TEST_CASE_FIXTURE(Empty, "the book matches the model on a realistic order flow") {
   const OrderFlow flow(3);
   for (std::uint64_t i = 0; i < 4'000; ++i) {
     CAPTURE(i);
@@ -225,9 +229,7 @@ TEST_CASE("undo restores the arena exactly") {
   root->~Root();
 }
 
-TEST_CASE("orders match in price-time priority at the resting price") {
-  StandaloneArena arena(arena_bytes);
-  BookAndModel both;
+TEST_CASE_FIXTURE(Empty, "orders match in price-time priority at the resting price") {
   both.apply(order(1, Side::Sell, 102, 10));
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Sell, 101, 10));
@@ -247,9 +249,7 @@ TEST_CASE("orders match in price-time priority at the resting price") {
   CHECK(reports[2].best_bid() == 0);
 }
 
-TEST_CASE("a reduced order keeps its queue position and a re-entered order loses it") {
-  StandaloneArena arena(arena_bytes);
-  BookAndModel both;
+TEST_CASE_FIXTURE(Empty, "a reduced order keeps its queue position and a re-entered order loses it") {
   for (std::uint64_t number = 1; number <= 3; ++number) both.apply(order(number, Side::Buy, 100, 10));
   both.apply({BookMessage::Kind::reduce, {.key = {1, 1}}, 4});
   both.apply({BookMessage::Kind::cancel, {.key = {1, 2}}});
@@ -264,9 +264,7 @@ TEST_CASE("a reduced order keeps its queue position and a re-entered order loses
   CHECK(reports[2].quantity() == 4);
 }
 
-TEST_CASE("a fill-or-kill order fills completely or leaves the book unchanged") {
-  StandaloneArena arena(arena_bytes);
-  BookAndModel both;
+TEST_CASE_FIXTURE(Empty, "a fill-or-kill order fills completely or leaves the book unchanged") {
   both.apply(order(1, Side::Sell, 100, 10));
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Buy, 100, 11, OrderKind::FillOrKill));
@@ -278,9 +276,7 @@ TEST_CASE("a fill-or-kill order fills completely or leaves the book unchanged") 
   CHECK(both.book().orders.empty());
 }
 
-TEST_CASE("the remainder of an order is cancelled after max_trades trades") {
-  StandaloneArena arena(arena_bytes);
-  BookAndModel both;
+TEST_CASE_FIXTURE(Empty, "the remainder of an order is cancelled after max_trades trades") {
   for (std::uint64_t number = 1; number <= max_trades + 5; ++number) both.apply(order(number, Side::Sell, 100, 1));
   both.apply(order(9'000, Side::Buy, 100, max_trades + 1, OrderKind::FillOrKill));
   CHECK(both.reports()[0].reason() == Reason::NotFillable);
@@ -292,9 +288,7 @@ TEST_CASE("the remainder of an order is cancelled after max_trades trades") {
   both.check();
 }
 
-TEST_CASE("a halted book rejects new orders but accepts cancels") {
-  StandaloneArena arena(arena_bytes);
-  BookAndModel both;
+TEST_CASE_FIXTURE(Empty, "a halted book rejects new orders but accepts cancels") {
   both.apply(order(1, Side::Buy, 100, 10));
   both.apply({BookMessage::Kind::halt});
   both.apply(order(2, Side::Sell, 100, 10));

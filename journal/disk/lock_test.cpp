@@ -19,8 +19,7 @@ namespace lockstep::lock_test {
 struct StoppedJournal {
   StoppedJournal() {
     auto run = must(JournalRun::start(disk, data, history));
-    REQUIRE(run->append_random());
-    REQUIRE(run->settle());
+    REQUIRE(run->append_durable(1));
   }
   ScratchDirectory scratch;
   std::string data = scratch.file("data");
@@ -50,8 +49,7 @@ class HeldLock {
 TEST_CASE("the writer locks every segment it may write to") {
   StoppedJournal stopped;
   auto run = must(JournalRun::start(stopped.disk, stopped.data, stopped.history, 2));
-  REQUIRE(run->append_random());
-  REQUIRE(run->settle());
+  REQUIRE(run->append_durable(1));
   for (int i = 0; i < 10; ++i) run->poll();
   const auto files = must(list_journal(stopped.disk, stopped.data));
   REQUIRE(files.segments.size() == 4);  // One old, one active and two preallocated segments.

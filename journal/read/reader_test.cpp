@@ -44,28 +44,28 @@ TEST_CASE("T65: a reader follows a live journal across segments and sees each ba
   }
 }
 
-TEST_CASE("a reader at the end of the journal continues after the writer restarts") {
+/// A disk and the headers of the batches written to it.
+struct EmptyDisk {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
+};
+
+TEST_CASE_FIXTURE(EmptyDisk, "a reader at the end of the journal continues after the writer restarts") {
   auto first = must(JournalRun::start(disk, directory, history, 1));
-  REQUIRE(first->append_random());
-  REQUIRE(first->settle());
+  REQUIRE(first->append_durable(1));
   auto reader = must(JournalReader::open(disk, directory));
   REQUIRE(reader.next().value());
   CHECK_FALSE(reader.next().value());
   first.reset();
   auto second = must(JournalRun::start(disk, directory, history, 2));
   CHECK_FALSE(reader.next().value());
-  REQUIRE(second->append_random());
-  REQUIRE(second->settle());
+  REQUIRE(second->append_durable(1));
   const auto batch = must(reader.next());
   REQUIRE(batch);
   CHECK(batch->header->index == 2);
 }
 
-TEST_CASE("a reader can start at any batch") {
-  MemoryDisk disk;
-  std::vector<BatchHeader> history;
+TEST_CASE_FIXTURE(EmptyDisk, "a reader can start at any batch") {
   auto run = must(JournalRun::start(disk, directory, history));
   REQUIRE(run->append_durable(40));
   for (std::uint64_t from = 1; from <= 41; ++from) {
@@ -83,13 +83,10 @@ TEST_CASE("a reader can start at any batch") {
   }
 }
 
-TEST_CASE("a torn tail ends reading with a finding, and earlier corruption is an error") {
-  MemoryDisk disk;
-  std::vector<BatchHeader> history;
+TEST_CASE_FIXTURE(EmptyDisk, "a torn tail ends reading with a finding, and earlier corruption is an error") {
   auto run = must(JournalRun::start(disk, directory, history));
   for (int i = 0; i < 4; ++i) {
-    REQUIRE(run->append(run->maker().make({5000})));
-    REQUIRE(run->settle());
+    REQUIRE(run->write_batch({5000}));
   }
   const std::string path = directory + "/" + segment_name(1);
   constexpr std::uint64_t batch_bytes = block_total_bytes(record_bytes(5000));
@@ -110,9 +107,7 @@ TEST_CASE("a torn tail ends reading with a finding, and earlier corruption is an
   check_error(read_and_compare(disk, directory, history), ErrorCode::corrupt, "block 1, batch 1: corrupt");
 }
 
-TEST_CASE("T65: inspection reports every corrupt block") {
-  MemoryDisk disk;
-  std::vector<BatchHeader> history;
+TEST_CASE_FIXTURE(EmptyDisk, "T65: inspection reports every corrupt block") {
   auto run = must(JournalRun::start(disk, directory, history));
   for (int i = 0; i < 60; ++i) REQUIRE(run->append(run->maker().make({5000})));
   REQUIRE(run->settle());
@@ -141,9 +136,8 @@ TEST_CASE("T65: inspection reports every corrupt block") {
   CHECK(readable == 57);
 }
 
-TEST_CASE("reader and recovery do not mistake a segment truncated to its header for a preallocated one") {
-  MemoryDisk disk;
-  std::vector<BatchHeader> history;
+TEST_CASE_FIXTURE(EmptyDisk,
+                  "reader and recovery do not mistake a segment truncated to its header for a preallocated one") {
   {
     auto run = must(JournalRun::start(disk, directory, history));
     for (int i = 0; i < 60; ++i) REQUIRE(run->append(run->maker().make({5000})));
@@ -168,9 +162,7 @@ TEST_CASE("reader and recovery do not mistake a segment truncated to its header 
   CHECK_FALSE(JournalRun::start(disk, directory, history, 2));
 }
 
-TEST_CASE("T25: a reader detects a missing or replaced segment") {
-  MemoryDisk disk;
-  std::vector<BatchHeader> history;
+TEST_CASE_FIXTURE(EmptyDisk, "T25: a reader detects a missing or replaced segment") {
   {
     auto run = must(JournalRun::start(disk, directory, history));
     REQUIRE(run->append_durable(40));
@@ -192,8 +184,7 @@ TEST_CASE("T25: a reader detects a missing or replaced segment") {
 TEST_CASE("the error for a directory without a journal names the directory") {
   MemoryDisk disk;
   REQUIRE(disk.make_directory(directory));
-  const auto reader = must_fail(JournalReader::open(disk, directory));
-  CHECK(reader.message.find("data contains no journal") != std::string::npos);
+  CHECK(must_fail(JournalReader::open(disk, directory)).message.contains("data contains no journal"));
   CHECK_FALSE(inspect_journal(disk, directory, InspectDepth::blocks));
 }
 

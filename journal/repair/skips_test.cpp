@@ -75,8 +75,7 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
   for (const std::uint64_t seq : {0U, 21U, 1000U}) {
-    const auto rejected = must_fail(append_skip(disk, "/j", seq, seq, 0, small_journal));
-    CHECK(rejected.message.find("does not contain seq") != std::string::npos);
+    CHECK(must_fail(append_skip(disk, "/j", seq, seq, 0, small_journal)).message.contains("does not contain seq"));
   }
   CHECK(disk.has_files_of(before));
   REQUIRE(append_skip(disk, "/j", 9, 9, 0, small_journal));
@@ -139,8 +138,7 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
     state.snapshot_chain = history[4].chain;
     REQUIRE(recovered.hard_state.store(state));
   }
-  const auto rejected = must_fail(append_skip(disk, "/j", 10, 10, 0, small_journal));
-  CHECK(rejected.message.find("the snapshot of batch 5") != std::string::npos);
+  CHECK(must_fail(append_skip(disk, "/j", 10, 10, 0, small_journal)).message.contains("the snapshot of batch 5"));
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 

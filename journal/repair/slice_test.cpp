@@ -48,8 +48,7 @@ TEST_CASE("a slice from the first batch is a valid, appendable journal with the 
   const std::string schema(700, 's');
   auto run =
       must(JournalRun::start(source.disk, "out", source.history, 5, small_journal, std::as_bytes(std::span(schema))));
-  REQUIRE(run->append(run->maker().make({77})));
-  REQUIRE(run->settle());
+  REQUIRE(run->write_batch({77}));
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 18);
 }
 
@@ -100,8 +99,7 @@ TEST_CASE("slicing fails on a corrupt hash log header but accepts a missing hash
   Source source;
   source.disk.overwrite("in/" + std::string(hash_log_name), 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
   const SliceRequest request{.from = "in", .to = "out", .first_seq = 1, .last_seq = 50};
-  const auto rejected = must_fail(cut_slice(source.disk, request));
-  CHECK(rejected.message.find("the header is corrupt") != std::string::npos);
+  CHECK(must_fail(cut_slice(source.disk, request)).message.contains("the header is corrupt"));
   CHECK_FALSE(source.disk.list("out"));
   REQUIRE(source.disk.remove("in/" + std::string(hash_log_name)));
   CHECK(cut_slice(source.disk, request));

@@ -66,6 +66,8 @@ class JournalRun {
       if (!append_random()) return false;
     return settle();
   }
+  /// Appends one batch with records of the given lengths and waits until it is durable.
+  bool write_batch(const std::vector<std::uint32_t>& lengths) { return append(maker_.make(lengths)) && settle(); }
 
  private:
   JournalRun(std::vector<BatchHeader>& history, std::uint64_t seed, const JournalPosition& after,

@@ -84,8 +84,7 @@ TEST_CASE("pruning removes whole segments, and the journal remains usable") {
   live.restart(2);
   CHECK(live.run->writer().first_index() == first);
   CHECK(live.run->writer().hard_state().snapshot_index == 55);
-  REQUIRE(live.run->append_random());
-  REQUIRE(live.run->settle());
+  REQUIRE(live.run->append_durable(1));
   CHECK(live.read_from(0) == 71 - first + 1);
 }
 
@@ -154,8 +153,7 @@ TEST_CASE("T50: the journal survives a power cut at any step of recording a snap
       const std::uint64_t first = after->writer().first_index();
       CHECK(first <= 46);
       CHECK(list_journal(cut, directory)->segments.front() == after->writer().hard_state().oldest_segment_id);
-      REQUIRE(after->append_random());
-      REQUIRE(after->settle());
+      REQUIRE(after->append_durable(1));
       auto reader = must(JournalReader::open(cut, directory, 46));
       for (std::uint64_t index = 46; index <= 61; ++index) {
         const auto batch = must(reader.next());

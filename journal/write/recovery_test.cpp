@@ -298,8 +298,7 @@ TEST_CASE("T57: a reader skips an unknown block marked as ignorable") {
   journal.forge(1, journal.blocks(1).back(),
                 [](BlockHeader& header) { header.type = BlockType{6 | ignorable_block_bit}; });
   auto run = must(JournalRun::start(journal.disk, directory, journal.history, 2));
-  REQUIRE(run->append_random());
-  REQUIRE(run->settle());
+  REQUIRE(run->append_durable(1));
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 4);
 }
 
@@ -352,8 +351,7 @@ TEST_CASE("T37: a journal opens on a full disk and accepts appends once space is
   REQUIRE(run->writer().out_of_space());
   journal.disk.set_free_bytes(UINT64_MAX);
   run->advance(small_journal.space_retry_ns);
-  REQUIRE(run->append_random());
-  REQUIRE(run->settle());
+  REQUIRE(run->append_durable(1));
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 31);
 }
 

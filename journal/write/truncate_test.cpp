@@ -190,8 +190,7 @@ TEST_CASE("a TRUNCATE below the recorded commit index is corruption") {
   for (std::int64_t i = 0; i < 50; ++i) writer->poll(i * 1000);
   CHECK_FALSE(writer->truncating());
   writer.reset();
-  const auto rejected = must_fail(recover(member.disk, {.directory = directory}));
-  CHECK(rejected.message.find("discards committed batches") != std::string::npos);
+  CHECK(must_fail(recover(member.disk, {.directory = directory})).message.contains("discards committed batches"));
 }
 
 TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable state root") {

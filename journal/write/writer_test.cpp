@@ -51,19 +51,16 @@ struct Run {
 
 TEST_CASE("T53: a batch can fill a segment exactly, and one more sector starts a new segment") {
   Run exact(large_batches);
-  REQUIRE(exact.run->append(exact.run->maker().make({length_for(filling_payload)})));
-  REQUIRE(exact.run->settle());
+  REQUIRE(exact.run->write_batch({length_for(filling_payload)}));
   CHECK(block_types(exact.disk, 1) == std::vector{BlockType::batch});
-  REQUIRE(exact.run->append(exact.run->maker().make({})));
-  REQUIRE(exact.run->settle());
+  REQUIRE(exact.run->write_batch({}));
   CHECK(block_types(exact.disk, 1) == std::vector{BlockType::batch, BlockType::seal});
   CHECK(block_types(exact.disk, 2) == std::vector{BlockType::batch});
   CHECK(read_and_compare(exact.disk, directory, exact.history).value() == 2);
 
   Run longer(large_batches);
   REQUIRE(longer.run->append(longer.run->maker().make({})));
-  REQUIRE(longer.run->append(longer.run->maker().make({length_for(filling_payload)})));
-  REQUIRE(longer.run->settle());
+  REQUIRE(longer.run->write_batch({length_for(filling_payload)}));
   CHECK(block_types(longer.disk, 1) == std::vector{BlockType::batch, BlockType::seal});
   CHECK(block_types(longer.disk, 2) == std::vector{BlockType::batch});
   CHECK(read_and_compare(longer.disk, directory, longer.history).value() == 2);
@@ -76,8 +73,7 @@ TEST_CASE("T55: batches of every size around a sector boundary are read back unc
   for (std::uint32_t length = disk_block_bytes; length <= 2 * disk_block_bytes + 16; length += 16)
     REQUIRE(every.run->append(every.run->maker().make({length})));
   REQUIRE(every.run->append(every.run->maker().make({0, 0, 0})));
-  REQUIRE(every.run->append(every.run->maker().make({})));
-  REQUIRE(every.run->settle());
+  REQUIRE(every.run->write_batch({}));
   CHECK(read_and_compare(every.disk, directory, every.history).value() == every.history.size());
 }
 
@@ -108,8 +104,7 @@ TEST_CASE("T41: written batches become durable together after one sync") {
 
 TEST_CASE("one MARK is written 1 ms after the last batch becomes durable") {
   Run run;
-  REQUIRE(run.run->append_random());
-  REQUIRE(run.run->settle());
+  REQUIRE(run.run->append_durable(1));
   for (int i = 0; i < 5; ++i) run.run->poll();
   CHECK(block_types(run.disk, 1) == std::vector{BlockType::batch});
   CHECK(run.run->writer().deadline_ns() < INT64_MAX);

@@ -156,12 +156,11 @@ TEST_CASE("a request outside the reply window is rejected before sequencing") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
   const std::string payload = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
-  wire::FrameHeader header;
-  header.kind = FrameKind::request;
-  header.request = 5000;
-  header.ack_distance = 1024;
-  header.message_type = message_id<Deposit>;
-  header.actor_type = teller_type;
+  wire::FrameHeader header{.kind = FrameKind::request,
+                           .ack_distance = 1024,
+                           .request = 5000,
+                           .message_type = message_id<Deposit>,
+                           .actor_type = teller_type};
   fixture.network.client_sends(client, frame(header, payload));
   header.ack_distance = 1023;
   fixture.send_and_poll(client, frame(header, payload), 2);

@@ -36,17 +36,20 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   CHECK(second.session != ok.session);
 }
 
-TEST_CASE("a request is sequenced unchanged and its reply carries the request number") {
+/// A perimeter with one client that has a session.
+struct Connected {
   PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+  const io::ConnectionId client = fixture.connect_client();
+};
+
+TEST_CASE_FIXTURE(Connected, "a request is sequenced unchanged and its reply carries the request number") {
   const std::string payload = payload_of<Deposit>(std::uint64_t{9}, std::int64_t{42});
-  wire::FrameHeader header;
-  header.kind = FrameKind::request;
-  header.request = 17;
-  header.ack_distance = 4;
-  header.message_type = message_id<Deposit>;
-  header.actor_type = teller_type;
-  header.key = 9;
+  wire::FrameHeader header{.kind = FrameKind::request,
+                           .ack_distance = 4,
+                           .request = 17,
+                           .message_type = message_id<Deposit>,
+                           .actor_type = teller_type,
+                           .key = 9};
   fixture.send_and_poll(client, frame(header, payload));
   REQUIRE(fixture.pool.sealed() == 2);
   RecordCursor records(fixture.pool.view(2).payload);
@@ -86,9 +89,7 @@ TEST_CASE("frames split at any byte produce the same records") {
   }
 }
 
-TEST_CASE("replies from one poll iteration are combined into one send") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "replies from one poll iteration are combined into one send") {
   std::string bytes;
   for (std::uint64_t request = 1; request <= 50; ++request) bytes += deposit_frame(request);
   fixture.send_and_poll(client, bytes);
@@ -99,9 +100,7 @@ TEST_CASE("replies from one poll iteration are combined into one send") {
   CHECK(fixture.read(client).size() == 50);
 }
 
-TEST_CASE("an invalid request gets an error, is not journaled and leaves the connection open") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "an invalid request gets an error, is not journaled and leaves the connection open") {
   const std::string good = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
 
   SUBCASE("a message type the actor does not receive") {
@@ -113,11 +112,8 @@ TEST_CASE("an invalid request gets an error, is not journaled and leaves the con
     CHECK(read[0].error().code == WireError::unknown_type);
   }
   SUBCASE("an actor type that does not exist") {
-    wire::FrameHeader header;
-    header.kind = FrameKind::request;
-    header.request = 1;
-    header.message_type = message_id<Deposit>;
-    header.actor_type = 12345;
+    wire::FrameHeader header{
+        .kind = FrameKind::request, .request = 1, .message_type = message_id<Deposit>, .actor_type = 12345};
     fixture.send_and_poll(client, frame(header, good), 2);
     CHECK(fixture.read(client).at(0).error().code == WireError::unknown_type);
   }
@@ -170,9 +166,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
     fixture.network.client_sends(client, hello_frame() + bytes);
   }
   SUBCASE("an oversized length, before the payload arrives") {
-    wire::FrameHeader header;
-    header.kind = FrameKind::request;
-    header.request = 1;
+    wire::FrameHeader header{.kind = FrameKind::request, .request = 1};
     std::string bytes = frame(header, "");
     bytes[3] = 0x7f;
     fixture.network.client_sends(client, hello_frame() + bytes);
@@ -228,9 +222,7 @@ TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly")
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }
 
-TEST_CASE("a trap returns an error with the trap kind") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "a trap returns an error with the trap kind") {
   fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
@@ -242,9 +234,7 @@ TEST_CASE("a trap returns an error with the trap kind") {
   CHECK(read[0].error().detail == 4);
 }
 
-TEST_CASE("a handler that does not reply produces an empty reply frame") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "a handler that does not reply produces an empty reply frame") {
   fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   RecordHeader record = *records.next()->header;
@@ -329,9 +319,7 @@ TEST_CASE("a client that does not read is disconnected without blocking other cl
   CHECK(fixture.read(other).size() == 1);
 }
 
-TEST_CASE("a reply to a closed connection is dropped even if the slot was reused") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "a reply to a closed connection is dropped even if the slot was reused") {
   fixture.send_and_poll(client, deposit_frame(1));
   fixture.network.client_closes(client);
   fixture.poll();
@@ -358,9 +346,7 @@ TEST_CASE("connections over the limit are rejected until a slot is freed") {
   CHECK(fixture.handshake.header.kind == FrameKind::hello_ok);
 }
 
-TEST_CASE("a query goes to the executor that owns the actor and is never journaled") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "a query goes to the executor that owns the actor and is never journaled") {
   const std::string payload = payload_of<GetBalance>(std::uint64_t{6});
   fixture.send_and_poll(client, message_frame<GetBalance>(FrameKind::query, 3, 6, payload));
   CHECK(fixture.stamped() == 0);
@@ -413,9 +399,7 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
   CHECK(expected == 4000);
 }
 
-TEST_CASE("goodbye completes in-flight requests before closing the connection") {
-  PerimeterFixture fixture;
-  const auto client = fixture.connect_client();
+TEST_CASE_FIXTURE(Connected, "goodbye completes in-flight requests before closing the connection") {
   fixture.send_and_poll(client, deposit_frame(1) + frame({.kind = FrameKind::goodbye}, ""), 3);
   CHECK(fixture.network.is_open(client));
   fixture.execute();

@@ -51,9 +51,13 @@ struct RespFixture : PerimeterFixture {
   }
 };
 
-TEST_CASE("a command becomes one actor message and returns the actor's reply") {
+/// A perimeter with one RESP client.
+struct Connected {
   RespFixture fixture;
-  const auto client = fixture.client();
+  const io::ConnectionId client = fixture.client();
+};
+
+TEST_CASE_FIXTURE(Connected, "a command becomes one actor message and returns the actor's reply") {
   CHECK(fixture.talk(client, "*3\r\n$7\r\nDEPOSIT\r\n$1\r\n7\r\n$2\r\n42\r\n") == ":42\r\n");
   CHECK(fixture.talk(client, "deposit 7 -5\r\n") == ":-5\r\n");
   RecordCursor records(fixture.pool.view(1).payload);
@@ -63,15 +67,11 @@ TEST_CASE("a command becomes one actor message and returns the actor's reply") {
   CHECK(record->header->request == 1);
 }
 
-TEST_CASE("a missing argument is an error and does not reuse the previous command's value") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "a missing argument is an error and does not reuse the previous command's value") {
   CHECK(fixture.talk(client, "DEPOSIT 7 5\r\nBIG\r\n") == ":5\r\n-ERR wrong number of arguments for 'big' command\r\n");
 }
 
-TEST_CASE("out-of-order replies are sent in command order") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "out-of-order replies are sent in command order") {
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\nPING\r\nDEPOSIT 1 3\r\nECHO last\r\n", 2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 3);
@@ -87,17 +87,13 @@ TEST_CASE("out-of-order replies are sent in command order") {
   CHECK(fixture.network.client_reads(client) == ":2\r\n+PONG\r\n:3\r\n$4\r\nlast\r\n");
 }
 
-TEST_CASE("SELECT affects only later commands on the same connection") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "SELECT affects only later commands on the same connection") {
   CHECK(fixture.talk(client, "DEPOSIT 1 1\r\nSELECT 3\r\nDEPOSIT 1 1\r\n") == ":1\r\n+OK\r\n:1000\r\n");
   CHECK(fixture.talk(fixture.client(), "DEPOSIT 1 1\r\n") == ":1\r\n");
   CHECK(fixture.talk(client, "SELECT 16\r\n") == "-ERR DB index is out of range\r\n");
 }
 
-TEST_CASE("common client setup commands are supported") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "common client setup commands are supported") {
   CHECK(fixture.talk(client, "PING\r\n") == "+PONG\r\n");
   CHECK(fixture.talk(client, "PING \"a b\"\r\n") == "$3\r\na b\r\n");
   CHECK(fixture.talk(client, "COMMAND\r\n") == "*0\r\n");
@@ -121,9 +117,7 @@ TEST_CASE("client ids are positive, unique and equal in CLIENT ID and HELLO") {
   CHECK(fixture.talk(first, "HELLO 2\r\n").find("$2\r\nid\r\n" + id) != std::string::npos);
 }
 
-TEST_CASE("an invalid command gets an error and leaves the connection open") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "an invalid command gets an error and leaves the connection open") {
   CHECK(fixture.talk(client, "NONSENSE\r\n") == "-ERR unknown command 'NONSENSE'\r\n");
   CHECK(fixture.talk(client, "*1\r\n$3\r\n\r\n\x01\r\n") == "-ERR unknown command '??\?'\r\n");
   CHECK(fixture.talk(client, "DEPOSIT 1\r\n") == "-ERR wrong number of arguments for 'deposit' command\r\n");
@@ -132,9 +126,7 @@ TEST_CASE("an invalid command gets an error and leaves the connection open") {
   CHECK(fixture.talk(client, "BIG 1000\r\n") == "$5\r\nother\r\n");
 }
 
-TEST_CASE("a trap returns an error and an empty reply returns OK") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "a trap returns an error and an empty reply returns OK") {
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n", 2);
   const auto records = fixture.waiting();
   fixture.send_reply(records[0], {}, Outcome::trapped, 4);
@@ -144,9 +136,7 @@ TEST_CASE("a trap returns an error and an empty reply returns OK") {
         "-ERR the handler failed and its writes were undone (trap effect_bytes)\r\n+OK\r\n");
 }
 
-TEST_CASE("a second reply to the same command is ignored") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "a second reply to the same command is ignored") {
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n", 2);
   const auto records = fixture.waiting();
   REQUIRE(records.size() == 2);
@@ -158,9 +148,7 @@ TEST_CASE("a second reply to the same command is ignored") {
   CHECK(fixture.network.client_reads(client) == ":10\r\n:20\r\n");
 }
 
-TEST_CASE("a protocol error closes the connection after earlier replies are sent") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "a protocol error closes the connection after earlier replies are sent") {
   const auto other = fixture.client();
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\n*1\r\n:5\r\nPING\r\n", 3);
   CHECK(fixture.network.is_open(client));
@@ -171,9 +159,7 @@ TEST_CASE("a protocol error closes the connection after earlier replies are sent
   CHECK(fixture.talk(other, "PING\r\n") == "+PONG\r\n");
 }
 
-TEST_CASE("QUIT replies OK and closes the connection") {
-  RespFixture fixture;
-  const auto client = fixture.client();
+TEST_CASE_FIXTURE(Connected, "QUIT replies OK and closes the connection") {
   CHECK(fixture.talk(client, "DEPOSIT 1 1\r\nQUIT\r\nPING\r\n") == ":1\r\n+OK\r\n");
   CHECK_FALSE(fixture.network.is_open(client));
 }

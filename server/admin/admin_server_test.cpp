@@ -34,11 +34,9 @@ TEST_CASE("the admin server rejects unknown paths and parameters") {
   CHECK(admin_get((*server)->endpoint(), "/hash", 2000).value() == "[]");
   CHECK(admin_get((*server)->endpoint(), "/snapshot", 2000).value() == "looked");
   CHECK(admin_post((*server)->endpoint(), "/snapshot", 2000).value() == "requested");
-  const auto other = must_fail(admin_get((*server)->endpoint(), "/etc/passwd", 2000));
-  CHECK(other.message.find("404") != std::string::npos);
+  CHECK(must_fail(admin_get((*server)->endpoint(), "/etc/passwd", 2000)).message.contains("404"));
   CHECK(admin_get((*server)->endpoint(), "/metrics?module=node", 2000).has_value());
-  const auto parameter = must_fail(admin_get((*server)->endpoint(), "/hash?at=5", 2000));
-  CHECK(parameter.message.find("400") != std::string::npos);
+  CHECK(must_fail(admin_get((*server)->endpoint(), "/hash?at=5", 2000)).message.contains("400"));
 }
 
 /// Opens a connection, sends `sent` and leaves the connection idle.
@@ -186,16 +184,14 @@ TEST_CASE("parse_endpoint accepts only HOST:PORT") {
   for (const char* address : {"[::1]:80", "127.0.0.1:80", "example.org:80"})
     CHECK(parse_endpoint(address)->text() == address);
   for (const char* bad : {"", "7070", "host:", "host:70700", "host:7x", "a b:1", "/tmp:1", "host:010", "host:00"}) {
-    const auto rejected = must_fail(parse_endpoint(bad));
-    CHECK(rejected.message.find("HOST:PORT") != std::string::npos);
+    CHECK(must_fail(parse_endpoint(bad)).message.contains("HOST:PORT"));
   }
 }
 
 TEST_CASE("out-of-range ports are rejected and loopback hosts are recognized") {
   CHECK(parse_endpoint("127.0.0.1:65535")->port == 65535);
   for (const char* bad : {"127.0.0.1:65536", "127.0.0.1:99999", ":99999999999999999999"}) {
-    const auto rejected = must_fail(parse_endpoint(bad));
-    CHECK(rejected.message.find("port must be 0..65535") != std::string::npos);
+    CHECK(must_fail(parse_endpoint(bad)).message.contains("port must be 0..65535"));
   }
   for (const char* here : {"127.0.0.1", "127.1.2.3", "::1", "localhost"}) CHECK(is_loopback({here, 1}));
   for (const char* there : {"0.0.0.0", "10.0.0.1", "127.evil.example", "::", "example.org", "128.0.0.1"})

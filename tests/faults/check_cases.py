@@ -9,7 +9,7 @@ import re
 import sys
 
 ALL = {f"T{n:02}" for n in range(1, 68)}
-NUMBERS = re.compile(r'TEST_CASE\(\s*"((?:T\d\d, )*T\d\d): ')
+NUMBERS = re.compile(r'TEST_CASE(?:\(|_FIXTURE\(\w+,)\s*"((?:T\d\d, )*T\d\d): ')
 
 root = pathlib.Path(sys.argv[1])
 tested = set()

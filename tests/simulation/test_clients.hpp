@@ -94,7 +94,7 @@ class TestClients {
   std::optional<std::uint32_t> at_;
 };
 
-/// Queries an account's balance at `member`. Returns 0 for an unknown account, or nullopt if no reply arrives.
+/// Queries an account's balance at `member`. Returns 0 for an unknown account or an error, and nullopt on timeout.
 inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::uint32_t member, std::uint64_t account,
                                               std::uint8_t flags = wire::flag_stale) {
   FakeNetwork& network = members.at(member).network();
@@ -102,23 +102,23 @@ inline std::optional<std::int64_t> balance_at(SimulatedMembers& members, std::ui
   client::Session session;
   session.on_connected();
   MessageBuilder builder(1024);
+  session.send({.kind = wire::FrameKind::query,
+                .flags = flags,
+                .message_type = message_id<bank::GetBalance>,
+                .actor_type = name_id(bank::Branch::name),
+                .key = account % bank::branches},
+               builder.encode<bank::GetBalance>(account));
   std::optional<std::int64_t> balance;
   const bool replied = members.wait([&] {
-    if (session.state() == client::Session::State::ready && session.pending().next_number() == 1)
-      session.send({.kind = wire::FrameKind::query,
-                    .flags = flags,
-                    .message_type = message_id<bank::GetBalance>,
-                    .actor_type = name_id(bank::Branch::name),
-                    .key = account % bank::branches},
-                   builder.encode<bank::GetBalance>(account));
     write_all(session, network, connection);
     read_all(session, network, connection, {}, [&](const client::Response& response) {
       balance = response.message_type == message_id<bank::Balance> ? amount_of(response) : 0;
     });
-    return balance.has_value();
+    return balance || session.error().code != wire::WireError{};
   });
   if (session.is_connected()) network.client_closes(connection);
-  return replied ? balance : std::nullopt;
+  if (!replied) return std::nullopt;
+  return balance.value_or(0);
 }
 
 }  // namespace lockstep::testing

@@ -91,10 +91,14 @@ TEST_CASE("handshake errors distinguish a busy node from an incompatible server"
   CHECK(other_protocol.message.find("not a lockstep node") != std::string::npos);
 }
 
-TEST_CASE("a closed loop sends every request once and excludes warm-up from latency") {
+/// A running node and load options that point at it.
+struct Served {
+  Served() { options.port = node.port(); }
   ServedFixture node;
   LoadOptions options;
-  options.port = node.port();
+};
+
+TEST_CASE_FIXTURE(Served, "a closed loop sends every request once and excludes warm-up from latency") {
   options.requests = 10'000;
   options.connections = 5;
   options.threads = 2;
@@ -108,10 +112,7 @@ TEST_CASE("a closed loop sends every request once and excludes warm-up from late
   CHECK(result.rate() > 0);
 }
 
-TEST_CASE("an open loop does not exceed the target rate") {
-  ServedFixture node;
-  LoadOptions options;
-  options.port = node.port();
+TEST_CASE_FIXTURE(Served, "an open loop does not exceed the target rate") {
   options.requests = 200;
   options.rate = 2'000;
   options.connections = 4;
@@ -120,10 +121,7 @@ TEST_CASE("an open loop does not exceed the target rate") {
   CHECK(result.elapsed_ns >= 199 * 500'000);  // The schedule spans 99.5 ms.
 }
 
-TEST_CASE("latency during a stall is measured from the scheduled send time") {
-  ServedFixture node;
-  LoadOptions options;
-  options.port = node.port();
+TEST_CASE_FIXTURE(Served, "latency during a stall is measured from the scheduled send time") {
   options.requests = 400;
   options.rate = 4'000;  // The schedule spans 100 ms.
   options.connections = 1;
@@ -140,10 +138,7 @@ TEST_CASE("latency during a stall is measured from the scheduled send time") {
   CHECK(result->latency_ns.percentile(75) > 1'000'000);
 }
 
-TEST_CASE("rejections are counted separately from replies") {
-  ServedFixture node;
-  LoadOptions options;
-  options.port = node.port();
+TEST_CASE_FIXTURE(Served, "rejections are counted separately from replies") {
   options.requests = 1'000;
   const auto result = must(run_load(options, deposits(10)));
   CHECK(result.rejected == 100);
@@ -185,10 +180,7 @@ TEST_CASE("requests in flight when the node stops are counted as lost") {
   CHECK(nlohmann::json::parse(load_json(options, *result))["unsent"] == 84);
 }
 
-TEST_CASE("the reply timeout runs only while requests are in flight") {
-  ServedFixture node;
-  LoadOptions options;
-  options.port = node.port();
+TEST_CASE_FIXTURE(Served, "the reply timeout runs only while requests are in flight") {
   options.requests = 3;
   options.connections = 1;
   options.rate = 4;  // One request every 250 ms.
@@ -215,8 +207,7 @@ TEST_CASE("invalid options and unreachable addresses are errors") {
   }
   options.rate = 0;
   options.port = 1;
-  const auto unreachable = must_fail(run_load(options, deposits()));
-  CHECK(unreachable.message.find("127.0.0.1:1") != std::string::npos);
+  CHECK(must_fail(run_load(options, deposits())).message.contains("127.0.0.1:1"));
 }
 
 }  // namespace lockstep::load_test

@@ -7,7 +7,6 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <sys/socket.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <cerrno>
@@ -64,39 +63,28 @@ std::expected<ClientSocket, std::string> ClientSocket::connect(const std::string
   int error = 0;
   for (const addrinfo* at = addresses.get(); at != nullptr; at = at->ai_next) {
     ClientSocket socket(::socket(at->ai_family, at->ai_socktype | SOCK_NONBLOCK | SOCK_CLOEXEC, at->ai_protocol));
-    if (socket.descriptor_ < 0) {
+    if (socket.descriptor() < 0) {
       error = errno;
       continue;
     }
-    error = finish_connect(socket.descriptor_, *at, deadline);
+    error = finish_connect(socket.descriptor(), *at, deadline);
     if (error != 0) continue;
     const int on = 1;
-    ::setsockopt(socket.descriptor_, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+    ::setsockopt(socket.descriptor(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     return socket;
   }
   return std::unexpected(fmt::format("cannot connect to {}:{}: {}", host, port, errno_text(error)));
 }
 
-ClientSocket::ClientSocket(ClientSocket&& other) noexcept : descriptor_(std::exchange(other.descriptor_, -1)) {}
-
-ClientSocket& ClientSocket::operator=(ClientSocket&& other) noexcept {
-  std::swap(descriptor_, other.descriptor_);
-  return *this;
-}
-
-ClientSocket::~ClientSocket() {
-  if (descriptor_ >= 0) ::close(descriptor_);
-}
-
 std::expected<std::size_t, std::string> ClientSocket::write(std::span<const std::byte> bytes) {
-  const ssize_t written = ::send(descriptor_, bytes.data(), bytes.size(), MSG_NOSIGNAL);
+  const ssize_t written = ::send(descriptor(), bytes.data(), bytes.size(), MSG_NOSIGNAL);
   if (written >= 0) return static_cast<std::size_t>(written);
   if (would_block(errno)) return std::size_t{0};
   return std::unexpected("cannot send to the node: " + errno_text(errno));
 }
 
 std::expected<std::size_t, std::string> ClientSocket::read(std::span<std::byte> into) {
-  const ssize_t got = ::recv(descriptor_, into.data(), into.size(), 0);
+  const ssize_t got = ::recv(descriptor(), into.data(), into.size(), 0);
   if (got > 0) return static_cast<std::size_t>(got);
   if (got == 0) return std::unexpected(std::string("the node closed the connection"));
   if (would_block(errno)) return std::size_t{0};
@@ -104,7 +92,7 @@ std::expected<std::size_t, std::string> ClientSocket::read(std::span<std::byte> 
 }
 
 bool ClientSocket::wait(bool for_write, Deadline deadline) {
-  return wait_events(descriptor_, static_cast<short>(POLLIN | (for_write ? POLLOUT : 0)), deadline) != 0;
+  return wait_events(descriptor(), static_cast<short>(POLLIN | (for_write ? POLLOUT : 0)), deadline) != 0;
 }
 
 }  // namespace lockstep::client

@@ -10,6 +10,8 @@
 #include <span>
 #include <string>
 
+#include "base/descriptor.hpp"
+
 namespace lockstep::client {
 
 using Deadline = std::chrono::steady_clock::time_point;
@@ -19,9 +21,6 @@ class ClientSocket {
   /// Resolves `host` and tries each of its addresses in order.
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
-  ClientSocket(ClientSocket&& other) noexcept;
-  ClientSocket& operator=(ClientSocket&& other) noexcept;
-  ~ClientSocket();
 
   /// Both return the bytes transferred, or 0 if the call would block. After an error, including EOF, the socket is
   /// unusable.
@@ -31,11 +30,11 @@ class ClientSocket {
   /// Waits until the socket is readable, or writable if `for_write` is set. Returns false on timeout.
   [[nodiscard]] bool wait(bool for_write, Deadline deadline);
 
-  [[nodiscard]] int descriptor() const { return descriptor_; }
+  [[nodiscard]] int descriptor() const { return descriptor_.get(); }
 
  private:
   explicit ClientSocket(int descriptor) : descriptor_(descriptor) {}
-  int descriptor_ = -1;
+  Descriptor descriptor_;
 };
 
 }  // namespace lockstep::client

@@ -15,19 +15,6 @@ constexpr auto lock_wait = std::chrono::milliseconds(50);
 
 }  // namespace
 
-DirectoryLock::DirectoryLock(DirectoryLock&& other) noexcept
-    : disk_(other.disk_), file_(std::exchange(other.file_, FileId::none)) {}
-
-DirectoryLock& DirectoryLock::operator=(DirectoryLock&& other) noexcept {
-  std::swap(disk_, other.disk_);
-  std::swap(file_, other.file_);
-  return *this;
-}
-
-DirectoryLock::~DirectoryLock() {
-  if (file_ != FileId::none) disk_->close(file_);
-}
-
 Result<DirectoryLock> DirectoryLock::take(Disk& disk, const std::string& directory) {
   auto file = LOCKSTEP_TRY(disk.open_directory(directory));
   DirectoryLock lock(disk, file);

@@ -7,24 +7,20 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 
 namespace lockstep {
 
 class [[nodiscard]] DirectoryLock {
  public:
   DirectoryLock() = default;
-  DirectoryLock(DirectoryLock&& other) noexcept;
-  DirectoryLock& operator=(DirectoryLock&& other) noexcept;
-  ~DirectoryLock();
 
   /// Acquires the lock. Retries briefly in case the holder is exiting, then fails with ErrorCode::busy.
   [[nodiscard]] static Result<DirectoryLock> take(Disk& disk, const std::string& directory);
 
  private:
-  DirectoryLock(Disk& disk, FileId file) : disk_(&disk), file_(file) {}
-  Disk* disk_ = nullptr;
-  FileId file_ = FileId::none;
+  DirectoryLock(Disk& disk, FileId file) : file_(disk, file) {}
+  OwnedFile file_;
 };
 
 /// Locks an open file. Retries briefly, because a killed process keeps its lock until its last write completes.

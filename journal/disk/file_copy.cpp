@@ -5,6 +5,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "journal/disk/corrupt_read.hpp"
+#include "journal/disk/owned_file.hpp"
 
 namespace lockstep {
 namespace {
@@ -54,23 +55,17 @@ Result<void> copy_corrupt_file(Disk& disk, const std::string& from, const std::s
 }
 
 Result<bool> same_content(Disk& disk, const std::string& one, const std::string& other) {
-  auto first = LOCKSTEP_TRY(disk.open(one, OpenMode::read));
-  auto second = disk.open(other, OpenMode::read);
-  if (!second) {
-    disk.close(first);
-    return std::unexpected(second.error());
-  }
+  const auto first = LOCKSTEP_TRY(OwnedFile::open(disk, one, OpenMode::read));
+  const auto second = LOCKSTEP_TRY(OwnedFile::open(disk, other, OpenMode::read));
   AlignedBuffer left(copy_piece_bytes);
   AlignedBuffer right(copy_piece_bytes);
   bool same = true;
   for (std::uint64_t offset = 0; same; offset += left.size()) {
-    const std::size_t got = read_past_errors(disk, first, offset, left.span());
-    same = got == read_past_errors(disk, *second, offset, right.span()) &&
+    const std::size_t got = read_past_errors(disk, first.id(), offset, left.span());
+    same = got == read_past_errors(disk, second.id(), offset, right.span()) &&
            std::memcmp(left.data(), right.data(), got) == 0;
     if (got < left.size()) break;
   }
-  disk.close(first);
-  disk.close(*second);
   return same;
 }
 

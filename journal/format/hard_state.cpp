@@ -97,17 +97,6 @@ Result<HardState> load_hard_state(Disk& disk, const std::string& directory) {
   return state;
 }
 
-HardStateFile::HardStateFile(HardStateFile&& other) noexcept
-    : disk_(other.disk_),
-      file_(std::exchange(other.file_, FileId::none)),
-      sector_(std::move(other.sector_)),
-      value_(other.value_),
-      lagging_copy_(other.lagging_copy_) {}
-
-HardStateFile::~HardStateFile() {
-  if (file_ != FileId::none) disk_->close(file_);
-}
-
 Result<void> HardStateFile::create(Disk& disk, const std::string& directory, HardState first) {
   const std::string path = directory + "/" + hard_state_name;
   const std::string temporary = path + ".tmp";
@@ -138,13 +127,13 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
 
 Result<void> HardStateFile::store(HardState next) {
   // Repair the stale copy first. The other copy may be the only valid one, and they may differ by at most one store.
-  if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_, value_, *lagging_copy_, sector_));
+  if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_.id(), value_, *lagging_copy_, sector_));
   lagging_copy_.reset();
   next.sequence = value_.sequence + 1;
   next.parent = value_.checksum;
   next.copy = 0;
   next.checksum = checksum_of(next);
-  LOCKSTEP_TRY(write_copies(*disk_, file_, next, sector_));
+  LOCKSTEP_TRY(write_copies(*disk_, file_.id(), next, sector_));
   value_ = next;
   return {};
 }

@@ -24,7 +24,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/format.hpp"
 
 namespace lockstep {
@@ -99,10 +99,6 @@ static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, zero2) =
 /// An open hard state file. The destructor closes it, which releases its lock.
 class HardStateFile {
  public:
-  HardStateFile(HardStateFile&& other) noexcept;
-  HardStateFile& operator=(HardStateFile&&) = delete;
-  ~HardStateFile();
-
   /// Creates the file atomically and durably, with the initial value `first`.
   [[nodiscard]] static Result<void> create(Disk& disk, const std::string& directory, HardState first);
   /// Opens the file for writing. Fails in the same cases as read_hard_state().
@@ -112,13 +108,13 @@ class HardStateFile {
   /// Durably stores `next` in both copies, setting its sequence, parent and checksum. Repairs a stale or corrupt copy
   /// first. After an error, the caller must neither act on the new values nor store again.
   [[nodiscard]] Result<void> store(HardState next);
-  [[nodiscard]] FileId file() const { return file_; }
+  [[nodiscard]] FileId file() const { return file_.id(); }
 
  private:
-  HardStateFile(Disk& disk, FileId file) : disk_(&disk), file_(file), sector_(disk_block_bytes) {}
+  HardStateFile(Disk& disk, FileId file) : disk_(&disk), file_(disk, file), sector_(disk_block_bytes) {}
 
   Disk* disk_;
-  FileId file_;
+  OwnedFile file_;
   AlignedBuffer sector_;
   HardState value_;
   std::optional<std::uint16_t> lagging_copy_;  ///< The copy that did not match value_ at open().

@@ -119,20 +119,6 @@ std::vector<HashEntry> read_entries(Disk& disk, FileId file) {
 
 }  // namespace
 
-HashLog::HashLog(HashLog&& other) noexcept
-    : disk_(other.disk_),
-      file_(std::exchange(other.file_, FileId::none)),
-      path_(std::move(other.path_)),
-      entries_(other.entries_),
-      last_index_(other.last_index_),
-      torn_bytes_(other.torn_bytes_),
-      truncated_index_(other.truncated_index_),
-      recreated_(other.recreated_) {}
-
-HashLog::~HashLog() {
-  if (file_ != FileId::none) disk_->close(file_);
-}
-
 Result<HashLog> HashLog::open(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                               std::uint64_t replica_id, std::uint64_t last_index) {
   const std::string path = directory + "/" + hash_log_name;
@@ -151,29 +137,29 @@ Result<HashLog> HashLog::open(Disk& disk, const std::string& directory, const Cl
 /// Syncs the header before any entry is written, because entries without a header count as corruption.
 Result<void> HashLog::write_header(HashLogHeader header) {
   header.checksum = checksum_of(header);
-  LOCKSTEP_TRY(disk_->truncate(file_, 0));
-  LOCKSTEP_TRY(disk_->write(file_, 0, std::as_bytes(std::span(&header, 1))));
-  return disk_->sync(file_);
+  LOCKSTEP_TRY(disk_->truncate(file_.id(), 0));
+  LOCKSTEP_TRY(disk_->write(file_.id(), 0, std::as_bytes(std::span(&header, 1))));
+  return disk_->sync(file_.id());
 }
 
 Result<void> HashLog::start(const HashLogHeader& wanted, std::uint64_t last_index) {
-  const auto beginning = LOCKSTEP_TRY(read_beginning(*disk_, file_, path_));
+  const auto beginning = LOCKSTEP_TRY(read_beginning(*disk_, file_.id(), path_));
   recreated_ = beginning.empty;
   if (beginning.empty) return write_header(wanted);
   LOCKSTEP_TRY(check_header(beginning.header, path_));
   LOCKSTEP_TRY(check_owner(beginning.header, path_, wanted.cluster_id, wanted.replica_id));
-  std::vector<HashEntry> entries = read_entries(*disk_, file_);
+  std::vector<HashEntry> entries = read_entries(*disk_, file_.id());
   const std::size_t good = entries.size();
   if (!entries.empty() && entries.back().index > last_index) truncated_index_ = entries.back().index;
   while (!entries.empty() && entries.back().index > last_index) entries.pop_back();
   entries_ = entries.size();
   last_index_ = entries.empty() ? 0 : entries.back().index;
-  const auto bytes = LOCKSTEP_TRY(disk_->size(file_));
+  const auto bytes = LOCKSTEP_TRY(disk_->size(file_.id()));
   if (bytes == offset_of(entries_)) return {};
   torn_bytes_ = bytes - std::min(bytes, offset_of(good));
-  LOCKSTEP_TRY(disk_->truncate(file_, offset_of(entries_)));
+  LOCKSTEP_TRY(disk_->truncate(file_.id(), offset_of(entries_)));
   // Sync before appending, or a crash could bring back the truncated entries.
-  return disk_->sync(file_);
+  return disk_->sync(file_.id());
 }
 
 Result<void> HashLog::append(HashEntry entry) {
@@ -196,7 +182,7 @@ Result<void> HashLog::append(HashEntry entry) {
     return {};
   }
   entry.checksum = checksum_of(entry);
-  auto written = disk_->write(file_, offset_of(entries_), std::as_bytes(std::span(&entry, 1)));
+  auto written = disk_->write(file_.id(), offset_of(entries_), std::as_bytes(std::span(&entry, 1)));
   if (!written) return written;
   ++entries_;
   last_index_ = entry.index;
@@ -209,7 +195,8 @@ Result<std::optional<HashEntry>> HashLog::find(std::uint64_t index) {
   while (low < high) {
     const std::uint64_t middle = low + (high - low) / 2;
     HashEntry entry;
-    const auto got = LOCKSTEP_TRY(disk_->read(file_, offset_of(middle), std::as_writable_bytes(std::span(&entry, 1))));
+    const auto got =
+        LOCKSTEP_TRY(disk_->read(file_.id(), offset_of(middle), std::as_writable_bytes(std::span(&entry, 1))));
     if (got < sizeof entry || entry.checksum != checksum_of(entry))
       return fail(ErrorCode::corrupt, fmt::format("{}: offset {}: the entry is corrupt", path_, offset_of(middle)));
     if (entry.index == index) return entry;
@@ -220,7 +207,7 @@ Result<std::optional<HashEntry>> HashLog::find(std::uint64_t index) {
 }
 
 Result<void> HashLog::sync() {
-  return disk_->sync(file_);
+  return disk_->sync(file_.id());
 }
 
 const HashEntry* HashLogContent::find(std::uint64_t index) const {
@@ -230,30 +217,18 @@ const HashEntry* HashLogContent::find(std::uint64_t index) const {
 
 Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
   const std::string path = directory + "/" + hash_log_name;
-  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
-  HashLogContent content;
-  const auto beginning = read_beginning(disk, file, path);
-  Result<std::vector<HashEntry>> entries;
-  if (!beginning) {
-    entries = std::unexpected(beginning.error());
-  } else if (beginning->empty) {
-    entries = fail(
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  const auto beginning = LOCKSTEP_TRY(read_beginning(disk, file.id(), path));
+  if (beginning.empty)
+    return fail(
         ErrorCode::incomplete,
         fmt::format(
             "{} is empty, probably after a crash during its creation; start a node on the directory to recreate it",
             path));
-  } else if (auto checked = check_header(beginning->header, path); !checked) {
-    entries = std::unexpected(checked.error());
-  } else {
-    content.header = beginning->header;
-    entries = read_entries(disk, file);
-  }
-  const auto bytes = disk.size(file);
-  disk.close(file);
-  if (!entries) return std::unexpected(entries.error());
-  if (!bytes) return std::unexpected(bytes.error());
-  content.entries = std::move(*entries);
-  content.torn_bytes = *bytes - std::min(*bytes, offset_of(content.entries.size()));
+  LOCKSTEP_TRY(check_header(beginning.header, path));
+  HashLogContent content{.header = beginning.header, .entries = read_entries(disk, file.id())};
+  const auto bytes = LOCKSTEP_TRY(disk.size(file.id()));
+  content.torn_bytes = bytes - std::min(bytes, offset_of(content.entries.size()));
   return content;
 }
 
@@ -284,13 +259,11 @@ Result<void> check_hash_log(Disk& disk, const std::string& directory, const Clus
   const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
   if (!exists) return {};
   const std::string path = directory + "/" + hash_log_name;
-  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
-  const auto beginning = read_beginning(disk, file, path);
-  disk.close(file);
-  if (!beginning) return std::unexpected(beginning.error());
-  if (beginning->empty) return {};
-  LOCKSTEP_TRY(check_header(beginning->header, path));
-  return check_owner(beginning->header, path, cluster_id, replica_id);
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  const auto beginning = LOCKSTEP_TRY(read_beginning(disk, file.id(), path));
+  if (beginning.empty) return {};
+  LOCKSTEP_TRY(check_header(beginning.header, path));
+  return check_owner(beginning.header, path, cluster_id, replica_id);
 }
 
 Result<void> check_owner(const HashLogHeader& header, const std::string& path, const ClusterId& cluster_id,
@@ -308,18 +281,16 @@ Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string
   const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
   if (!exists) return std::nullopt;
   const std::string path = directory + "/" + hash_log_name;
-  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   HashLogHeader header;
-  static_cast<void>(read_past_errors(disk, file, 0, std::as_writable_bytes(std::span(&header, 1))));
+  static_cast<void>(read_past_errors(disk, file.id(), 0, std::as_writable_bytes(std::span(&header, 1))));
   restore(header);
   // Use the entries even if the header is corrupt. Ignore them only if it shows another owner or version.
   const auto checked = check_header(header, path);
   const bool is_foreign =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;
-  Result<std::optional<HashEntry>> root;
-  if (!is_foreign) root = last_entry_with(disk, file, hash_entry_durable);
-  disk.close(file);
-  return root;
+  if (is_foreign) return std::nullopt;
+  return last_entry_with(disk, file.id(), hash_entry_durable);
 }
 
 std::string describe_torn(const HashLogContent& content, const std::string& directory) {

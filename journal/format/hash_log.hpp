@@ -22,7 +22,7 @@
 #include <vector>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/format.hpp"
 
 namespace lockstep {
@@ -81,9 +81,6 @@ class HashLog {
   /// header.
   [[nodiscard]] static Result<HashLog> open(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                                             std::uint64_t replica_id, std::uint64_t last_index);
-  HashLog(HashLog&& other) noexcept;
-  HashLog& operator=(HashLog&&) = delete;
-  ~HashLog();
 
   /// Appends an entry and sets its checksum. If the batch already has an entry, compares the two instead and returns
   /// ErrorCode::diverged on a mismatch.
@@ -100,12 +97,12 @@ class HashLog {
   [[nodiscard]] Result<void> sync();
 
  private:
-  HashLog(Disk& disk, FileId file, std::string path) : disk_(&disk), file_(file), path_(std::move(path)) {}
+  HashLog(Disk& disk, FileId file, std::string path) : disk_(&disk), file_(disk, file), path_(std::move(path)) {}
   [[nodiscard]] Result<void> start(const HashLogHeader& header, std::uint64_t last_index);
   [[nodiscard]] Result<void> write_header(HashLogHeader header);
 
   Disk* disk_;
-  FileId file_;
+  OwnedFile file_;
   std::string path_;
   std::uint64_t entries_ = 0;
   std::uint64_t last_index_ = 0;

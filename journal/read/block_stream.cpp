@@ -11,34 +11,11 @@
 
 namespace lockstep {
 
-BlockStream::BlockStream(BlockStream&& other) noexcept : disk_(other.disk_) {
-  *this = std::move(other);
-}
-
-BlockStream& BlockStream::operator=(BlockStream&& other) noexcept {
-  if (this == &other) return *this;
-  close();
-  disk_ = other.disk_;
-  file_ = std::exchange(other.file_, FileId::none);
-  path_ = std::move(other.path_);
-  file_bytes_ = other.file_bytes_;
-  header_ = other.header_;
-  header_defect_ = other.header_defect_;
-  header_status_ = other.header_status_;
-  buffer_ = std::move(other.buffer_);
-  buffered_from_ = other.buffered_from_;
-  buffered_bytes_ = std::exchange(other.buffered_bytes_, 0);
-  offset_ = other.offset_;
-  next_block_no_ = other.next_block_no_;
-  last_checksum_ = other.last_checksum_;
-  return *this;
-}
-
 Result<void> BlockStream::open(const std::string& path) {
   close();
-  file_ = LOCKSTEP_TRY(disk_->open(path, OpenMode::read));
+  file_ = LOCKSTEP_TRY(OwnedFile::open(*disk_, path, OpenMode::read));
   path_ = path;
-  file_bytes_ = LOCKSTEP_TRY(disk_->size(file_));
+  file_bytes_ = LOCKSTEP_TRY(disk_->size(file_.id()));
   refresh();
   read_header();
   offset_ = sizeof header_;
@@ -96,10 +73,6 @@ std::optional<std::uint64_t> BlockStream::nonce_of_blocks(std::uint64_t segment_
     std::memcpy(&any.nonce, image.data() + offsetof(BlockHeader, nonce), sizeof any.nonce);
     if (find_block_header(image, at, any) != nullptr) return any.nonce;
   }
-}
-
-void BlockStream::close() {
-  if (file_ != FileId::none) disk_->close(std::exchange(file_, FileId::none));
 }
 
 void BlockStream::refresh() {
@@ -187,7 +160,7 @@ void BlockStream::refill(std::uint64_t offset, std::size_t needed) {
   }
   buffered_from_ = offset;
   const auto into = buffer_.span().first(std::max(needed, kept)).subspan(kept);
-  buffered_bytes_ = kept + read_past_errors(*disk_, file_, offset + kept, into);
+  buffered_bytes_ = kept + read_past_errors(*disk_, file_.id(), offset + kept, into);
 }
 
 }  // namespace lockstep

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/block.hpp"
 
 namespace lockstep {
@@ -17,16 +17,13 @@ namespace lockstep {
 class BlockStream {
  public:
   explicit BlockStream(Disk& disk) : disk_(&disk) {}
-  BlockStream(BlockStream&& other) noexcept;
-  BlockStream& operator=(BlockStream&& other) noexcept;
-  ~BlockStream() { close(); }
 
   /// Opens a segment and reads its header. An invalid header is reported by header_defect(), not as an error. A corrupt
   /// header is restored in memory if a checksum confirms the correction.
   [[nodiscard]] Result<void> open(const std::string& path);
   /// Substitutes `header` for the segment's lost header and rewinds to the first block.
   void assume(const SegmentHeader& header);
-  void close();
+  void close() { file_.close(); }
 
   [[nodiscard]] const SegmentHeader& header() const { return header_; }
   [[nodiscard]] const std::optional<SegmentHeaderDefect>& header_defect() const { return header_defect_; }
@@ -74,7 +71,7 @@ class BlockStream {
   void refill(std::uint64_t offset, std::size_t needed);
 
   Disk* disk_;
-  FileId file_ = FileId::none;
+  OwnedFile file_;
   std::string path_;
   std::uint64_t file_bytes_ = 0;
   SegmentHeader header_;

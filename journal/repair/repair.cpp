@@ -9,6 +9,7 @@
 #include <ranges>
 
 #include "journal/disk/file_copy.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/read/corrupt_header.hpp"
 #include "journal/read/segment_scan.hpp"
@@ -179,14 +180,12 @@ Result<void> GapFiller::add_schema(SegmentBuilder& file) {
 }
 
 Result<void> GapFiller::add_kept(SegmentBuilder& file, const KeptBlock& kept) {
-  auto source = LOCKSTEP_TRY(disk_.open(path_of(directory_, gap_.segment_id), OpenMode::read));
+  const auto source = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(directory_, gap_.segment_id), OpenMode::read));
   AlignedBuffer block(kept.header.total_bytes);
-  const auto got = disk_.read(source, kept.offset, block.span());
-  disk_.close(source);
-  if (!got) return std::unexpected(got.error());
+  const auto got = LOCKSTEP_TRY(disk_.read(source.id(), kept.offset, block.span()));
   const bool is_inline = (kept.header.flags & block_flag_inline) != 0;
   const auto payload = block.span().subspan(is_inline ? sizeof(BlockHeader) : kept.header.header_bytes);
-  if (*got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
+  if (got < block.size() || xxh3_128(payload.first(kept.header.payload_bytes)) != kept.header.payload_digest)
     return fail(ErrorCode::io, fmt::format("repeated reads of {} returned different data; check the disk",
                                            path_of(directory_, gap_.segment_id)));
   return file.add(kept.header, payload.first(kept.header.payload_bytes));

@@ -7,12 +7,12 @@ namespace lockstep {
 
 Result<void> SegmentBuilder::start() {
   static_cast<void>(disk_.remove(path_));  // An interrupted attempt may have left this file.
-  file_ = LOCKSTEP_TRY(disk_.open(path_, OpenMode::create_direct));
+  file_ = LOCKSTEP_TRY(OwnedFile::open(disk_, path_, OpenMode::create_direct));
   AlignedBuffer sector(sizeof header_);
   std::memcpy(sector.data(), &header_, sizeof header_);
   last_checksum_ = header_.checksum;
   offset_ = sizeof header_;
-  return disk_.write(file_, 0, sector.span());
+  return disk_.write(file_.id(), 0, sector.span());
 }
 
 Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> payload) {
@@ -41,12 +41,12 @@ Result<void> SegmentBuilder::add(BlockHeader header, std::span<const std::byte> 
   }
   const std::uint64_t at = offset_;
   offset_ += block_total_bytes(payload.size());
-  return disk_.write(file_, at, block.span().first(block_total_bytes(payload.size())));
+  return disk_.write(file_.id(), at, block.span().first(block_total_bytes(payload.size())));
 }
 
 Result<void> SegmentBuilder::finish() {
   LOCKSTEP_TRY(add(control_header(BlockType::seal, header_, position_), seal_.payload()));
-  return disk_.sync(file_);
+  return disk_.sync(file_.id());
 }
 
 }  // namespace lockstep

@@ -9,7 +9,7 @@
 #include <string>
 
 #include "base/error.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/block.hpp"
 #include "journal/format/segment_file.hpp"
 
@@ -21,11 +21,6 @@ class SegmentBuilder {
       : disk_(disk), path_(std::move(path)), header_(header), position_(before) {
     seal_.start(header, before);
   }
-  ~SegmentBuilder() {
-    if (file_ != FileId::none) disk_.close(file_);
-  }
-  SegmentBuilder(const SegmentBuilder&) = delete;
-  SegmentBuilder& operator=(const SegmentBuilder&) = delete;
 
   Result<void> start();
   /// Appends a block, filling in the location and checksum fields of `header`.
@@ -37,7 +32,7 @@ class SegmentBuilder {
  private:
   Disk& disk_;
   std::string path_;
-  FileId file_ = FileId::none;
+  OwnedFile file_;
   SegmentHeader header_;
   JournalPosition position_;
   SealBuilder seal_;

@@ -9,6 +9,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "journal/disk/directory_lock.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/snapshot/sealed_start.hpp"
 #include "journal/snapshot/snapshots.hpp"
@@ -23,15 +24,13 @@ Digest checksum_of(const InstallPage& page) {
 }
 
 Result<InstallPage> read_page(Disk& disk, const std::string& path) {
-  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   InstallPage page;
-  const auto got = disk.read(file, 0, std::as_writable_bytes(std::span(&page, 1)));
-  disk.close(file);
-  if (!got) return std::unexpected(got.error());
-  if (*got == sizeof page && page.magic == install_magic && page.version > install_version)
+  const auto got = LOCKSTEP_TRY(disk.read(file.id(), 0, std::as_writable_bytes(std::span(&page, 1))));
+  if (got == sizeof page && page.magic == install_magic && page.version > install_version)
     return fail(ErrorCode::incompatible,
                 fmt::format("{} was written by a newer version of lockstep; use that version", path));
-  if (*got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
+  if (got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
       page.checksum != checksum_of(page))
     return fail(
         ErrorCode::corrupt,
@@ -136,17 +135,16 @@ Result<void> commit_install(Disk& disk, const std::string& directory, const Clus
   page.checksum = checksum_of(page);
   const std::string temporary = directory + "/" + temporary_name;
   static_cast<void>(disk.remove(temporary));
-  auto file = LOCKSTEP_TRY(disk.open(temporary, OpenMode::create_direct));
+  auto file = LOCKSTEP_TRY(OwnedFile::open(disk, temporary, OpenMode::create_direct));
   AlignedBuffer bytes(sizeof page);
   std::memcpy(bytes.data(), &page, sizeof page);
-  auto result = disk.write(file, 0, bytes.span());
-  if (result) result = disk.sync(file);
-  disk.close(file);
+  LOCKSTEP_TRY(disk.write(file.id(), 0, bytes.span()));
+  LOCKSTEP_TRY(disk.sync(file.id()));
+  file.close();
   // The directory entry of install.snp must be durable before that of the install record.
-  if (result) result = disk.sync_directory(directory);
-  if (result) result = disk.rename(temporary, directory + "/" + install_name);
-  if (result) result = disk.sync_directory(directory);
-  return result;
+  LOCKSTEP_TRY(disk.sync_directory(directory));
+  LOCKSTEP_TRY(disk.rename(temporary, directory + "/" + install_name));
+  return disk.sync_directory(directory);
 }
 
 Result<bool> apply_pending_install(Disk& disk, const std::string& directory) {

@@ -37,35 +37,18 @@ Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path,
   return reader;
 }
 
-SnapshotReader::SnapshotReader(SnapshotReader&& other) noexcept
-    : disk_(other.disk_),
-      path_(std::move(other.path_)),
-      file_(std::exchange(other.file_, FileId::none)),
-      header_(other.header_),
-      footer_(other.footer_),
-      digest_(other.digest_),
-      shards_(std::move(other.shards_)),
-      arenas_(std::move(other.arenas_)),
-      buffer_(std::move(other.buffer_)),
-      buffered_until_(other.buffered_until_),
-      buffered_(other.buffered_) {}
-
-SnapshotReader::~SnapshotReader() {
-  if (file_ != FileId::none) disk_->close(file_);
-}
-
 std::unexpected<Error> SnapshotReader::corrupt(const std::string& what) const {
   return fail(ErrorCode::corrupt, fmt::format("{}: {}; the snapshot cannot be used", path_, what));
 }
 
 Result<void> SnapshotReader::read_at(std::uint64_t offset, std::span<std::byte> into) {
-  const auto got = LOCKSTEP_TRY(disk_->read(file_, offset, into));
+  const auto got = LOCKSTEP_TRY(disk_->read(file_.id(), offset, into));
   if (got != into.size()) return corrupt(fmt::format("unexpected end of file at offset {}", offset + got));
   return {};
 }
 
 Result<void> SnapshotReader::read_ends() {
-  const auto bytes = LOCKSTEP_TRY(disk_->size(file_));
+  const auto bytes = LOCKSTEP_TRY(disk_->size(file_.id()));
   if (bytes < 3 * disk_block_bytes || bytes % disk_block_bytes != 0)
     return corrupt(fmt::format("invalid file size of {} bytes", bytes));
   const auto page = buffer_.span().first(disk_block_bytes);

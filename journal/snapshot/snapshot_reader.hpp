@@ -13,7 +13,7 @@
 
 #include "base/error.hpp"
 #include "base/state_digest.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/snapshot_format.hpp"
 
 namespace lockstep {
@@ -22,9 +22,6 @@ class SnapshotReader {
  public:
   /// Opens a snapshot. `mode` is `read`, or `write_direct` to bypass the page cache.
   [[nodiscard]] static Result<SnapshotReader> open(Disk& disk, const std::string& path, OpenMode mode = OpenMode::read);
-  SnapshotReader(SnapshotReader&& other) noexcept;
-  SnapshotReader& operator=(SnapshotReader&&) = delete;
-  ~SnapshotReader();
 
   [[nodiscard]] const std::string& path() const { return path_; }
   [[nodiscard]] const SnapshotHeader& header() const { return header_; }
@@ -44,7 +41,7 @@ class SnapshotReader {
   [[nodiscard]] Result<void> read_image(std::span<std::byte> into);
 
  private:
-  SnapshotReader(Disk& disk, std::string path, FileId file) : disk_(&disk), path_(std::move(path)), file_(file) {}
+  SnapshotReader(Disk& disk, std::string path, FileId file) : disk_(&disk), path_(std::move(path)), file_(disk, file) {}
 
   [[nodiscard]] Result<void> read_ends();
   [[nodiscard]] Result<void> read_table();
@@ -53,7 +50,7 @@ class SnapshotReader {
 
   Disk* disk_;
   std::string path_;
-  FileId file_;
+  OwnedFile file_;
   SnapshotHeader header_;
   SnapshotFooter footer_;
   Digest digest_;

@@ -24,27 +24,12 @@ Result<SnapshotWriter> SnapshotWriter::create(Disk& disk, const std::string& dir
 }
 
 SnapshotWriter::SnapshotWriter(Disk& disk, std::string directory, std::uint64_t index, FileId file)
-    : disk_(&disk), directory_(std::move(directory)), index_(index), file_(file), buffer_(write_chunk_bytes) {}
-
-SnapshotWriter::SnapshotWriter(SnapshotWriter&& other) noexcept
-    : disk_(other.disk_),
-      directory_(std::move(other.directory_)),
-      index_(other.index_),
-      file_(std::exchange(other.file_, FileId::none)),
-      buffer_(std::move(other.buffer_)),
-      buffered_(other.buffered_),
-      offset_(other.offset_),
-      state_(std::move(other.state_)),
-      shards_(std::move(other.shards_)),
-      arenas_(std::move(other.arenas_)),
-      arena_open_(other.arena_open_),
-      digest_(other.digest_),
-      verifier_(std::move(other.verifier_)) {}
+    : disk_(&disk), directory_(std::move(directory)), index_(index), file_(disk, file), buffer_(write_chunk_bytes) {}
 
 SnapshotWriter::~SnapshotWriter() {
-  if (file_ == FileId::none) return;
+  if (!file_.is_open()) return;
   verifier_.reset();
-  disk_->close(file_);
+  file_.close();
   static_cast<void>(disk_->remove(temporary_path()));  // If this fails, the next startup removes the file.
 }
 
@@ -98,7 +83,7 @@ Result<void> SnapshotWriter::flush() {
   std::memset(buffer_.data() + buffered_, 0, bytes - buffered_);
   buffered_ = 0;
   if (bytes == 0) return {};
-  auto written = disk_->write(file_, offset_, buffer_.span().first(bytes));
+  auto written = disk_->write(file_.id(), offset_, buffer_.span().first(bytes));
   offset_ += bytes;
   return written;
 }
@@ -140,8 +125,8 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   if (written) written = flush();
   if (!written) return written;
   std::memcpy(buffer_.data(), &header, sizeof header);
-  written = disk_->write(file_, 0, buffer_.span().first(sizeof header));
-  if (written) written = disk_->sync(file_);
+  written = disk_->write(file_.id(), 0, buffer_.span().first(sizeof header));
+  if (written) written = disk_->sync(file_.id());
   return written;
 }
 
@@ -156,7 +141,7 @@ Result<bool> SnapshotWriter::verify() {
 Result<void> SnapshotWriter::publish() {
   const std::string path = directory_ + "/" + snapshot_name(index_);
   verifier_.reset();
-  disk_->close(std::exchange(file_, FileId::none));
+  file_.close();
   auto done = disk_->rename(temporary_path(), path);
   if (done) done = disk_->sync_directory(directory_);
   return done;

@@ -15,7 +15,7 @@
 
 #include "base/error.hpp"
 #include "base/state_digest.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 
@@ -25,7 +25,7 @@ class SnapshotWriter {
  public:
   /// Creates `snap-*.snp.tmp`, replacing any leftover file.
   [[nodiscard]] static Result<SnapshotWriter> create(Disk& disk, const std::string& directory, std::uint64_t index);
-  SnapshotWriter(SnapshotWriter&& other) noexcept;
+  SnapshotWriter(SnapshotWriter&&) = default;
   SnapshotWriter& operator=(SnapshotWriter&&) = delete;
   ~SnapshotWriter();
 
@@ -59,7 +59,7 @@ class SnapshotWriter {
   Disk* disk_;
   std::string directory_;
   std::uint64_t index_;
-  FileId file_;
+  OwnedFile file_;
   AlignedBuffer buffer_;
   std::size_t buffered_ = 0;
   std::uint64_t offset_ = disk_block_bytes;  // File offset of the buffer.

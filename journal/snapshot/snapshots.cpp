@@ -8,6 +8,7 @@
 #include <functional>
 #include <ranges>
 
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
@@ -57,10 +58,8 @@ Result<bool> begins_at_first_batch(Disk& disk, const std::string& directory) {
 
 /// Syncs a file, so that no decision depends on data that is only in the page cache.
 Result<void> sync_file(Disk& disk, const std::string& path) {
-  auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::read));
-  auto synced = disk.sync(file);
-  disk.close(file);
-  return synced;
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  return disk.sync(file.id());
 }
 
 Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {

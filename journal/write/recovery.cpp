@@ -7,6 +7,7 @@
 #include <random>
 #include <utility>
 
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/read/preallocated.hpp"
 #include "journal/read/segment_scan.hpp"
@@ -114,14 +115,12 @@ void Recovery::check_ids() {
 
 Result<void> Recovery::sync_segments() {
   for (const std::uint64_t id : files_.segments) {
-    auto file = LOCKSTEP_TRY(disk_.open(path_of(id), OpenMode::read));
-    auto synced = lock_with_retry(
-        disk_, file,
+    const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(id), OpenMode::read));
+    LOCKSTEP_TRY(lock_with_retry(
+        disk_, file.id(),
         fmt::format("{} still has an in-flight write from a previous process; retry when the disk responds",
-                    path_of(id)));
-    if (synced) synced = disk_.sync(file);
-    disk_.close(file);
-    if (!synced) return synced;
+                    path_of(id))));
+    LOCKSTEP_TRY(disk_.sync(file.id()));
   }
   return disk_.sync_directory(options_.directory);
 }
@@ -290,7 +289,7 @@ Result<void> Recovery::drop_preallocated() {
 Result<void> Recovery::seal_last() {
   if (used_ == 0 || last_.sealed) return {};
   const std::uint64_t id = files_.segments[used_ - 1];
-  auto file = LOCKSTEP_TRY(disk_.open(path_of(id), OpenMode::write_direct));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk_, path_of(id), OpenMode::write_direct));
   BlockHeader header = control_header(BlockType::seal, last_header_, position_);
   const auto payload = last_.seal.payload();
   header.payload_digest = xxh3_128(payload);
@@ -300,20 +299,17 @@ Result<void> Recovery::seal_last() {
   header.prev_block = last_.last_checksum;
   AlignedBuffer block(seal_block_bytes);
   build_block(header, payload, block.span());
-  Result<void> result;
   if (last_.tail != TailClass::clean) {
     // Write zeros first. A SEAL torn over an old block would look corrupt; over zeros it looks torn.
     const AlignedBuffer zeros(seal_block_bytes);
-    result = disk_.write(file, last_.end_offset, zeros.span());
-    if (result) result = disk_.sync(file);
+    LOCKSTEP_TRY(disk_.write(file.id(), last_.end_offset, zeros.span()));
+    LOCKSTEP_TRY(disk_.sync(file.id()));
   }
   // Make the SEAL durable before truncating the file. The truncated range is never written again.
-  if (result) result = disk_.write(file, last_.end_offset, block.span());
-  if (result) result = disk_.sync(file);
-  if (result) result = disk_.truncate(file, last_.end_offset + seal_block_bytes);
-  if (result) result = disk_.sync(file);
-  disk_.close(file);
-  return result;
+  LOCKSTEP_TRY(disk_.write(file.id(), last_.end_offset, block.span()));
+  LOCKSTEP_TRY(disk_.sync(file.id()));
+  LOCKSTEP_TRY(disk_.truncate(file.id(), last_.end_offset + seal_block_bytes));
+  return disk_.sync(file.id());
 }
 
 /// Finds the gaps and records the pending repair in the hard state. Leaves the segments unchanged.

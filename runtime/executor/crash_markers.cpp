@@ -5,6 +5,8 @@
 #include <cstring>
 #include <new>
 
+#include "journal/disk/owned_file.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -35,10 +37,8 @@ Result<CrashMarkers> CrashMarkers::inspect(Disk& disk, const std::string& direct
       [](std::byte* memory) { operator delete[](memory, std::align_val_t{alignof(File)}); }));
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   if (std::ranges::find(names, file_name) != names.end()) {
-    const auto file = LOCKSTEP_TRY(disk.open(directory + "/" + file_name, OpenMode::read));
-    const auto read = disk.read(file, 0, {crash_markers.memory_.get(), sizeof(File)});
-    disk.close(file);
-    if (!read) return std::unexpected(read.error());
+    const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + file_name, OpenMode::read));
+    LOCKSTEP_TRY(disk.read(file.id(), 0, {crash_markers.memory_.get(), sizeof(File)}));
   }
   crash_markers.initialize();
   return crash_markers;

@@ -8,6 +8,7 @@
 
 #include "base/decimal.hpp"
 #include "base/log.hpp"
+#include "journal/disk/owned_file.hpp"
 
 namespace lockstep::cluster {
 namespace {
@@ -40,12 +41,10 @@ std::optional<Fence> parse_fence(std::string_view line) {
 Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (!names || std::ranges::find(*names, evidence_name) == names->end()) return std::string();
-  auto file = LOCKSTEP_TRY(disk.open(directory + "/" + evidence_name, OpenMode::read));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + evidence_name, OpenMode::read));
   std::string text(first_lines_bytes, '\0');
-  const auto got = disk.read(file, 0, std::as_writable_bytes(std::span(text)));
-  disk.close(file);
-  if (!got) return std::unexpected(got.error());
-  text.resize(*got);
+  const auto got = LOCKSTEP_TRY(disk.read(file.id(), 0, std::as_writable_bytes(std::span(text))));
+  text.resize(got);
   return text;
 }
 
@@ -64,17 +63,12 @@ std::string first_line_undecided(std::uint64_t batch) {
 
 /// Starts on a new line, so that a torn earlier write cannot corrupt the new text.
 Result<void> write_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
-  auto file = LOCKSTEP_TRY(disk.open(directory + "/" + name, OpenMode::append));
-  Result<void> result;
-  const auto size = disk.size(file);
-  const std::string added = fmt::format("{}{}", size.value_or(0) == 0 ? "" : "\n", text);
-  if (size)
-    result = disk.write(file, *size, std::as_bytes(std::span(added)));
-  else
-    result = std::unexpected(size.error());
-  if (result) result = disk.sync(file);
-  disk.close(file);
-  return result ? disk.sync_directory(directory) : result;
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + name, OpenMode::append));
+  const auto size = LOCKSTEP_TRY(disk.size(file.id()));
+  const std::string added = fmt::format("{}{}", size == 0 ? "" : "\n", text);
+  LOCKSTEP_TRY(disk.write(file.id(), size, std::as_bytes(std::span(added))));
+  LOCKSTEP_TRY(disk.sync(file.id()));
+  return disk.sync_directory(directory);
 }
 
 Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {

@@ -17,12 +17,8 @@ std::string SnapshotFetch::path() const {
   return directory_ + "/" + install_snapshot_name;
 }
 
-void SnapshotFetch::close() {
-  if (file_ != FileId::none) disk_.close(std::exchange(file_, FileId::none));
-}
-
 void SnapshotFetch::stop() {
-  close();
+  file_.close();
   verifier_.reset();
   offer_.reset();
   stage_ = Stage::idle;
@@ -56,7 +52,7 @@ void SnapshotFetch::begin() {
   static_cast<void>(disk_.remove(path()));  // Left by an earlier attempt.
   auto file = disk_.open(path(), OpenMode::create_direct);
   if (!file) return reject(file.error().message);
-  file_ = *file;
+  file_ = OwnedFile(disk_, *file);
   have_ = asked_ = 0;
   stage_ = Stage::fetching;
 }
@@ -67,7 +63,7 @@ void SnapshotFetch::take_piece(const SnapshotPiece& piece, std::span<const std::
   if (piece.length == 0) return reject("the sender no longer has the file");
   if (piece.offset != have_ || bytes.size() > offer_->manifest.file_bytes - have_) return;
   std::memcpy(buffer_.data(), bytes.data(), bytes.size());
-  if (auto written = disk_.write(file_, have_, buffer_.span().first(bytes.size())); !written)
+  if (auto written = disk_.write(file_.id(), have_, buffer_.span().first(bytes.size())); !written)
     return reject(written.error().message);
   have_ += bytes.size();
   asked_ = std::max(asked_, have_);
@@ -110,8 +106,8 @@ std::int64_t SnapshotFetch::deadline_ns() const {
 
 /// Syncs the file first, so that the verified data survives a crash.
 void SnapshotFetch::begin_verifying() {
-  if (auto synced = disk_.sync(file_); !synced) return reject(synced.error().message);
-  close();
+  if (auto synced = disk_.sync(file_.id()); !synced) return reject(synced.error().message);
+  file_.close();
   auto reader = SnapshotReader::open(disk_, path());
   if (!reader) return reject(reader.error().message);
   if (const std::string fault = fault_of(*reader); !fault.empty()) return reject(fault);

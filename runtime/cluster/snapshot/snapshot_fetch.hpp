@@ -18,7 +18,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "consensus/message.hpp"
-#include "journal/disk/disk.hpp"
+#include "journal/disk/owned_file.hpp"
 #include "journal/snapshot/snapshot_reader.hpp"
 #include "runtime/cluster/snapshot/snapshot_frames.hpp"
 
@@ -39,9 +39,6 @@ class SnapshotFetch {
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
       : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}
-  SnapshotFetch(const SnapshotFetch&) = delete;
-  SnapshotFetch& operator=(const SnapshotFetch&) = delete;
-  ~SnapshotFetch() { close(); }
 
   /// Records a snapshot offer from `peer`.
   void offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns);
@@ -69,7 +66,6 @@ class SnapshotFetch {
   };
 
   [[nodiscard]] std::string path() const;
-  void close();
   void stop();
   void begin_newer();
   void begin();
@@ -86,7 +82,7 @@ class SnapshotFetch {
   Stage stage_ = Stage::idle;
   std::optional<Offer> offer_;  ///< The current download.
   std::optional<Offer> newer_;
-  FileId file_ = FileId::none;
+  OwnedFile file_;
   std::uint64_t have_ = 0;
   std::uint64_t asked_ = 0;
   std::int64_t asked_ns_ = 0;  ///< Time of the last piece or retry.

@@ -196,8 +196,7 @@ Result<Index> RaftCore::submit(std::uint64_t now_ms, std::span<const Descriptor>
   std::vector<Entry> entries;
   entries.reserve(batches.size());
   for (const Descriptor& descriptor : batches) entries.push_back(batch_entry(raft_current_term(&raft_), descriptor));
-  auto first = append(entries, "cannot submit batches", update);
-  if (!first) return first;
+  auto first = LOCKSTEP_TRY(append(entries, "cannot submit batches", update));
   LOCKSTEP_TRY(finish(update));
   return first;
 }
@@ -247,10 +246,9 @@ Result<Index> RaftCore::change_membership(std::uint64_t now_ms, const Membership
   for (const Member& member : membership)
     if (member.role == MemberRole::voter && !is_voter(membership_, member.id)) promoted = member.id;
   const Entry entry = membership_entry(raft_current_term(&raft_), membership);
-  auto index = append({&entry, 1}, "cannot change membership", update);
-  if (!index) return index;
+  auto index = LOCKSTEP_TRY(append({&entry, 1}, "cannot change membership", update));
   promoted_ = promoted;
-  promoted_index_ = *index;
+  promoted_index_ = index;
   LOCKSTEP_TRY(finish(update));
   return index;
 }

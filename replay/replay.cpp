@@ -139,8 +139,7 @@ Result<std::optional<Genesis>> read_genesis(Disk& disk, const std::string& direc
   const auto record = RecordCursor(batch->payload).next();
   if (!record || record->header->kind != RecordKind::genesis)
     return fail(ErrorCode::corrupt, fmt::format("{}: the journal does not begin with a genesis record", directory));
-  auto genesis = LOCKSTEP_TRY(decode_genesis(record->payload));
-  return genesis;
+  return decode_genesis(record->payload);
 }
 
 Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution, Clock& clock,

@@ -17,16 +17,15 @@ Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& app
 }
 
 Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, StartFrom from) {
-  auto choice = choose_snapshot(
-      disk, directory, from == StartFrom::earliest ? SnapshotPreference::first_batch : SnapshotPreference::newest);
-  if (!choice) return std::unexpected(choice.error());
-  for (const std::string& why : choice->skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
+  auto choice = LOCKSTEP_TRY(choose_snapshot(
+      disk, directory, from == StartFrom::earliest ? SnapshotPreference::first_batch : SnapshotPreference::newest));
+  for (const std::string& why : choice.skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
   ReplayStart start;
-  if (!choice->snapshot) {
+  if (!choice.snapshot) {
     start.genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
     return start;
   }
-  start.snapshot.emplace(std::move(*choice->snapshot));
+  start.snapshot.emplace(std::move(*choice.snapshot));
   start.position = position_of(start.snapshot->header());
   start.genesis = LOCKSTEP_TRY(decode_genesis(start.snapshot->genesis()));
   return start;

@@ -83,8 +83,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
   if (has_gaps) {
     genesis = genesis_for_repair(env);
   } else {
-    auto found = LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot));
-    replay_start.emplace(std::move(found));
+    replay_start.emplace(LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot)));
     genesis = replay_start->genesis.value_or(first_genesis(env));
   }
   if (genesis.application != env.application.digest())

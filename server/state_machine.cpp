@@ -40,8 +40,7 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
 /// Loads crash markers and skip records, and decides whether to halt before a poison message.
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   Disk& disk = env_.disk();
-  auto opened = LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data));
-  crash_markers_.emplace(std::move(opened));
+  crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
   auto skips = LOCKSTEP_TRY(read_skips(disk, config_.data));
 
   const auto poison = crash_markers_->poison(skips);

@@ -182,8 +182,7 @@ Result<void> HashLog::append(HashEntry entry) {
     return {};
   }
   entry.checksum = checksum_of(entry);
-  auto written = disk_->write(file_.id(), offset_of(entries_), std::as_bytes(std::span(&entry, 1)));
-  if (!written) return written;
+  LOCKSTEP_TRY(disk_->write(file_.id(), offset_of(entries_), std::as_bytes(std::span(&entry, 1))));
   ++entries_;
   last_index_ = entry.index;
   return {};
@@ -239,8 +238,7 @@ Result<bool> has_hash_log(Disk& disk, const std::string& directory) {
 
 Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                                                 std::uint64_t replica_id, std::uint64_t last_index) {
-  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!exists) return std::vector<HashEntry>{};
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory))) return std::vector<HashEntry>{};
   auto content = read_hash_log(disk, directory);
   if (!content && content.error().code == ErrorCode::incomplete) return std::vector<HashEntry>{};
   if (!content) return std::unexpected(content.error());
@@ -256,8 +254,7 @@ Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& d
 
 Result<void> check_hash_log(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                             std::uint64_t replica_id) {
-  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!exists) return {};
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory))) return {};
   const std::string path = directory + "/" + hash_log_name;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   const auto beginning = LOCKSTEP_TRY(read_beginning(disk, file.id(), path));
@@ -278,8 +275,7 @@ Result<void> check_owner(const HashLogHeader& header, const std::string& path, c
 
 Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
                                                    const ClusterId& cluster_id, std::uint64_t replica_id) {
-  const auto exists = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!exists) return std::nullopt;
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory))) return std::nullopt;
   const std::string path = directory + "/" + hash_log_name;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   HashLogHeader header;

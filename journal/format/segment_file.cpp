@@ -37,8 +37,7 @@ Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64
   const auto names = LOCKSTEP_TRY(disk.list(directory));
   std::string kept = name + ".bad";
   for (int copies = 1; std::ranges::find(names, kept) != names.end(); kept = fmt::format("{}.{}.bad", name, ++copies)) {
-    const auto equal = LOCKSTEP_TRY(same_content(disk, path, directory + "/" + kept));
-    if (equal) return disk.sync_directory(directory);
+    if (LOCKSTEP_TRY(same_content(disk, path, directory + "/" + kept))) return disk.sync_directory(directory);
   }
   // Use a temporary name so that a crash cannot leave a partial copy under the final name.
   const std::string temporary = name + ".bad.tmp";

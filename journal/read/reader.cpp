@@ -13,9 +13,8 @@
 namespace lockstep {
 
 Result<JournalReader> JournalReader::open(Disk& disk, const std::string& directory, std::uint64_t from_index) {
-  auto reader = begin(disk, directory, from_index);
-  if (!reader) return reader;
-  LOCKSTEP_TRY(reader->pass(UINT64_MAX));
+  auto reader = LOCKSTEP_TRY(begin(disk, directory, from_index));
+  LOCKSTEP_TRY(reader.pass(UINT64_MAX));
   return reader;
 }
 
@@ -138,15 +137,13 @@ Result<std::optional<BatchView>> JournalReader::next() {
 Result<std::optional<BatchView>> JournalReader::next_batch() {
   for (;;) {
     if (sealed_) {
-      const auto opened = LOCKSTEP_TRY(next_segment());
-      if (!opened) return std::nullopt;
+      if (!LOCKSTEP_TRY(next_segment())) return std::nullopt;
     }
     const BlockExamination block = segment_.examine();
     if (auto error = block_incompatibility(segment_, block, (hard_state_.flags & hard_state_has_truncates) != 0))
       return std::unexpected(std::move(*error));
     if (block.verdict != BlockVerdict::valid) {
-      const auto ended = LOCKSTEP_TRY(at_end(block));
-      if (ended) return std::nullopt;
+      if (LOCKSTEP_TRY(at_end(block))) return std::nullopt;
       continue;
     }
     const BlockHeader& header = *block.header;

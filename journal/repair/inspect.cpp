@@ -69,8 +69,7 @@ class Inspection {
 /// Must run before the segment scan. Otherwise a running node could record roots for batches that the scan did not see.
 Result<void> Inspection::scan_hash_log() {
   known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, directory_, info_.hard_state));
-  const auto exists = LOCKSTEP_TRY(has_hash_log(disk_, directory_));
-  if (!exists) return {};
+  if (!LOCKSTEP_TRY(has_hash_log(disk_, directory_))) return {};
   const auto add = [&](TailClass tail, const std::string& evidence) {
     hash_log_findings_.push_back({directory_ + "/" + hash_log_name, 0, 0, recorded_index_, tail, evidence});
   };

@@ -59,8 +59,7 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint
     return fail(ErrorCode::usage,
                 fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}",
                             directory, seq, found.snapshot_index));
-  const auto has_roots = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!has_roots)
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory)))
     return fail(
         ErrorCode::incomplete,
         fmt::format(

@@ -80,8 +80,7 @@ Result<void> SliceWriter::select_snapshot() {
 Result<void> SliceWriter::choose_start() {
   if (request_.with_snapshot) LOCKSTEP_TRY(select_snapshot());
   if (!snapshot_) {
-    auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0));
-    reader_.emplace(std::move(reader));
+    reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0)));
   }
   const bool unpruned = reader_->hard_state().oldest_segment_id == 1;
   if (snapshot_ || (unpruned && request_.first_seq <= 1)) return {};

@@ -193,8 +193,7 @@ Result<void> verify_snapshot(Disk& disk, const std::string& path) {
   auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
   SnapshotVerifier verifier(std::move(reader));
   for (;;) {
-    const auto done = LOCKSTEP_TRY(verifier.step());
-    if (done) return {};
+    if (LOCKSTEP_TRY(verifier.step())) return {};
   }
 }
 

@@ -90,11 +90,10 @@ Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const Sna
   start.effects = header.effects;
   start.chain = header.chain;
   LOCKSTEP_TRY(log.append(start));
-  const auto recorded = restore.journal
-                            ? recorded_entries(disk, *restore.journal, state.cluster_id, state.replica_id, UINT64_MAX)
-                            : Result<std::vector<HashEntry>>{};
-  if (!recorded) return std::unexpected(recorded.error());
-  for (const HashEntry& entry : *recorded)
+  const auto recorded = LOCKSTEP_TRY(
+      restore.journal ? recorded_entries(disk, *restore.journal, state.cluster_id, state.replica_id, UINT64_MAX)
+                      : Result<std::vector<HashEntry>>{});
+  for (const HashEntry& entry : recorded)
     if (entry.index >= header.index) LOCKSTEP_TRY(log.append(entry));
   return log.sync();
 }
@@ -102,13 +101,12 @@ Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const Sna
 /// Writes the hard state last, after all other files are durable.
 Result<void> fill_directory(Disk& disk, const SnapshotRestore& restore, const SnapshotReader& snapshot) {
   const SnapshotHeader& header = snapshot.header();
-  auto state = restore.journal ? copy_journal(disk, *restore.journal, restore.directory, header, snapshot.digest())
-                               : make_journal(disk, restore.directory, header, snapshot.digest());
-  if (!state) return std::unexpected(state.error());
-  auto copied = copy_file(disk, restore.snapshot, restore.directory, snapshot_name(header.index));
-  if (!copied) return copied;
-  LOCKSTEP_TRY(make_hash_log(disk, restore, header, *state));
-  return HardStateFile::create(disk, restore.directory, *state);
+  auto state =
+      LOCKSTEP_TRY(restore.journal ? copy_journal(disk, *restore.journal, restore.directory, header, snapshot.digest())
+                                   : make_journal(disk, restore.directory, header, snapshot.digest()));
+  LOCKSTEP_TRY(copy_file(disk, restore.snapshot, restore.directory, snapshot_name(header.index)));
+  LOCKSTEP_TRY(make_hash_log(disk, restore, header, state));
+  return HardStateFile::create(disk, restore.directory, state);
 }
 
 }  // namespace

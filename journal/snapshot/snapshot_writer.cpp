@@ -119,21 +119,18 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   footer.total_bytes = header.total_bytes;
   footer.checksum = digest_ = page_checksum(footer);
 
-  auto written = put(table);
-  if (written) written = flush();
-  if (written) written = put(object_bytes(footer));
-  if (written) written = flush();
-  if (!written) return written;
+  LOCKSTEP_TRY(put(table));
+  LOCKSTEP_TRY(flush());
+  LOCKSTEP_TRY(put(object_bytes(footer)));
+  LOCKSTEP_TRY(flush());
   std::memcpy(buffer_.data(), &header, sizeof header);
-  written = disk_->write(file_.id(), 0, buffer_.span().first(sizeof header));
-  if (written) written = disk_->sync(file_.id());
-  return written;
+  LOCKSTEP_TRY(disk_->write(file_.id(), 0, buffer_.span().first(sizeof header)));
+  return disk_->sync(file_.id());
 }
 
 Result<bool> SnapshotWriter::verify() {
   if (!verifier_) {
-    auto reader = LOCKSTEP_TRY(SnapshotReader::open(*disk_, temporary_path(), OpenMode::write_direct));
-    verifier_.emplace(std::move(reader));
+    verifier_.emplace(LOCKSTEP_TRY(SnapshotReader::open(*disk_, temporary_path(), OpenMode::write_direct)));
   }
   return verifier_->step();
 }
@@ -142,9 +139,8 @@ Result<void> SnapshotWriter::publish() {
   const std::string path = directory_ + "/" + snapshot_name(index_);
   verifier_.reset();
   file_.close();
-  auto done = disk_->rename(temporary_path(), path);
-  if (done) done = disk_->sync_directory(directory_);
-  return done;
+  LOCKSTEP_TRY(disk_->rename(temporary_path(), path));
+  return disk_->sync_directory(directory_);
 }
 
 }  // namespace lockstep

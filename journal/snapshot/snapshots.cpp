@@ -169,8 +169,7 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
       choice.skip_reasons.push_back(reader.error().message);
       continue;
     }
-    const auto reached = LOCKSTEP_TRY(reaches_back_to(disk, directory, path, reader->header()));
-    if (!reached) {
+    if (!LOCKSTEP_TRY(reaches_back_to(disk, directory, path, reader->header()))) {
       choice.skip_reasons.push_back(fmt::format("{}: the journal begins after batch {}", path, index + 1));
       continue;
     }

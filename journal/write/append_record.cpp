@@ -56,11 +56,9 @@ Result<BatchHeader> append_record(Disk& disk, Recovered&& recovered, RecordHeade
   const JournalPosition after = recovered.position;
   auto writer = LOCKSTEP_TRY(JournalWriter::open(disk, std::move(recovered), options, schema));
   const RecordBatch batch(after, record, payload, now_ns, writer->schema_id());
-  if (auto ready = poll_until(*writer, [&] { return writer->can_append(); }); !ready)
-    return std::unexpected(ready.error());
+  LOCKSTEP_TRY(poll_until(*writer, [&] { return writer->can_append(); }));
   writer->append(batch.view(), term);
-  if (auto durable = poll_until(*writer, [&] { return writer->durable_index() == batch.header.index; }); !durable)
-    return std::unexpected(durable.error());
+  LOCKSTEP_TRY(poll_until(*writer, [&] { return writer->durable_index() == batch.header.index; }));
   LOCKSTEP_TRY(writer->close());
   return batch.header;
 }

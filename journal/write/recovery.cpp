@@ -411,8 +411,8 @@ Result<Recovered> recover(Disk& disk, const RecoveryOptions& options, std::vecto
     // Remove the hard state that this call created.
     if (!result && created) static_cast<void>(disk.remove(options.directory + "/" + hard_state_name));
   }
-  if (result) result = recovery.apply();
-  if (!result) return std::unexpected(result.error());
+  LOCKSTEP_TRY(result);
+  LOCKSTEP_TRY(recovery.apply());
   Recovered recovered = recovery.take(std::move(lock));
   recovered.created = created;
   recovered.seed = seed;

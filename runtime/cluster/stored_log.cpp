@@ -68,8 +68,7 @@ Result<StoredLog> read_stored_log(Disk& disk, const std::string& directory, cons
   for (;;) {
     auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
-    auto entry = LOCKSTEP_TRY(entry_of(reader.term(), *batch));
-    log.state.entries.push_back(std::move(entry));
+    log.state.entries.push_back(LOCKSTEP_TRY(entry_of(reader.term(), *batch)));
   }
   // The initial members start in term 1, which is not written to the hard state.
   if (!log.state.entries.empty()) log.state.vote.term = std::max<consensus::Term>(log.state.vote.term, 1);
@@ -97,8 +96,7 @@ Result<CorruptLog> read_corrupt_log(Disk& disk, const std::string& directory, co
     const auto batch = reader->next();
     if (!batch && batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
     if (!batch) {
-      const auto passed = LOCKSTEP_TRY(reader->skip_corruption());
-      if (passed) continue;
+      if (LOCKSTEP_TRY(reader->skip_corruption())) continue;
     }
     if (!batch || !*batch) break;
     auto entry = entry_of(reader->term(), **batch);

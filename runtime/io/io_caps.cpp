@@ -48,8 +48,8 @@ class Trial {
  public:
   Result<void> open() {
     if (const int result = ring_.open(8, 64); result != 0) return std::unexpected(ring_unavailable(-result));
-    if (auto mapped = buffers_.map(2, 64); !mapped) return mapped;
-    if (auto opened = buffer_ring_.open(ring_, buffers_, 0); !opened) return opened;
+    LOCKSTEP_TRY(buffers_.map(2, 64));
+    LOCKSTEP_TRY(buffer_ring_.open(ring_, buffers_, 0));
     if (const int result = ring_.bind_to_this_thread(); result != 0)
       return system_failure("enable", "an io_uring", -result);
     int pair[2];

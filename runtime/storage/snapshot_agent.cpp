@@ -114,8 +114,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
       if (stage_ == Stage::requested) {
         index_ = frame.key;
         stage_ = Stage::taking;
-        auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk_, options_.directory, index_));
-        writer_.emplace(std::move(writer));
+        writer_.emplace(LOCKSTEP_TRY(SnapshotWriter::create(disk_, options_.directory, index_)));
       }
       break;
     case CaptureFrame::Kind::shard:
@@ -177,8 +176,7 @@ Result<int> SnapshotAgent::wait() {
 }
 
 Result<int> SnapshotAgent::verify(std::int64_t real_ns) {
-  const auto done = LOCKSTEP_TRY(writer_->verify());
-  if (!done) return 1;
+  if (!LOCKSTEP_TRY(writer_->verify())) return 1;
   LOCKSTEP_TRY(writer_->publish());
   metrics_.bytes_total.add(writer_->written_bytes());
   const auto keep_from = first_batch_to_keep(disk_, options_.directory, options_.retention, real_ns);

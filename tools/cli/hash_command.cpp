@@ -53,15 +53,13 @@ HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const H
 }
 
 Result<HashLogContent> recorded_in(Disk& disk, const std::string& directory, const HardState& state) {
-  const auto there = LOCKSTEP_TRY(has_hash_log(disk, directory));
-  if (!there)
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory)))
     return fail(ErrorCode::incomplete,
                 fmt::format("{} has no {} file; start a node on the directory, or on a copy, to recompute the hashes",
                             directory, hash_log_name));
-  auto content = read_hash_log(disk, directory);
-  if (!content) return content;
+  auto content = LOCKSTEP_TRY(read_hash_log(disk, directory));
   const std::string path = fmt::format("{}/{}", directory, hash_log_name);
-  LOCKSTEP_TRY(check_owner(content->header, path, state.cluster_id, state.replica_id));
+  LOCKSTEP_TRY(check_owner(content.header, path, state.cluster_id, state.replica_id));
   return content;
 }
 

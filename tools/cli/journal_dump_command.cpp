@@ -51,7 +51,7 @@ class RecordLines {
   /// Fails if the requested type or range is not in the journal. Call after reading.
   [[nodiscard]] Result<void> check_filters(const JournalDumpOptions& options) const {
     if (first_seq_ == 0) return {};
-    if (const auto type = printer_.check_type(); !type) return type;
+    LOCKSTEP_TRY(printer_.check_type());
     if (in_range_) return {};
     return fail(ErrorCode::usage, fmt::format("{} has no records in the range {}; its sequence numbers run from {} {}",
                                               options.data, options.range, first_seq_,
@@ -122,8 +122,7 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
     if (batch) last = (*batch)->header->first_seq + (*batch)->header->record_count - 1;
     if (batch) continue;
     if (batch.error().code != ErrorCode::corrupt) return std::unexpected(batch.error());
-    const auto passed = LOCKSTEP_TRY(reader.skip_corruption());
-    if (!passed) return last;
+    if (!LOCKSTEP_TRY(reader.skip_corruption())) return last;
   }
 }
 

@@ -121,9 +121,8 @@ std::string why_incomplete(const Recorded& live, const RecordedRoots& recorded, 
 /// Returns null without --log.
 Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& options, Execution& execution) {
   if (options.log_file.empty()) return nullptr;
-  auto opened = ActorLog::open(options.log_file, options.executors, RecordLogOptions::WhenFull::block);
-  if (!opened) return std::unexpected(opened.error());
-  for (std::uint32_t i = 0; i < options.executors; ++i) execution.log_to(i, &(*opened)->sink(i));
+  auto opened = LOCKSTEP_TRY(ActorLog::open(options.log_file, options.executors, RecordLogOptions::WhenFull::block));
+  for (std::uint32_t i = 0; i < options.executors; ++i) execution.log_to(i, &opened->sink(i));
   return opened;
 }
 

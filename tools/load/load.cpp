@@ -140,8 +140,7 @@ Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions opti
   options.threads = std::min(options.threads, options.connections);
   Workers workers;
   for (std::uint32_t thread = 0; thread != options.threads; ++thread) {
-    auto worker = LOCKSTEP_TRY(LoadWorker::open(options, thread, connections));
-    workers.push_back(std::move(worker));
+    workers.push_back(LOCKSTEP_TRY(LoadWorker::open(options, thread, connections)));
   }
   const std::int64_t start_ns = SystemClock().steady_ns() + head_start_ns;
   {

@@ -47,8 +47,7 @@ Result<void> SnapshotRetention::finish(consensus::Engine& engine, std::uint64_t 
   // Keep the previous snapshot's last entry too, so that a peer at that index can catch up from the log.
   const consensus::Index trailing = std::min(named.index - named.previous_index + 1, trailing_limit);
   consensus::Snapshot snapshot{*std::exchange(storing_, std::nullopt), encode(manifest)};
-  auto taken = engine.snapshot_taken(now_ms, snapshot, trailing, update);
-  if (!taken) return taken;
+  LOCKSTEP_TRY(engine.snapshot_taken(now_ms, snapshot, trailing, update));
   if (control_->keep_from_index != 0) writer_.prune(control_->keep_from_index);
   newest_ = std::move(snapshot);
   control_->stored.publish(named.index);

@@ -130,8 +130,7 @@ Result<PeerMessage> read_append(consensus::NodeId peer, std::span<const std::byt
   PeerMessage result;
   const auto entries = LOCKSTEP_TRY(read_entries(bytes.subspan(sizeof body), body.entries, body.previous_index + 1));
   for (const StoredBatch& stored : entries) {
-    auto entry = LOCKSTEP_TRY(entry_of(stored.term, stored.batch));
-    request.entries.push_back(std::move(entry));
+    request.entries.push_back(LOCKSTEP_TRY(entry_of(stored.term, stored.batch)));
     result.batches.push_back(stored.batch);
   }
   result.message = {peer, std::move(request)};

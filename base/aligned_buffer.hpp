@@ -13,6 +13,10 @@ namespace lockstep {
 
 inline constexpr std::size_t disk_block_bytes = 4096;
 
+[[nodiscard]] constexpr std::size_t round_up(std::size_t bytes, std::size_t unit) {
+  return (bytes + unit - 1) / unit * unit;
+}
+
 [[nodiscard]] constexpr std::size_t round_up_to_block(std::size_t bytes) {
   return (bytes + disk_block_bytes - 1) & ~(disk_block_bytes - 1);
 }

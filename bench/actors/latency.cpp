@@ -14,6 +14,7 @@
 #include "bench/actors/lockstep_runtime.hpp"
 #include "bench/support/cpu.hpp"
 #include "bench/support/regime.hpp"
+#include "bench/support/rounds.hpp"
 #include "bench/support/tsc.hpp"
 
 namespace lockstep::bench {
@@ -36,10 +37,8 @@ struct RateSamples {
   int overloaded = 0;
 };
 
-double median_of(std::vector<double> values) {
-  if (values.empty()) return std::nan("");
-  std::ranges::sort(values);
-  return values[values.size() / 2];
+double median_or_nan(const std::vector<double>& values) {
+  return median_of(values).value_or(std::nan(""));
 }
 
 double best_of(const std::vector<double>& values) {
@@ -91,8 +90,8 @@ void print_rate(double rate_per_s, const std::vector<Contestant>& names, const A
   for (std::size_t i = 0; i < names.size(); ++i) {
     const RateSamples& measured = at_rate[i];
     std::vector<std::string> row{names[i].name, us(best_of(measured.us[0]))};
-    for (const auto& values : measured.us) row.push_back(us(median_of(values)));
-    row.push_back(fmt::format("{:.0f}", median_of(measured.replies_per_s)));
+    for (const auto& values : measured.us) row.push_back(us(median_or_nan(values)));
+    row.push_back(fmt::format("{:.0f}", median_or_nan(measured.replies_per_s)));
     row.push_back(fmt::format("{}", measured.overloaded));
     row.push_back(measured.regimes);
     table.add_row(std::move(row));
@@ -104,11 +103,11 @@ void add_rows(Table& figures, double rate_per_s, const std::string& name, const 
   const auto samples = fmt::format("{}", measured.replies_per_s.size());
   for (std::size_t i = 0; i < percentiles.size(); ++i) {
     figures.add_row({fmt::format("{} at {}", percentile_names[i], rate_name(rate_per_s)), name, "all", "us",
-                     fmt::format("{:.3f}", median_of(measured.us[i])), fmt::format("{:.3f}", best_of(measured.us[i])),
-                     samples, "0"});
+                     fmt::format("{:.3f}", median_or_nan(measured.us[i])),
+                     fmt::format("{:.3f}", best_of(measured.us[i])), samples, "0"});
   }
   figures.add_row({fmt::format("replies at {}", rate_name(rate_per_s)), name, "all", "1/s",
-                   fmt::format("{:.0f}", median_of(measured.replies_per_s)),
+                   fmt::format("{:.0f}", median_or_nan(measured.replies_per_s)),
                    fmt::format("{:.0f}", std::ranges::max(measured.replies_per_s)), samples, "0"});
 }
 
@@ -129,8 +128,8 @@ void write_plots(const Results& results, const std::vector<Contestant>& names, c
         results.distribution(fmt::format("{} {}", names[i].name, rate_name(goal_rate_per_s)), measured[rate][i].all_ns);
       }
       if (rates_per_s[rate] == 0) continue;
-      median.points.emplace_back(rates_per_s[rate], median_of(measured[rate][i].us[0]));
-      tail.points.emplace_back(rates_per_s[rate], median_of(measured[rate][i].us[2]));
+      median.points.emplace_back(rates_per_s[rate], median_or_nan(measured[rate][i].us[0]));
+      tail.points.emplace_back(rates_per_s[rate], median_or_nan(measured[rate][i].us[2]));
     }
     by_rate.lines.push_back(std::move(median));
     by_rate.lines.push_back(std::move(tail));
@@ -141,13 +140,13 @@ void write_plots(const Results& results, const std::vector<Contestant>& names, c
 
 void check_goal(const std::vector<Contestant>& names, const std::vector<AtRate>& measured) {
   const auto rate = static_cast<std::size_t>(std::ranges::find(rates_per_s, goal_rate_per_s) - rates_per_s.begin());
-  const double ours = median_of(measured[rate].front().us[0]);
+  const double ours = median_or_nan(measured[rate].front().us[0]);
   for (std::size_t i = 1; i < names.size(); ++i) {
     fmt::print("{}{} / lockstep at {}, p50: {:.1f}x", i == 1 ? "\n" : "", names[i].name, rate_name(goal_rate_per_s),
-               median_of(measured[rate][i].us[0]) / ours);
+               median_or_nan(measured[rate][i].us[0]) / ours);
     if (names[i].name == "CAF") {
       fmt::print(", goal {:.0f}x: {}", goal_ratio,
-                 median_of(measured[rate][i].us[0]) >= goal_ratio * ours ? "reached" : "NOT reached");
+                 median_or_nan(measured[rate][i].us[0]) >= goal_ratio * ours ? "reached" : "NOT reached");
     }
     fmt::print("\n");
   }

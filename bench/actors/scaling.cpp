@@ -11,6 +11,7 @@
 #include "bench/actors/load.hpp"
 #include "bench/actors/lockstep_runtime.hpp"
 #include "bench/support/cpu.hpp"
+#include "bench/support/rounds.hpp"
 #include "bench/support/tsc.hpp"
 #include "bench/support/usl.hpp"
 
@@ -54,11 +55,6 @@ std::vector<Degree> executor_degrees() {
   return degrees;
 }
 
-double median_of(std::vector<double> values) {
-  std::ranges::sort(values);
-  return values[values.size() / 2];
-}
-
 /// Samples all degrees in interleaved rounds.
 void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) {
   const auto start = std::chrono::steady_clock::now();
@@ -73,7 +69,7 @@ void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) 
 void show(const std::vector<Degree>& degrees, const std::string& over, const Results& results, Table& figures) {
   std::vector<UslPoint> points;
   for (const Degree& degree : degrees) {
-    points.push_back({static_cast<double>(degree.n), median_of(degree.rates_per_s) / 1e6});
+    points.push_back({static_cast<double>(degree.n), *median_of(degree.rates_per_s) / 1e6});
   }
   const std::optional<UslFit> fit = fit_usl(points);
   Table table({over, "million/s, median", "best", "fit", "X(N) / N X(1)", "n"});

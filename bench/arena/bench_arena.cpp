@@ -3,7 +3,6 @@
 // blocks, writes a word to each and frees them all after each tick. Times are per block and include freeing.
 
 #include <fmt/format.h>
-#include <sys/resource.h>
 
 #include <array>
 #include <chrono>
@@ -145,12 +144,6 @@ template <class Source>
     for (std::uint32_t i = 0; i < blocks_per_tick; ++i) store(source.take(), i);
     source.end_tick();
   }
-}
-
-long involuntary_switches() {
-  rusage usage{};
-  getrusage(RUSAGE_THREAD, &usage);
-  return usage.ru_nivcsw;
 }
 
 template <class Source, class... Args>

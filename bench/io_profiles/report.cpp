@@ -9,6 +9,8 @@
 #include <iterator>
 #include <optional>
 
+#include "bench/support/rounds.hpp"
+
 namespace lockstep::bench {
 namespace {
 
@@ -69,13 +71,6 @@ std::vector<double> values_of(const Samples& samples, const Value& value) {
     if (const auto number = value(sample)) values.push_back(*number);
   }
   return values;
-}
-
-std::optional<double> median_of(std::vector<double> values) {
-  if (values.empty()) return std::nullopt;
-  const auto middle = values.begin() + static_cast<std::ptrdiff_t>(values.size() / 2);
-  std::ranges::nth_element(values, middle);
-  return *middle;
 }
 
 std::optional<double> best_of(const std::vector<double>& values, bool higher_is_better) {

@@ -20,6 +20,7 @@
 #include "bench/support/options.hpp"
 #include "bench/support/report.hpp"
 #include "bench/support/results.hpp"
+#include "bench/support/rounds.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "replay/replay_start.hpp"
 #include "runtime/core/runner.hpp"
@@ -99,11 +100,6 @@ double execute(const std::string& directory, const Batches& batches) {
   return seconds;
 }
 
-double median_of(std::vector<double> values) {
-  std::ranges::sort(values);
-  return values[values.size() / 2];
-}
-
 int run(const Options& options) {
   const double mib = options.mib == 0 ? default_mib : options.mib;
   const std::string directory = std::filesystem::temp_directory_path() / fmt::format("lockstep-bench-{}", getpid());
@@ -125,18 +121,18 @@ int run(const Options& options) {
     starts.push_back(seconds_of([&] { start_node(directory); }));
   } while (static_cast<double>(SystemClock{}.steady_ns() - started_ns) / 1e9 < options.seconds);
   std::filesystem::remove_all(directory);
-  const double slower = std::max(median_of(reads), median_of(executions));
+  const double slower = std::max(*median_of(reads), *median_of(executions));
   const double messages = static_cast<double>(batches.headers.back().first_seq - batches.headers.front().first_seq);
   Table table({"seconds", "median", "best"});
   const auto row = [&](const char* name, const std::vector<double>& values) {
-    table.add_row({name, fmt::format("{:.2f}", median_of(values)), fmt::format("{:.2f}", std::ranges::min(values))});
+    table.add_row({name, fmt::format("{:.2f}", *median_of(values)), fmt::format("{:.2f}", std::ranges::min(values))});
   };
   row("read the files (O_DIRECT)", reads);
   row("execute the batches from memory", executions);
   row("start the node", starts);
   fmt::print("\n{:.0f} MiB of segments and snapshots, {:.1f} million messages after the snapshot, {} rounds\n{}",
              total_mib, messages / 1e6, starts.size(), table.text());
-  const double ratio = median_of(starts) / slower;
+  const double ratio = *median_of(starts) / slower;
   fmt::print("goal: startup within 1.5 times the slower of reading and executing; median {:.2f}: {}\n", ratio,
              ratio <= 1.5 ? "met" : "not met");
   Results(options.out, "recovery").figures(table);

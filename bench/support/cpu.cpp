@@ -10,23 +10,11 @@
 #include <chrono>
 #include <thread>
 
+#include "base/affinity.hpp"
 #include "base/cpu_relax.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep::bench {
-
-namespace {
-
-std::vector<int> read_allowed_cpus() {
-  cpu_set_t set;
-  CPU_ZERO(&set);
-  std::vector<int> cpus;
-  if (sched_getaffinity(0, sizeof set, &set) != 0) return cpus;
-  for (int cpu = 0; cpu < CPU_SETSIZE; ++cpu) {
-    if (CPU_ISSET(static_cast<std::size_t>(cpu), &set)) cpus.push_back(cpu);
-  }
-  return cpus;
-}
 
 long involuntary_switches() {
   rusage usage{};
@@ -34,10 +22,8 @@ long involuntary_switches() {
   return usage.ru_nivcsw;
 }
 
-}  // namespace
-
 const std::vector<int>& allowed_cpus() {
-  static const std::vector<int> cpus = read_allowed_cpus();
+  static const std::vector<int> cpus = affinity_cpus();
   return cpus;
 }
 

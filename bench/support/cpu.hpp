@@ -13,6 +13,9 @@ namespace lockstep::bench {
 /// Returns the CPUs in the affinity mask. The first call must precede any pinning.
 [[nodiscard]] const std::vector<int>& allowed_cpus();
 
+/// Returns how often the calling thread has been preempted.
+[[nodiscard]] long involuntary_switches();
+
 /// Pins the calling thread. Returns false on failure.
 bool pin_to_cpu(int cpu);
 

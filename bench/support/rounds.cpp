@@ -14,13 +14,6 @@ namespace {
 
 using clock = std::chrono::steady_clock;
 
-std::optional<double> median_of(std::vector<double> values) {
-  if (values.empty()) return std::nullopt;
-  const auto middle = values.begin() + static_cast<std::ptrdiff_t>(values.size() / 2);
-  std::nth_element(values.begin(), middle, values.end());
-  return *middle;
-}
-
 /// Calls `take(index)` for each case, in a new order each round, until the time is up.
 template <class Take>
 double in_rounds(std::size_t cases, double seconds, Take take) {
@@ -46,6 +39,13 @@ Series named_series(std::span<const Case> cases) {
 }
 
 }  // namespace
+
+std::optional<double> median_of(std::vector<double> values) {
+  if (values.empty()) return std::nullopt;
+  const auto middle = values.begin() + static_cast<std::ptrdiff_t>(values.size() / 2);
+  std::nth_element(values.begin(), middle, values.end());
+  return *middle;
+}
 
 std::optional<double> Outcome::median(Regime regime) const {
   return median_of(in(regime));

@@ -52,6 +52,9 @@ struct Series {
   [[nodiscard]] Regime most_common() const;
 };
 
+/// Returns the upper median, or nullopt if there are no values.
+[[nodiscard]] std::optional<double> median_of(std::vector<double> values);
+
 /// Runs two-thread cases. Stops after `seconds`, even in the middle of a round.
 [[nodiscard]] Series run_probed_rounds(std::span<const Case> cases, double seconds);
 

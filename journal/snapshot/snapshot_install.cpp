@@ -19,10 +19,6 @@ namespace {
 
 constexpr const char* temporary_name = "install.tmp";
 
-Digest checksum_of(const InstallPage& page) {
-  return xxh3_128(object_bytes(page).subspan(sizeof(Digest)));
-}
-
 Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   InstallPage page;
@@ -31,7 +27,7 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
     return fail(ErrorCode::incompatible,
                 fmt::format("{} was written by a newer version of lockstep; use that version", path));
   if (got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
-      page.checksum != checksum_of(page))
+      page.checksum != page_checksum(page))
     return fail(
         ErrorCode::corrupt,
         fmt::format("{}: the snapshot install record is corrupt; restore the journal from another member", path));
@@ -132,7 +128,7 @@ Result<void> commit_install(Disk& disk, const std::string& directory, const Clus
   page.config_index = place.config_index;
   page.config_bytes = place.config_bytes;
   std::memcpy(page.config, place.config, sizeof page.config);
-  page.checksum = checksum_of(page);
+  page.checksum = page_checksum(page);
   const std::string temporary = directory + "/" + temporary_name;
   static_cast<void>(disk.remove(temporary));
   auto file = LOCKSTEP_TRY(OwnedFile::open(disk, temporary, OpenMode::create_direct));

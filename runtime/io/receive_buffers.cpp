@@ -7,6 +7,7 @@
 
 #include <fmt/format.h>
 
+#include "base/aligned_buffer.hpp"
 #include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 
@@ -14,10 +15,6 @@ namespace lockstep::io {
 namespace {
 
 constexpr std::size_t huge_page_bytes = std::size_t{2} << 20;
-
-std::size_t round_up(std::size_t bytes, std::size_t unit) {
-  return (bytes + unit - 1) / unit * unit;
-}
 
 }  // namespace
 

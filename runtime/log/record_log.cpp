@@ -13,6 +13,7 @@
 #include <cerrno>
 #include <chrono>
 
+#include "base/affinity.hpp"
 #include "base/cpu_relax.hpp"
 #include "base/futex.hpp"
 #include "base/log.hpp"
@@ -41,16 +42,6 @@ Result<void> check(const RecordLogOptions& options) {
   return {};
 }
 
-std::vector<int> allowed_cpus() {
-  std::vector<int> cpus;
-  cpu_set_t set;
-  CPU_ZERO(&set);
-  if (sched_getaffinity(0, sizeof set, &set) != 0) return cpus;
-  for (int cpu = 0; cpu < CPU_SETSIZE; ++cpu)
-    if (CPU_ISSET(static_cast<unsigned>(cpu), &set)) cpus.push_back(cpu);
-  return cpus;
-}
-
 Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, int fd, std::uint64_t end) {
   if (options.writer == RecordLogOptions::Writer::blocking)
     return std::make_unique<BlockingLogWriter>(fd, end, options.batch_bytes);
@@ -58,7 +49,7 @@ Result<std::unique_ptr<LogWriter>> make_writer(const RecordLogOptions& options, 
   if (options.sqpoll_cpu >= 0) {
     if (!options.sqpoll_forced) {
       const std::size_t busy_threads = std::size_t{options.producers} + 1;
-      LOCKSTEP_TRY(check_polling_cpu(options.sqpoll_cpu, allowed_cpus(), busy_threads));
+      LOCKSTEP_TRY(check_polling_cpu(options.sqpoll_cpu, affinity_cpus(), busy_threads));
     }
     uring.poller = {.cpu = options.sqpoll_cpu, .idle_ms = options.sqpoll_idle_ms};
   }

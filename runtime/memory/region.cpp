@@ -9,16 +9,13 @@
 #include <fstream>
 #include <string>
 
+#include "base/aligned_buffer.hpp"
 #include "base/log.hpp"
 
 namespace lockstep {
 namespace {
 
 constexpr std::size_t huge_page_bytes = std::size_t{2} << 20;
-
-std::size_t round_up(std::size_t bytes, std::size_t unit) {
-  return (bytes + unit - 1) / unit * unit;
-}
 
 void* map(std::size_t bytes, int flags) {
   return ::mmap(nullptr, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | flags, -1, 0);

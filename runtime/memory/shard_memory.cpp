@@ -9,6 +9,7 @@
 #include <cstring>
 #include <new>
 
+#include "base/aligned_buffer.hpp"
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
@@ -16,10 +17,6 @@ namespace {
 
 constexpr std::uint64_t words_for(std::uint64_t bits) {
   return (bits + 63) / 64;
-}
-
-constexpr std::uint64_t round_up(std::uint64_t bytes) {
-  return (bytes + page_bytes - 1) / page_bytes * page_bytes;
 }
 
 /// Returns the size of an arena's dirty bitmap, padded to 16 bytes, plus its digests.
@@ -57,11 +54,11 @@ struct ShardMemory::Layout {
         image_end(images + image_bytes),
         max_arenas(std::min(image_bytes / page_bytes, std::uint64_t{1} << 32)),
         slots(images) {
-    arena_marks = slots + round_up(max_arenas * sizeof(Slot));
-    arena_digests = arena_marks + round_up(words_for(max_arenas) * 8);
-    page_tables = arena_digests + round_up(HashTree::storage_digests(max_arenas) * sizeof(Digest));
+    arena_marks = slots + round_up(max_arenas * sizeof(Slot), page_bytes);
+    arena_digests = arena_marks + round_up(words_for(max_arenas) * 8, page_bytes);
+    page_tables = arena_digests + round_up(HashTree::storage_digests(max_arenas) * sizeof(Digest), page_bytes);
     // Single-page arenas are the worst case for table size.
-    end = page_tables + round_up(image_bytes / page_bytes * page_table_bytes(1));
+    end = page_tables + round_up(image_bytes / page_bytes * page_table_bytes(1), page_bytes);
   }
 };
 
@@ -160,7 +157,7 @@ void ShardMemory::undo_create() {
   LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after a checkpoint");
   const std::uint64_t used_bytes = slot.arena.image().size();  // Undo has already zeroed the rest.
   std::memset(slot.arena.at(Link{}), 0, used_bytes);
-  std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes) / page_bytes)), 0);
+  std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes, page_bytes) / page_bytes)), 0);
   arena_marks_[last / 64] &= ~(std::uint64_t{1} << (last % 64));
   image_bytes_used_ -= slot.arena.capacity_bytes();
   page_tables_used_ -= page_table_bytes(slot.arena.capacity_bytes() / page_bytes);
@@ -196,7 +193,7 @@ Digest ShardMemory::digest() {
 void ShardMemory::update_pages(std::uint32_t index) {
   Slot& slot = slots_[index];
   const std::span<const std::byte> image = slot.arena.image();
-  const std::uint64_t pages = round_up(image.size()) / page_bytes;
+  const std::uint64_t pages = round_up(image.size(), page_bytes) / page_bytes;
   slot.pages.resize(pages, zero_page_digest());
   const std::span<std::uint64_t> marks = slot.page_marks.first(words_for(pages));
   for (std::uint64_t word = 0; word < marks.size(); ++word) {

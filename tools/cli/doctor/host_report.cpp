@@ -4,7 +4,6 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <linux/capability.h>
-#include <sched.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/statfs.h>
@@ -17,6 +16,7 @@
 #include <fstream>
 #include <utility>
 
+#include "base/affinity.hpp"
 #include "base/descriptor.hpp"
 #include "base/system_error.hpp"
 #include "runtime/io/proc_files.hpp"
@@ -79,10 +79,7 @@ void add_memory(std::vector<Capability>& rows) {
 }
 
 void add_processors(std::vector<Capability>& rows) {
-  cpu_set_t allowed;
-  CPU_ZERO(&allowed);
-  ::sched_getaffinity(0, sizeof allowed, &allowed);
-  const int count = CPU_COUNT(&allowed);
+  const std::size_t count = affinity_cpus().size();
   rows.push_back(row("available CPUs", count >= 2, fmt::format("{} of {}", count, ::sysconf(_SC_NPROCESSORS_ONLN)),
                      "a single thread", "allow at least two CPUs"));
   const std::string clock = line_of("/sys/devices/system/clocksource/clocksource0/current_clocksource").value_or("?");

@@ -2,7 +2,6 @@
 #include "tools/cli/doctor/host_tuning.hpp"
 
 #include <fmt/format.h>
-#include <sched.h>
 
 #include <algorithm>
 #include <charconv>
@@ -11,6 +10,7 @@
 #include <set>
 #include <sstream>
 
+#include "base/affinity.hpp"
 #include "runtime/io/proc_files.hpp"
 
 namespace lockstep::io {
@@ -162,17 +162,6 @@ bool has_fired(int number) {
   return false;
 }
 
-std::vector<int> allowed_cpus() {
-  cpu_set_t allowed;
-  CPU_ZERO(&allowed);
-  ::sched_getaffinity(0, sizeof allowed, &allowed);
-  std::vector<int> cpus;
-  for (int cpu = 0; cpu < CPU_SETSIZE; ++cpu) {
-    if (CPU_ISSET(static_cast<std::size_t>(cpu), &allowed)) cpus.push_back(cpu);
-  }
-  return cpus;
-}
-
 }  // namespace
 
 std::vector<int> cpus_of_list(std::string_view list) {
@@ -214,7 +203,7 @@ std::string list_of_cpus(const std::vector<int>& cpus) {
 
 TuningFacts read_tuning_facts() {
   TuningFacts facts;
-  facts.cpus = allowed_cpus();
+  facts.cpus = affinity_cpus();
   facts.isolated = cpus_of_list(line_of("/sys/devices/system/cpu/isolated").value_or(""));
   facts.tickless = cpus_of_list(line_of("/sys/devices/system/cpu/nohz_full").value_or(""));
   facts.rcu_offloaded = line_of("/proc/cmdline").value_or("").find("rcu_nocbs") != std::string::npos;

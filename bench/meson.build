@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The curve fitting is tested even when the benchmarks are not built.
-test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp', dependencies: [base_dep, doctest_dep]))
+test('bench', executable('bench_test', 'support/usl_test.cpp', 'support/usl.cpp',
+  dependencies: [base_dep, doctest_dep]))
 
 if get_option('bench')
   # Separate units keep the compiler from inlining measured code into the loop that measures it.
@@ -8,7 +9,7 @@ if get_option('bench')
   bench_lib = static_library('lockstep_bench', 'support/cpu.cpp', 'support/hiccup.cpp', 'support/options.cpp',
     'support/plot.cpp', 'support/regime.cpp', 'support/report.cpp', 'support/results.cpp', 'support/rounds.cpp',
     'support/table.cpp', 'support/tsc.cpp', 'support/usl.cpp',
-    dependencies: [base_dep, thread_dep, cli11_dep], kwargs: no_unity)
+    dependencies: [base_dep, cli11_dep], kwargs: no_unity)
   bench_dep = declare_dependency(link_with: bench_lib, dependencies: [base_dep, pch_dep])
 
   subdir('load')

@@ -9,9 +9,5 @@ clients_deps = [actors_dep, declare_dependency(include_directories: 'cpp/include
 clients_lib = static_library('lockstep_clients', clients_sources, dependencies: [clients_deps, pch_dep])
 clients_dep = declare_dependency(link_with: clients_lib, dependencies: clients_deps)
 
-clients_tests = files(
-  'cpp/session_test.cpp',
-)
-threads_tests += files(
-  'cpp/client_test.cpp',
-)
+clients_tests = files('cpp/session_test.cpp')
+threads_tests += files('cpp/client_test.cpp')

@@ -38,13 +38,12 @@ journal_sources = files(
   'write/maintenance.cpp',
   'write/writer.cpp',
 )
-journal_deps = [base_dep]
 # Outside unity builds, so that the mutation tests can wrap position_after(). See runtime/meson.build.
 journal_wrapped_lib = static_library('lockstep_journal_wrapped', 'format/batch.cpp',
-  dependencies: [journal_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
-journal_lib = static_library('lockstep_journal', journal_sources, dependencies: [journal_deps, pch_dep],
+  dependencies: [base_dep, pch_dep], override_options: 'unity=off', build_by_default: false)
+journal_lib = static_library('lockstep_journal', journal_sources, dependencies: [base_dep, pch_dep],
   objects: journal_wrapped_lib.extract_all_objects(recursive: false))
-journal_dep = declare_dependency(link_with: journal_lib, dependencies: journal_deps)
+journal_dep = declare_dependency(link_with: journal_lib, dependencies: base_dep)
 
 journal_tests = files(
   'regression_test.cpp',
@@ -73,7 +72,7 @@ journal_tests = files(
 )
 allocation_tests += files(
   'memory_test.cpp',
+  'testing/heap_count.cpp',
   'write/allocation_test.cpp',
 )
 fakes += files('testing/disk_faults.cpp', 'testing/memory_disk.cpp', 'testing/memory_file.cpp')
-allocation_tests += files('testing/heap_count.cpp')

@@ -25,6 +25,4 @@ replay_tests = files(
   'recorded_roots_test.cpp',
   'test_kit_test.cpp',
 )
-allocation_tests += files(
-  'replay_memory_test.cpp',
-)
+allocation_tests += files('replay_memory_test.cpp')

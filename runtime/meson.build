@@ -153,9 +153,7 @@ threads_tests += files(
   'ring/byte_ring_test.cpp',
   'ring/spsc_ring_test.cpp',
 )
-allocation_tests += files(
-  'executor/executor_allocation_test.cpp',
-)
+allocation_tests += files('executor/executor_allocation_test.cpp')
 seccomp_tests = files(
   'io/io_caps_test.cpp',
   'io/restart_test.cpp',

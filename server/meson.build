@@ -17,10 +17,9 @@ server_sources = files(
   'thread_layout.cpp',
   'unfence.cpp',
 )
-server_deps = [replay_dep]
 server_lib = static_library('lockstep_server', server_sources,
-  dependencies: [server_deps, prometheus_dep, httplib_dep, microhttpd_dep, toml_dep, pch_dep])
-server_dep = declare_dependency(link_with: server_lib, dependencies: server_deps)
+  dependencies: [replay_dep, prometheus_dep, httplib_dep, microhttpd_dep, toml_dep, pch_dep])
+server_dep = declare_dependency(link_with: server_lib, dependencies: replay_dep)
 
 server_tests = files(
   'admin/admin_server_test.cpp',

@@ -52,6 +52,4 @@ tools_tests = files(
   'cli/doctor/host_report_test.cpp',
   'cli/doctor/host_tuning_test.cpp',
 )
-threads_tests += files(
-  'load/load_test.cpp',
-)
+threads_tests += files('load/load_test.cpp')

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 matching_messages = custom_target('matching_messages', input: 'matching_engine.fbs', kwargs: compile_schema)
-matching_messages_dep = declare_dependency(sources: matching_messages, include_directories: include_directories('.'))
+matching_messages_dep = declare_dependency(sources: matching_messages, include_directories: '.')
 
 # The order book and the order generator, shared by the server, the tests and the benchmarks.
 matching_lib = static_library('matching', 'book.cpp', 'flow_run.cpp', 'lobster.cpp', 'order_flow.cpp',
@@ -9,7 +9,7 @@ matching_dep = declare_dependency(link_with: matching_lib, dependencies: [matchi
 
 matching_engine = executable('matching_engine', 'matching_engine.cpp', 'commands.cpp', 'depth_command.cpp',
   'generate_command.cpp', 'import_command.cpp',
-  dependencies: [matching_dep, clients_dep, tools_dep, pch_dep])
+  dependencies: [matching_dep, tools_dep, pch_dep])
 matching_sample = files('sample_message.csv')
 
 matching_engine_tests = files(

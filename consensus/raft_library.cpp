@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "consensus/raft_library.hpp"
 
-#include <fmt/format.h>
-
 #include <cstring>
 #include <new>
 

@@ -8,7 +8,6 @@
 #include <algorithm>
 #include <cstring>
 #include <map>
-#include <vector>
 
 #include "actors/lockstep/address.hpp"
 #include "replay/flatbuffers_json.hpp"

@@ -7,7 +7,6 @@
 #include <bit>
 #include <cerrno>
 #include <cstdio>
-#include <functional>
 #include <limits>
 #include <memory>
 #include <optional>

@@ -2,10 +2,8 @@
 #include "lockstep/application.hpp"
 
 #include <bit>
-#include <cstring>
 #include <string_view>
 
-#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/digest.hpp"
 
 namespace lockstep {

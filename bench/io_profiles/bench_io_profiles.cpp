@@ -7,7 +7,6 @@
 #include <algorithm>
 #include <cstdlib>
 #include <string_view>
-#include <utility>
 #include <vector>
 
 #include "bench/io_profiles/connection.hpp"

@@ -5,7 +5,6 @@
 /// flight between phases, so each count belongs to one phase.
 
 #include <optional>
-#include <string_view>
 
 #include "base/histogram.hpp"
 #include "bench/io_profiles/counters.hpp"

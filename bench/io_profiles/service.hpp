@@ -13,7 +13,6 @@
 #include <vector>
 
 #include "bench/io_profiles/connection.hpp"
-#include "bench/io_profiles/profiles.hpp"
 #include "bench/io_profiles/server.hpp"
 
 namespace lockstep::bench {

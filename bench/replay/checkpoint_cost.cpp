@@ -7,7 +7,6 @@
 #include <cstdint>
 #include <cstring>
 #include <memory>
-#include <set>
 #include <vector>
 
 #include "base/clock.hpp"

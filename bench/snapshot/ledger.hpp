@@ -4,12 +4,9 @@
 /// The application of the snapshot and recovery benchmarks. Each message dirties one random page of a large state.
 /// LedgerNode runs it without a network.
 
-#include <array>
 #include <cstring>
-#include <memory>
 
 #include "bank.hpp"
-#include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/sequencer/sequencer.hpp"

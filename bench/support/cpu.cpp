@@ -6,9 +6,7 @@
 #include <sys/resource.h>
 
 #include <algorithm>
-#include <atomic>
 #include <chrono>
-#include <thread>
 
 #include "base/affinity.hpp"
 #include "base/cpu_relax.hpp"

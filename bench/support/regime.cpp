@@ -2,7 +2,6 @@
 #include "bench/support/regime.hpp"
 
 #include <algorithm>
-#include <array>
 #include <atomic>
 #include <chrono>
 #include <cstdint>

@@ -12,7 +12,6 @@
 #include <cerrno>
 #include <memory>
 #include <system_error>
-#include <utility>
 
 namespace lockstep::client {
 namespace {

@@ -4,8 +4,6 @@
 #include <fmt/format.h>
 
 #include <cstring>
-#include <optional>
-#include <utility>
 
 #include "journal/format/block.hpp"
 #include "journal/format/directory.hpp"

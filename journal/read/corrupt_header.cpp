@@ -2,7 +2,6 @@
 #include "journal/read/corrupt_header.hpp"
 
 #include <algorithm>
-#include <cstring>
 #include <iterator>
 
 #include "journal/format/directory.hpp"

@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <cstring>
-#include <utility>
 
 #include "base/aligned_buffer.hpp"
 #include "journal/disk/directory_lock.hpp"

@@ -2,7 +2,6 @@
 #include "journal/write/retention.hpp"
 
 #include <ranges>
-#include <vector>
 
 #include "journal/format/directory.hpp"
 #include "journal/format/hard_state.hpp"

@@ -8,7 +8,6 @@
 ///
 ///     slot = checkpoint number mod slots:   | batch, seq, time, chain | shard 0 | shard 1 | … |   (each by its owner)
 
-#include <atomic>
 #include <cstdint>
 #include <memory>
 #include <optional>

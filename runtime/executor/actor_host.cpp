@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 
 #include <new>
-#include <utility>
 
 #include "lockstep/context.hpp"
 #include "lockstep/detail/assert.hpp"

@@ -2,7 +2,6 @@
 #include "runtime/executor/crash_markers.hpp"
 
 #include <algorithm>
-#include <cstring>
 #include <new>
 
 #include "journal/disk/owned_file.hpp"

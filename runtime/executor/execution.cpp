@@ -8,7 +8,6 @@
 #include <bit>
 #include <string>
 #include <utility>
-#include <vector>
 
 namespace lockstep {
 namespace {

@@ -4,7 +4,6 @@
 #include <algorithm>
 
 #include "control_generated.h"
-#include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/wire.hpp"
 #include "runtime/executor/actor_messages.hpp"

@@ -5,8 +5,6 @@
 #include <cstring>
 #include <utility>
 
-#include "lockstep/detail/assert.hpp"
-
 namespace lockstep {
 namespace {
 

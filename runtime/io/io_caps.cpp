@@ -6,7 +6,6 @@
 #include <sys/utsname.h>
 
 #include <cerrno>
-#include <fstream>
 #include <memory>
 
 #include "base/descriptor.hpp"

@@ -2,7 +2,6 @@
 #include "runtime/memory/hash_tree.hpp"
 
 #include <algorithm>
-#include <array>
 
 #include "lockstep/detail/assert.hpp"
 

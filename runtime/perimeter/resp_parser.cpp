@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/perimeter/resp_parser.hpp"
 
-#include <cstring>
-
 namespace lockstep {
 namespace {
 

@@ -5,7 +5,6 @@
 #include <cstring>
 #include <utility>
 
-#include "base/prefetch.hpp"
 #include "control_generated.h"
 #include "journal/format/format.hpp"
 #include "lockstep/detail/assert.hpp"

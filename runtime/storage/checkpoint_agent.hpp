@@ -11,7 +11,6 @@
 #include <utility>
 #include <vector>
 
-#include "base/error.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/format/snapshot_format.hpp"
 #include "runtime/core/agent.hpp"

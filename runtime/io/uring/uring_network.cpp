@@ -10,7 +10,6 @@
 #include "base/log.hpp"
 #include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
-#include "runtime/io/sockets.hpp"
 
 namespace lockstep::io {
 namespace {

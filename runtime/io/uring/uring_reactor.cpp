@@ -4,7 +4,6 @@
 #include <algorithm>
 
 #include "base/clock.hpp"
-#include "base/system_error.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/io_caps.hpp"
 

@@ -234,4 +234,7 @@ static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chai
 static_assert(block_total_bytes(3840) == 4096 && block_total_bytes(3841) == 8192);
 static_assert(block_header_bytes(batch_bytes_limit) == 12288);
 
+/// The remedy for lost data. A member restored from a backup would forget its later votes and acknowledgements.
+inline constexpr const char* restore_advice = "restore a standalone node from a backup, or replace a cluster member";
+
 }  // namespace lockstep

@@ -7,6 +7,7 @@
 
 #include "journal/format/block.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/format.hpp"
 
 namespace lockstep {
 namespace {
@@ -50,8 +51,8 @@ bool is_newer(const HardState& state) {
 Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& path) {
   const auto bytes = LOCKSTEP_TRY(disk.size(file));
   if (bytes != hard_state_file_bytes)
-    return fail(ErrorCode::corrupt, fmt::format("{} has {} bytes instead of {}; restore it from a backup", path, bytes,
-                                                hard_state_file_bytes));
+    return fail(ErrorCode::corrupt,
+                fmt::format("{} has {} bytes instead of {}; {}", path, bytes, hard_state_file_bytes, restore_advice));
   std::optional<HardState> copies[2];
   AlignedBuffer sector(disk_block_bytes);
   for (std::uint16_t copy = 0; copy < 2; ++copy) {
@@ -65,7 +66,7 @@ Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& pa
     copies[copy] = state;
   }
   if (!copies[0] && !copies[1])
-    return fail(ErrorCode::corrupt, fmt::format("both copies in {} are corrupt; restore it from a backup", path));
+    return fail(ErrorCode::corrupt, fmt::format("both copies in {} are corrupt; {}", path, restore_advice));
   if (!copies[0] || !copies[1]) return copies[0] ? *copies[0] : *copies[1];
   const HardState& first = *copies[0];
   const HardState& second = *copies[1];
@@ -76,9 +77,8 @@ Result<HardState> read_hard_state(Disk& disk, FileId file, const std::string& pa
     const HardState& older = first.sequence > second.sequence ? second : first;
     if (newer.sequence == older.sequence + 1 && newer.parent == older.checksum) return newer;
   }
-  return fail(ErrorCode::corrupt,
-              fmt::format("the copies in {} contradict each other (sequences {} and {}); restore it from a backup",
-                          path, first.sequence, second.sequence));
+  return fail(ErrorCode::corrupt, fmt::format("the copies in {} contradict each other (sequences {} and {}); {}", path,
+                                              first.sequence, second.sequence, restore_advice));
 }
 
 Result<HardState> load_hard_state(Disk& disk, const std::string& directory) {

@@ -11,6 +11,7 @@
 #include "journal/disk/file_copy.hpp"
 #include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/format.hpp"
 #include "journal/read/corrupt_header.hpp"
 #include "journal/read/segment_scan.hpp"
 #include "journal/repair/inspect.hpp"
@@ -33,8 +34,7 @@ Result<SegmentHeader> header_for(Disk& disk, const std::string& directory, std::
   if (own) return segment.header();
   if (const auto header = derived_segment_header(disk, directory, id, state, true)) return *header;
   return fail(ErrorCode::corrupt,
-              fmt::format("{}: cannot reconstruct the header of {}; restore {} from a backup or another replica",
-                          directory, segment_name(id), directory));
+              fmt::format("{}: cannot reconstruct the header of {}; {}", directory, segment_name(id), restore_advice));
 }
 
 /// Renames `temporary` over the segment, after saving a *.bad copy of the old file.

@@ -27,9 +27,8 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
                 fmt::format("{} was written by a newer version of lockstep; use that version", path));
   if (got != sizeof page || page.magic != install_magic || page.endian != endian_marker ||
       page.checksum != page_checksum(page))
-    return fail(
-        ErrorCode::corrupt,
-        fmt::format("{}: the snapshot install record is corrupt; restore the journal from another member", path));
+    return fail(ErrorCode::corrupt,
+                fmt::format("{}: the snapshot install record is corrupt; replace this member", path));
   return page;
 }
 

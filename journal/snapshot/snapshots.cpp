@@ -10,6 +10,7 @@
 
 #include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/format.hpp"
 #include "journal/format/hard_state.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/read/segment_scan.hpp"
@@ -39,8 +40,8 @@ Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std
   if (!batch && end.index == 0) return true;  // An empty journal is compatible with any snapshot.
   if (!batch && end.index < header.index)
     return fail(ErrorCode::corrupt, fmt::format("{} holds the state at batch {}, but the journal ends at batch {} and "
-                                                "has lost data; restore the directory from a backup or another replica",
-                                                path, header.index, end.index));
+                                                "has lost data; {}",
+                                                path, header.index, end.index, restore_advice));
   const Digest& chain = batch ? batch->header->prev_chain : end.chain;
   if (chain == header.chain) return true;
   return fail(ErrorCode::incompatible,
@@ -177,10 +178,11 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
     return choice;
   }
   if (whole) return choice;
-  return fail(ErrorCode::corrupt,
-              fmt::format("{}: the journal does not begin at batch 1 and has no usable snapshot ({}); copy one of its "
-                          "snapshots (snap-*.snp) from a backup or another replica, or restore the directory",
-                          directory, choice.skip_reasons.empty() ? "none found" : choice.skip_reasons.front()));
+  return fail(
+      ErrorCode::corrupt,
+      fmt::format("{}: the journal does not begin at batch 1 and has no usable snapshot ({}); copy one of its "
+                  "snapshots (snap-*.snp) from a backup or another member; otherwise {}",
+                  directory, choice.skip_reasons.empty() ? "none found" : choice.skip_reasons.front(), restore_advice));
 }
 
 }  // namespace lockstep

@@ -9,6 +9,7 @@
 
 #include "journal/disk/owned_file.hpp"
 #include "journal/format/directory.hpp"
+#include "journal/format/format.hpp"
 #include "journal/read/preallocated.hpp"
 #include "journal/read/segment_scan.hpp"
 
@@ -227,16 +228,15 @@ Result<void> Recovery::evaluate_findings() {
         options_.accept_tail
             ? std::string()
             : fmt::format("run 'lockstep journal repair {}'; if it reports missing batches, ", options_.directory);
-    return fail(ErrorCode::corrupt,
-                fmt::format("{}; nothing was changed; {}restore this directory from a backup or from another replica{}",
-                            describe(*corrupt), repair, hash_log_advice(*corrupt)));
+    return fail(ErrorCode::corrupt, fmt::format("{}; nothing was changed; {}{}{}", describe(*corrupt), repair,
+                                                restore_advice, hash_log_advice(*corrupt)));
   }
   const auto found = is(TailClass::ambiguous);
   if (found == findings_.end() || options_.accept_tail || options_.cluster) return {};
   return fail(ErrorCode::ambiguous,
-              fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; restore this "
-                          "directory, or run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
-                          describe(*found), found->index, options_.directory));
+              fmt::format("{}; cannot determine whether batch {} was acknowledged; nothing was changed; {}; as a last "
+                          "resort, run 'lockstep journal repair {} --accept-tail' to truncate the corrupt tail",
+                          describe(*found), found->index, restore_advice, options_.directory));
 }
 
 Result<void> Recovery::verify() {

@@ -7,6 +7,7 @@
 
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/format.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
@@ -76,14 +77,14 @@ void print_text(const Repaired& repaired) {
     fmt::print("{}\n", repaired.report.done.empty() ? "nothing to repair" : "repaired: the journal is valid");
   } else if (!repaired.report.left.empty()) {
     fmt::print(
-        "NOT REPAIRED: batches are missing; start a cluster member to fetch them from peers, or restore the directory "
-        "from a backup or from another replica\n");
+        "NOT REPAIRED: batches are missing; start a cluster member to fetch them from peers, or restore a standalone "
+        "node from a backup\n");
   } else if (only_roots) {
     fmt::print("NOT REPAIRED: only the hash log is affected; the journal is complete\n");
   } else {
-    fmt::print("NOT REPAIRED: {}\n",
-               ambiguous ? "use --accept-tail to truncate the tail; this can discard acknowledged writes"
-                         : "restore the missing data from a backup or from another replica");
+    fmt::print(
+        "NOT REPAIRED: {}\n",
+        ambiguous ? "use --accept-tail to truncate the tail; this can discard acknowledged writes" : restore_advice);
   }
 }
 

@@ -10,6 +10,7 @@
 #include "base/clock.hpp"
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/format/format.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/recorded_roots.hpp"
@@ -103,8 +104,8 @@ Result<void> check_end(const Recorded& live, const std::string& data, std::uint6
   if (live.durable_index <= last_batch) return {};
   return fail(ErrorCode::corrupt,
               fmt::format("{}: the journal ends at batch {}, but {} records batch {} as durable: acknowledged batches "
-                          "are lost; restore the directory from a backup or from another replica",
-                          data, last_batch, hash_log_name, live.durable_index));
+                          "are lost; {}",
+                          data, last_batch, hash_log_name, live.durable_index, restore_advice));
 }
 
 /// Returns the reason the comparison is incomplete, or "" if it is complete.

@@ -150,7 +150,7 @@ Result<std::string> MessageDecoder::json(std::uint32_t message_type, std::span<c
   if (payload.empty() || !flatbuffers::Verify(*schema->root, *object, as_u8(payload), payload.size())) return reject();
   std::string text;
   if (!schema->parser->SetRootType(name.c_str()) || !table_json(*schema->parser, as_u8(payload), text))
-    return fail(ErrorCode::unsupported, fmt::format("a {} that FlatBuffers cannot print", name));
+    return fail(ErrorCode::unsupported, fmt::format("FlatBuffers cannot print this {}", name));
   return valid_json(text);
 }
 

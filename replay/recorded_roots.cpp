@@ -60,7 +60,7 @@ Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoin
 }
 
 std::string RecordedRoots::last_equal() const {
-  return last_equal_batch_ == 0 ? std::string("no checkpoint was equal")
+  return last_equal_batch_ == 0 ? std::string("no earlier checkpoint matched")
                                 : fmt::format("the last equal checkpoint is batch {}", last_equal_batch_);
 }
 

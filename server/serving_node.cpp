@@ -9,6 +9,7 @@
 #include <utility>
 #include <vector>
 
+#include "base/decimal.hpp"
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/perimeter/perimeter.hpp"
@@ -207,8 +208,8 @@ void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
 
 std::string ServingNode::summary() const {
   const JournalPosition& end = state_->replay_end();
-  return fmt::format("{}: {} batches, seq {}, chain {}; {} executors {}, durability {}, {}", config_.data, end.index,
-                     end.seq, end.chain.short_hex(), env_.layout.executors(),
+  return fmt::format("{}: {}, seq {}, chain {}; {} {}, durability {}, {}", config_.data, pluralize(end.index, "batch"),
+                     end.seq, end.chain.short_hex(), pluralize(env_.layout.executors(), "executor"),
                      env_.layout.own_threads() ? "on dedicated threads" : "on the perimeter thread",
                      durability_name(config_.durability), env_.reactor().backend());
 }

@@ -180,8 +180,7 @@ void render(const Reply& reply, Writer& out) {
   if (const auto* number = reply.as<Integer>()) return out.integer(number->value());
   if (const auto* values = reply.as<Values>()) return render_values(*values, out);
   const auto* failure = reply.as<Failure>();
-  out.error(failure != nullptr ? fault_text(failure->fault())
-                               : "ERR the node answered in a way this one does not know");
+  out.error(failure != nullptr ? fault_text(failure->fault()) : "ERR unexpected reply type from the actor");
 }
 
 }  // namespace

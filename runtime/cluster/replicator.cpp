@@ -289,8 +289,9 @@ Result<void> Replicator::transfer_leadership_to(consensus::NodeId node) {
 void Replicator::step_down() {
   const consensus::Status& status = parts_.engine.status();
   if (!transfer_.is_requested() || status.role != Role::leader || status.transferring_to != 0) return;
-  if (const auto asked = transfer_.start(state_.now_ms(), 0, update_); !asked)
-    log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", asked.error().message);
+  const auto started = transfer_.start(state_.now_ms(), 0, update_);
+  if (!started && consensus::voter_count(parts_.engine.membership()) > 1)
+    log(LogLevel::info, "cluster", "{}; peers will elect a leader after this node stops", started.error().message);
   accept({});
   run_actions();
   publish_status();

@@ -9,6 +9,8 @@
 #include <string>
 #include <utility>
 
+#include "base/decimal.hpp"
+
 namespace lockstep {
 namespace {
 
@@ -43,9 +45,10 @@ Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) 
       return fail(
           ErrorCode::full,
           fmt::format(
-              "{} shards ([genesis]) on {} executors ([threads]) need {} of address space (not physical memory), but "
+              "{} shards ([genesis]) on {} ([threads]) need {} of address space (not physical memory), but "
               "only {} is available; use fewer shards, raise `ulimit -v`, or set vm.overcommit_memory to 0 or 1",
-              genesis.shards, executors, gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
+              genesis.shards, pluralize(executors, "executor"),
+              gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
               gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
                   (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
     held.push_back(std::move(*region));
@@ -69,11 +72,10 @@ Result<void> Execution::require_capacity(const Application& application, const G
   if (bytes > physical_memory_bytes() / memory_share)
     return fail(
         ErrorCode::usage,
-        fmt::format(
-            "{} executors and {} perimeters ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for "
-            "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
-            options.executors, options.perimeters, options.slabs, options.max_batch_bytes, gib(bytes),
-            gib(physical_memory_bytes())));
+        fmt::format("{} and {} ([threads]) with {} batches of {} bytes ([batches]) need {} of memory for "
+                    "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
+                    pluralize(options.executors, "executor"), pluralize(options.perimeters, "perimeter"), options.slabs,
+                    options.max_batch_bytes, gib(bytes), gib(physical_memory_bytes())));
   return try_address_space(genesis, options.executors);
 }
 

@@ -9,6 +9,7 @@
 #include <tuple>
 #include <utility>
 
+#include "base/decimal.hpp"
 #include "base/json_text.hpp"
 #include "server/admin/admin_client.hpp"
 
@@ -53,9 +54,9 @@ void read_members(const json& cluster, ClusterRow& row) {
 
 std::string repair_note(const json& repairing) {
   if (number_in(repairing, "gaps") == 0) return "repairing its journal: " + text_in(repairing, "activity");
-  return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} gaps left; {}",
+  return fmt::format("repairing its journal: batches {} to {} missing, {} fetched, {} left; {}",
                      number_in(repairing, "first_batch"), number_in(repairing, "last_batch"),
-                     number_in(repairing, "fetched_batches"), number_in(repairing, "gaps"),
+                     number_in(repairing, "fetched_batches"), pluralize(number_in(repairing, "gaps"), "gap"),
                      text_in(repairing, "activity"));
 }
 
@@ -77,7 +78,7 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
                     text_in(page, "data")));
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
-    row.notes.emplace_back("recovering: cannot vote until it has caught up with the leader");
+    row.notes.emplace_back("recovering: until it catches up, it cannot lead and its voting is restricted");
   if (is_set(cluster, "installing")) row.notes.emplace_back("installing a snapshot");
   if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", to));

@@ -144,7 +144,7 @@ void print_text(const std::vector<HashSource>& sources, const HashVerdict& verdi
     const std::uint64_t ahead = sources[i].checkpoints.back().batch - at.batch;
     fmt::print("{:<{}}  seq {}  root {}  effects {}  chain {}{}{}\n", sources[i].name, width, with_separators(at.seq),
                at.root.short_hex(), at.effects.short_hex(), at.chain.short_hex(),
-               ahead == 0 ? "" : fmt::format("  ({} batches ahead)", ahead), group == 0 ? "" : "  DIFFERS");
+               ahead == 0 ? "" : fmt::format("  ({} ahead)", pluralize(ahead, "batch")), group == 0 ? "" : "  DIFFERS");
   }
   if (verdict.kind == HashVerdict::Kind::diverged) {
     fmt::print("DIVERGED: equal up to batch {}, different at batch {}\n", with_separators(verdict.last_equal_batch),

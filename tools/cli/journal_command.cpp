@@ -72,8 +72,8 @@ ExitCode journal_info_command(const JournalInspectOptions& options) {
     bytes += segment.used_bytes;
     spares += segment.preallocated ? 1 : 0;
   }
-  fmt::print("journal    {}   {} segments and {} preallocated, {:.2f} MiB used\n", options.data,
-             info->segments.size() - spares, spares, static_cast<double>(bytes) / (1 << 20));
+  fmt::print("journal    {}   {} and {} preallocated, {:.2f} MiB used\n", options.data,
+             pluralize(info->segments.size() - spares, "segment"), spares, static_cast<double>(bytes) / (1 << 20));
   fmt::print("cluster    {}   replica {}   incarnation {}\n", info->hard_state.cluster_id.hex(),
              info->hard_state.replica_id, info->hard_state.incarnation);
   fmt::print("range      batches {}..{}   seq {}..{}   last timestamp {}\n", with_separators(info->first_index),
@@ -97,8 +97,8 @@ ExitCode journal_verify_command(const JournalInspectOptions& options) {
       batches += segment.batches;
       records += segment.records;
     }
-    fmt::print("{} segments, {} batches, {} records read\n", info->segments.size(), with_separators(batches),
-               with_separators(records));
+    fmt::print("{}, {}, {} read\n", pluralize(info->segments.size(), "segment"), pluralize(batches, "batch"),
+               pluralize(records, "record"));
     print_findings(*info);
     fmt::print("{}\n", !info->valid() ? "CORRUPT" : info->findings.empty() ? "ok" : "ok, with notes");
   }

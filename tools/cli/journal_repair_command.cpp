@@ -122,10 +122,8 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
   const auto slice = cut(options);
   if (!slice) return report(slice.error());
   if (slice->skips_left_out > 0)
-    fmt::print(
-        stderr,
-        "lockstep: {} skip records come after the copied range; replaying the copy will execute the skipped messages\n",
-        slice->skips_left_out);
+    fmt::print(stderr, "lockstep: the copy omits {} after its range; replaying it will execute the skipped messages\n",
+               pluralize(slice->skips_left_out, "skip record"));
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
                        {"from", options.from},

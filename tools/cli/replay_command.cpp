@@ -196,10 +196,11 @@ void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
   if (replayed.from.index != 0)
     fmt::print("starting from the snapshot of batch {}: the journal no longer starts at batch 1\n",
                with_separators(replayed.from.index));
-  fmt::print("replayed {} batches, {} messages on {} executors{} in {:.2f} s ({:.2f} M/s), {} traps\n",
-             with_separators(run.last.index - replayed.from.index), with_separators(run.end.seq - replayed.from.seq),
-             options.executors, options.threads == "dedicated" ? "" : " (one thread)", replayed.seconds,
-             static_cast<double>(run.handlers) / std::max(replayed.seconds, 1e-9) / 1e6, run.traps);
+  fmt::print("replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n",
+             pluralize(run.last.index - replayed.from.index, "batch"),
+             pluralize(run.end.seq - replayed.from.seq, "message"), pluralize(options.executors, "executor"),
+             options.threads == "dedicated" ? "" : " (one thread)", replayed.seconds,
+             static_cast<double>(run.handlers) / std::max(replayed.seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.final_state.root.short_hex(),
              run.final_state.effects.short_hex(), run.final_state.chain.short_hex(), run.final_state.batch);
   if (replayed.journal_ends_before)

@@ -173,8 +173,7 @@ void NodeSupervisor::keep_addresses() {
 
 Result<void> NodeSupervisor::stop() {
   if (node_->failed())
-    log(LogLevel::error, "node", "stopping after a fatal error; nothing was acknowledged after it: {}",
-        node_->failure().message);
+    log(LogLevel::error, "node", "stopping without acknowledging further requests: {}", node_->failure().message);
   else
     log(LogLevel::info, "node", "stopping");
   return node_->stop();

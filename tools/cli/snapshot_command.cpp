@@ -105,9 +105,9 @@ void print(const Found& found, const char* verdict) {
     return;
   }
   const SnapshotHeader& header = *found.header;
-  fmt::print("batch {}  seq {}  root {}  chain {}  {} arenas  {} bytes  {}\n", with_separators(header.index),
+  fmt::print("batch {}  seq {}  root {}  chain {}  {}  {} bytes  {}\n", with_separators(header.index),
              with_separators(header.seq), header.root.short_hex(), header.chain.short_hex(),
-             with_separators(header.arena_count), with_separators(header.total_bytes), verdict);
+             pluralize(header.arena_count, "arena"), with_separators(header.total_bytes), verdict);
 }
 
 ExitCode show(const SnapshotOptions& options, Found (*look)(Disk&, const std::string&), const char* verdict) {

@@ -6,6 +6,7 @@
 #include <array>
 #include <nlohmann/json.hpp>
 
+#include "base/decimal.hpp"
 #include "base/json_text.hpp"
 
 namespace lockstep {
@@ -25,8 +26,8 @@ double microseconds(std::uint64_t ns) {
 }  // namespace
 
 std::string load_text(const LoadOptions& options, const LoadResult& result) {
-  std::string text =
-      fmt::format("{} replies at {:.0f}/s over {} connections, ", result.replied, result.rate(), options.connections);
+  std::string text = fmt::format("{} replies at {:.0f}/s over {}, ", result.replied, result.rate(),
+                                 pluralize(options.connections, "connection"));
   text += options.rate > 0 ? fmt::format("target rate {:.0f}/s\n", options.rate)
                            : fmt::format("closed loop, {} in flight each\n", options.depth);
   text += "latency from scheduled send, us:";

@@ -53,8 +53,8 @@ Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
 std::string first_line(const Fence& fence) {
   if (!fence.majority) return fmt::format("{}{}\n", fenced_at, fence.batch);
   const Checkpoint& right = *fence.majority;
-  return fmt::format("{}{}; the majority came to seq {}, time {}, root {}, effects {}, chain {}\n", fenced_at,
-                     fence.batch, right.seq, right.time_ns, right.root.hex(), right.effects.hex(), right.chain.hex());
+  return fmt::format("{}{}; the majority has seq {}, time {}, root {}, effects {}, chain {}\n", fenced_at, fence.batch,
+                     right.seq, right.time_ns, right.root.hex(), right.effects.hex(), right.chain.hex());
 }
 
 std::string first_line_undecided(std::uint64_t batch) {
@@ -89,7 +89,7 @@ Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
 Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self, std::uint64_t index,
                    std::uint64_t reported_by) {
   const std::string text =
-      fmt::format("node {} was removed from the cluster by batch {}, as node {} says", self, index, reported_by);
+      fmt::format("node {} was removed from the cluster at batch {} (reported by node {})", self, index, reported_by);
   if (auto left = write_evidence(disk, directory, text + "\n", removal_name); !left)
     log(LogLevel::error, "cluster", "{}", left.error().message);
   return {ErrorCode::incompatible,

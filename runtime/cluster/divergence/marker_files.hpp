@@ -7,7 +7,7 @@
 ///
 /// `diverged` is a text file. Its last complete header line gives the verdict and any majority checkpoint:
 ///
-///     fenced at batch 64; the majority came to seq 190, time 1700000000000000000, root 0f.., effects 3a.., chain 77..
+///     fenced at batch 64; the majority has seq 190, time 1700000000000000000, root 0f.., effects 3a.., chain 77..
 ///     undecided at batch 64
 ///
 /// Blocking. Single-threaded.

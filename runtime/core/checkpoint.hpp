@@ -38,7 +38,7 @@ struct Checkpoint {
   friend bool operator==(const Checkpoint&, const Checkpoint&) = default;
 };
 
-/// Whether a checkpoint is taken at the end of this batch.
+/// Returns true if a checkpoint is taken at the end of this batch.
 [[nodiscard]] constexpr bool is_checkpoint(std::uint64_t first_seq, std::uint32_t record_count,
                                            std::uint64_t interval) {
   return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;

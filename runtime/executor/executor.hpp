@@ -81,7 +81,7 @@ class Executor {
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
 
-  /// Calls visit(number, last_activity_ns) for each session in each of this executor's shards. Between batches.
+  /// Calls visit(number, last_activity_ns) for each session in this executor's shards. Call only between batches.
   template <class Visit>
   void for_each_session(Visit&& visit) {
     for (const std::uint32_t number : host_.owned()) host_.shard(number).sessions().for_each(visit);

@@ -59,7 +59,7 @@ struct Run {
     if (replies.empty() || replies.back().outcome != Outcome::trapped) return TrapKind::none;
     return static_cast<TrapKind>(replies.back().detail);
   }
-  /// The last reply as an M.
+  /// Returns the last reply as an M.
   template <class M>
   [[nodiscard]] const M& last() const {
     REQUIRE(!replies.empty());

@@ -11,7 +11,7 @@ namespace {
 constexpr std::size_t initial_slots = 64;
 constexpr std::size_t first_waiting = 1024;
 
-/// Index of the first request that is not below `request`.
+/// Returns the index of the first request that is not below `request`.
 std::uint32_t lower_bound(const Ring<SessionRequest>& requests, std::uint64_t request) {
   auto end = static_cast<std::uint32_t>(requests.size());
   if (end == 0) return 0;

@@ -47,7 +47,7 @@ class Shard {
 
   [[nodiscard]] std::uint32_t number() const { return number_; }
 
-  /// Null when there is no such actor. `hash` is address_hash(address).
+  /// Returns null if there is no such actor. `hash` is address_hash(address).
   [[nodiscard]] Actor* find(const Address& address, std::uint64_t hash) const {
     const std::size_t mask = directory_.size() - 1;
     for (std::size_t at = hash >> 32U & mask; directory_[at].actor != nullptr; at = (at + 1) & mask) {

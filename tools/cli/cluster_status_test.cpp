@@ -216,8 +216,8 @@ TEST_CASE("a repairing member reports its gaps and does not count toward the quo
   REQUIRE(repairing.notes.size() == 1);
   CHECK(repairing.notes[0].find("batches 17 to 19") != std::string::npos);
   CHECK(repairing.notes[0].find("2 gaps") != std::string::npos);
-  page["cluster"]["repairing"] = {{"gaps", 0}, {"activity", "opens the journal"}};
-  CHECK(read_cluster_row("127.0.0.1:9002", page.dump())->notes[0] == "repairing its journal: opens the journal");
+  page["cluster"]["repairing"] = {{"gaps", 0}, {"activity", "opening the journal"}};
+  CHECK(read_cluster_row("127.0.0.1:9002", page.dump())->notes[0] == "repairing its journal: opening the journal");
   const ClusterReport summary = make_cluster_report({row_of({.node = 1, .role = "leader"}), repairing}, {});
   CHECK(summary.reachable == 1);
   CHECK(summary.verdict == ExitCode::incomplete);

@@ -32,7 +32,7 @@ bool read_digest(const json& object, const char* key, Digest& into) {
 
 }  // namespace
 
-std::string print_hash_page(const HashPage& page) {
+std::string print_hash_response(const HashResponse& page) {
   json out{{"schema", page_schema},
            {"cluster", page.origin.cluster.hex()},
            {"application", page.origin.application},
@@ -48,13 +48,13 @@ std::string print_hash_page(const HashPage& page) {
   return json_text(out);
 }
 
-Result<HashPage> parse_hash_page(const std::string& body) {
+Result<HashResponse> parse_hash_response(const std::string& body) {
   const json page = parse_json(body);
   const auto reject = [] { return fail(ErrorCode::incomplete, "the reply is not valid lockstep.hash/2 JSON"); };
   if (!page.is_object() || page.value("schema", json()) != page_schema) return reject();
   const auto listed = page.find("checkpoints");
   if (listed == page.end() || !listed->is_array()) return reject();
-  HashPage read;
+  HashResponse read;
   if (!read_digest(page, "cluster", read.origin.cluster) || !read_digest(page, "genesis", read.origin.genesis) ||
       !read_number(page, "application", read.origin.application))
     return reject();

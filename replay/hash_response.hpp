@@ -21,15 +21,15 @@ struct HashOrigin {
   friend bool operator==(const HashOrigin&, const HashOrigin&) = default;
 };
 
-struct HashPage {
+struct HashResponse {
   HashOrigin origin;
   std::vector<Checkpoint> checkpoints;  ///< The most recent checkpoints, in batch order.
 };
 
 /// Returns JSON with schema lockstep.hash/2.
-[[nodiscard]] std::string print_hash_page(const HashPage& page);
+[[nodiscard]] std::string print_hash_response(const HashResponse& page);
 
-/// Parses the output of print_hash_page(). Fails on any missing, malformed or out-of-order entry.
-[[nodiscard]] Result<HashPage> parse_hash_page(const std::string& body);
+/// Parses the output of print_hash_response(). Fails on any missing, malformed or out-of-order entry.
+[[nodiscard]] Result<HashResponse> parse_hash_response(const std::string& body);
 
 }  // namespace lockstep

@@ -207,10 +207,10 @@ void TestKitCore::close_batch() {
 }
 
 const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name) {
-  const bool is_it = core_->take(name, [&](const ReplyFrame& frame) {
+  const bool is_expected = core_->take(name, [&](const ReplyFrame& frame) {
     return frame.outcome == Outcome::reply && frame.message_type == message_type;
   });
-  return is_it ? core_->taken->payload() : nullptr;
+  return is_expected ? core_->taken->payload() : nullptr;
 }
 
 bool TestKitCore::expect_trap(TrapKind kind) {

@@ -150,7 +150,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
     if (history.newest() == nullptr && member.id != self_)
       peers.push_back({member.id, parse_endpoint(member.address).value(), false});
   LOCKSTEP_TRY(open_mesh(config, parts.network, parts.hello, std::move(peers), newest));
-  parts.sequencer.set_stamping(false);
+  parts.sequencer.set_sequencing(false);
   std::vector<consensus::NodeId> voters;
   for (const consensus::Member& member : newest)
     if (member.role == consensus::MemberRole::voter) voters.push_back(member.id);

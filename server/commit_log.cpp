@@ -146,7 +146,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
     if (!sealed)
       return fail(ErrorCode::usage, "the first batch does not fit in the batch pool; raise max_bytes in [batches]");
   }
-  sequencer_->set_stamping(false);
+  sequencer_->set_sequencing(false);
   if (!is_bootstrapping) LOCKSTEP_TRY(load_uncommitted(env, committed.index, *pool_, *sequencer_));
 
   io::Network* peers = env.reactor().peers();

@@ -78,13 +78,13 @@ class RepairNode final : public Node {
 Result<void> RepairNode::open_admin(const Genesis& genesis) {
   if (config_.admin.empty()) return {};
   const auto at = LOCKSTEP_TRY(parse_endpoint(config_.admin));
-  const HashPage no_hashes{{identity_.cluster_id, genesis.application, genesis_digest(genesis)}, {}};
+  const HashResponse no_hashes{{identity_.cluster_id, genesis.application, genesis_digest(genesis)}, {}};
   const nlohmann::json no_snapshot{{"schema", "lockstep.snapshot/1"},
                                    {"data", config_.data},
                                    {"failure", "cannot take a snapshot: the journal is being repaired"}};
   const AdminHandlers handlers{.metrics = [this] { return prometheus_text(samples()); },
                                .status = [this] { return status(); },
-                               .hash = [page = print_hash_page(no_hashes)] { return page; },
+                               .hash = [page = print_hash_response(no_hashes)] { return page; },
                                .snapshot = [page = json_text(no_snapshot)](bool) { return page; }};
   admin_ = LOCKSTEP_TRY(AdminServer::start(at, handlers));
   return {};
@@ -111,7 +111,7 @@ std::string RepairNode::status() const {
                                  {"first_batch", progress.first},
                                  {"last_batch", progress.last},
                                  {"fetched_batches", progress.fetched},
-                                 {"activity", progress.doing}};
+                                 {"activity", progress.activity}};
   nlohmann::json page{{"schema", "lockstep.status/1"},
                       {"data", config_.data},
                       {"replica", identity_.replica_id},

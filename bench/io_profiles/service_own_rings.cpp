@@ -156,10 +156,10 @@ class WorkerRing {
   void on_sent(std::size_t index, const io_uring_cqe& entry) {
     Connection& connection = state_.connections[index];
     const bool notification = (entry.flags & IORING_CQE_F_NOTIF) != 0;
-    const bool another_follows = (entry.flags & IORING_CQE_F_MORE) != 0;
+    const bool has_more = (entry.flags & IORING_CQE_F_MORE) != 0;
     if (!notification && entry.res <= 0) return;  // The client disconnected.
     if (!notification) connection.sent();
-    if (!another_follows) connection.released();
+    if (!has_more) connection.released();
     if (connection.can_send()) send(index);
   }
 

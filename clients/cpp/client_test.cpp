@@ -208,7 +208,7 @@ TEST_CASE("a closed port and a handshake timeout both report unreachable") {
 TEST_CASE("the client finds the leader and fails over when it stops") {
   Leadership follows;
   Leadership leads;
-  leads.stamping = true;
+  leads.sequencing = true;
   ServedFixture follower({.leadership = &follows});
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   ServedFixture next({.leadership = &leads});
@@ -229,7 +229,7 @@ TEST_CASE("the client finds the leader and fails over when it stops") {
 TEST_CASE("linearizable queries go to the leader and stale queries stay on the follower") {
   Leadership follows;
   Leadership leads;
-  leads.stamping = true;
+  leads.sequencing = true;
   ServedFixture follower({.leadership = &follows});
   ServedFixture leader({.leadership = &leads});
   auto client = must(Client::connect({.port = follower.port(), .others = {{.port = leader.port()}}}));
@@ -257,7 +257,7 @@ TEST_CASE("a query retries with backoff until a leader is elected") {
   const auto early = must_fail(client.collect(number));
   CHECK((early.kind == Kind::closed || early.kind == Kind::timeout));
   CHECK(first.connections() + second.connections() < 100);
-  other.stamping = true;
+  other.sequencing = true;
   auto reply = client.collect(number);
   for (int i = 0; i < 100 && !reply; ++i) reply = client.collect(number);
   CHECK(reply.has_value());
@@ -309,7 +309,7 @@ TEST_CASE("a request times out if all nodes hang and completes when one recovers
 TEST_CASE("reconnecting tolerates a slow handshake from the leader") {
   Leadership follows;
   Leadership leads;
-  leads.stamping = true;
+  leads.sequencing = true;
   ServedFixture follower({.leadership = &follows});
   auto leader = std::make_unique<ServedFixture>(NodeFixture::Options{.leadership = &leads});
   const std::uint16_t port = leader->port();

@@ -52,7 +52,7 @@ ClientError Response::to_error() const {
 void Session::prepare_request(Instant now) {
   needs_session_ = true;
   last_request_at_ = now;
-  if (state_ != State::ready || asked_for_session_) return;
+  if (state_ != State::ready || session_requested_) return;
   silent_since_ = now;
   send_hello(State::opening_session);
 }
@@ -132,7 +132,7 @@ void Session::send_hello(State next) {
                     .resume_secret = id_ == 0 ? 0 : node_.session_secret};
   if (needs_session_) hello.capabilities |= wire::capability_sessions;
   append_frame(output_, {.kind = FrameKind::hello}, std::as_bytes(std::span(&hello, 1)));
-  asked_for_session_ = needs_session_;
+  session_requested_ = needs_session_;
   state_ = next;
 }
 
@@ -157,7 +157,7 @@ void Session::on_hello_ok(std::span<const std::byte> payload) {
   id_ = node_.session;
   if (std::exchange(state_, State::ready) == State::handshaking)
     for (const std::uint64_t number : pending_.numbers()) pending_.append_to(output_, number);
-  if (needs_session_ && !asked_for_session_) send_hello(State::opening_session);
+  if (needs_session_ && !session_requested_) send_hello(State::opening_session);
 }
 
 void Session::on_connection_error(ClientError cause) {

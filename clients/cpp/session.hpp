@@ -66,7 +66,7 @@ class Session {
   /// Returns true if the node has answered prepare_request() and the reply window has room. A halted node grants no
   /// session and reports the error in its reply to the request.
   [[nodiscard]] bool can_request() const {
-    return (id_ != 0 || (state_ == State::ready && asked_for_session_)) &&
+    return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
            pending_.window_used() < std::max(node_.reply_window, 1U);
   }
   /// Queues a request or query and returns its number. A request requires can_request().
@@ -132,7 +132,7 @@ class Session {
   FrameReader reader_;
   std::string output_;
   std::size_t written_ = 0;  ///< Bytes of output_ already sent.
-  bool asked_for_session_ = false;
+  bool session_requested_ = false;
   bool awaiting_reply_ = false;  ///< A written frame still needs a reply.
   Instant silent_since_;
 };

@@ -53,7 +53,7 @@ class AcknowledgesBeforeDurable final : public ForwardingEngine {
 };
 
 /// Acknowledges its whole durable log instead of the prefix that matches the leader.
-class AcknowledgesWhatWasNotCompared final : public ForwardingEngine {
+class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void after(std::uint64_t /*now_ms*/, Update& update) override {
     for (Message& message : update.messages)
@@ -69,7 +69,7 @@ class InflatesCommitIndex : public ForwardingEngine {
   void before_applied(Index& index) override { index = std::min(index, inner().status().commit_index); }
 };
 
-class CommitsByOwnDisk final : public InflatesCommitIndex {
+class CommitsWhenLocallyDurable final : public InflatesCommitIndex {
   using InflatesCommitIndex::InflatesCommitIndex;
   void adjust(Status& status) override {
     if (status.role == Role::leader) status.commit_index = std::max(status.commit_index, status.durable_index);
@@ -83,7 +83,7 @@ class CommitsBeforeAnyDisk final : public InflatesCommitIndex {
   }
 };
 
-class FollowerCommitsWhatItIsSent final : public InflatesCommitIndex {
+class FollowerCommitsOnReceipt final : public InflatesCommitIndex {
   using InflatesCommitIndex::InflatesCommitIndex;
   void adjust(Status& status) override {
     if (status.role == Role::follower && status.leader != 0) sent_ = std::max(sent_, status.last_index);
@@ -93,7 +93,7 @@ class FollowerCommitsWhatItIsSent final : public InflatesCommitIndex {
 };
 
 /// Adopts the leader's commit index without checking that the logs match.
-class CommitsWhatWasNotCompared final : public InflatesCommitIndex {
+class CommitsUnmatchedEntries final : public InflatesCommitIndex {
   using InflatesCommitIndex::InflatesCommitIndex;
   void before_receive(Message& message) override {
     if (const auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr)
@@ -166,11 +166,11 @@ std::span<const EngineMutant> engine_mutants() {
       {"counts rejections as votes", wrap<CountsRejectionsAsVotes>},
       {"votes for an outdated log", wrap<VotesForOlderLogs>},
       {"acknowledges entries before they are durable", wrap<AcknowledgesBeforeDurable>},
-      {"acknowledges unmatched entries", wrap<AcknowledgesWhatWasNotCompared>},
-      {"commits without a quorum", wrap<CommitsByOwnDisk>},
+      {"acknowledges unmatched entries", wrap<AcknowledgesUnmatchedEntries>},
+      {"commits without a quorum", wrap<CommitsWhenLocallyDurable>},
       {"commits entries before they are durable", wrap<CommitsBeforeAnyDisk>},
-      {"commits on receipt as a follower", wrap<FollowerCommitsWhatItIsSent>},
-      {"commits unmatched entries", wrap<CommitsWhatWasNotCompared>},
+      {"commits on receipt as a follower", wrap<FollowerCommitsOnReceipt>},
+      {"commits unmatched entries", wrap<CommitsUnmatchedEntries>},
       {"commits old-term entries by counting replicas", wrap<CommitsOldTermsByCounting>},
       {"commits all of its log or nothing", wrap<CommitsAllOrNothing>},
       {"serves before applying its barrier entry", wrap<SettledTooEarly>},

@@ -126,10 +126,10 @@ void SimulatedCluster::chaos() {
   if (draw < 30) {
     if (target->up && is_up(nodes_.size() - (nodes_.size() - 1) / 2 + (chance(0.2) ? 0 : 1))) {
       crash(*target);
-      const bool others_whole =
+      const bool others_intact =
           std::ranges::none_of(nodes_, [](const auto& node) { return node->recovery_target_index != 0; });
       const Index last = target->disk.last_index();
-      if (options_.lose_tail && others_whole && chance(0.3) && target->disk.lose_tail(1 + below(5)) != 0) {
+      if (options_.lose_tail && others_intact && chance(0.3) && target->disk.lose_tail(1 + below(5)) != 0) {
         target->recovery_target_index = last;
         ++stats_.recoveries;
       }

@@ -87,7 +87,7 @@ void SimulatedCluster::crash(Node& node) {
   node.engine.reset();
   node.update.clear();
   node.outbox.clear();
-  node.taking.reset();
+  node.pending_snapshot.reset();
   node.submitted.clear();
 }
 
@@ -112,7 +112,7 @@ void SimulatedCluster::process_update(Node& node, Result<void> done) {
   if (update.install) {
     node.log.reset(update.install->mark.index + 1);
     node.memberships = {{update.install->mark.membership_index, update.install->mark.membership}};
-    node.taking.reset();
+    node.pending_snapshot.reset();
     write(std::move(*update.install));
   }
   for (Message& message : update.messages) send(node, std::move(message));
@@ -177,23 +177,24 @@ void SimulatedCluster::apply(Node& node) {
 
 void SimulatedCluster::take_snapshot(Node& node) {
   const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
-  if (snapshot_every_ == 0 || node.taking || node.engine->status().installing || node.applied < last + snapshot_every_)
+  if (snapshot_every_ == 0 || node.pending_snapshot || node.engine->status().installing ||
+      node.applied < last + snapshot_every_)
     return;
-  node.taking = Node::Taking{node.applied, node.chain};
+  node.pending_snapshot = Node::PendingSnapshot{node.applied, node.chain};
   push(now_us_ + 500 + 2 * below(disk_us_), EventKind::snapshot, node.id);
 }
 
 void SimulatedCluster::snapshot_event(Node& node) {
   const Index last = node.disk.snapshot() ? node.disk.snapshot()->mark.index : 0;
-  if (!node.taking || node.taking->index <= last) return node.taking.reset();
-  auto mark = node.engine->mark(node.taking->index);
+  if (!node.pending_snapshot || node.pending_snapshot->index <= last) return node.pending_snapshot.reset();
+  auto mark = node.engine->mark(node.pending_snapshot->index);
   if (!mark && mark.error().code == ErrorCode::busy)
     return push(now_us_ + 500 + disk_us_, EventKind::snapshot, node.id);
   if (!mark) return violate(mark.error().message);
   ++stats_.snapshots;
   Snapshot snapshot{std::move(*mark), std::vector<std::byte>(sizeof(node.chain))};
-  std::memcpy(snapshot.manifest.data(), &node.taking->chain, sizeof(node.chain));
-  node.taking.reset();
+  std::memcpy(snapshot.manifest.data(), &node.pending_snapshot->chain, sizeof(node.chain));
+  node.pending_snapshot.reset();
   node.disk.keep(snapshot, trailing_);
   process_update(node, node.engine->snapshot_taken(now_ms(), std::move(snapshot), trailing_, node.update));
 }

@@ -28,11 +28,11 @@ struct SimulatedCluster::Node {
   Index seen_commit = 0;
   Index seen_role_term = 0;
   std::uint64_t armed_ms = 0;
-  struct Taking {
+  struct PendingSnapshot {
     Index index;
     std::uint64_t chain;
   };
-  std::optional<Taking> taking;
+  std::optional<PendingSnapshot> pending_snapshot;
   std::map<Index, Submitted> submitted;
 };
 

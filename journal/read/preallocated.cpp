@@ -14,7 +14,7 @@ namespace lockstep {
 namespace {
 
 /// Returns true if the segment ends in a clean or torn tail without a SEAL, so that no SEAL was ever durable.
-bool surely_unsealed(BlockStream& segment, const HardState& state) {
+bool is_provably_unsealed(BlockStream& segment, const HardState& state) {
   JournalPosition position;
   for (bool first = true;; first = false) {
     const BlockExamination block = segment.examine();
@@ -60,7 +60,7 @@ Result<std::size_t> count_used(Disk& disk, const std::string& directory, std::sp
   if (used == ids.size() || ids[used] > state.newest_segment_id) return used;
   BlockStream next(disk);
   LOCKSTEP_TRY(next.open(directory + "/" + segment_name(ids[used])));
-  if (is_blank(next) || (used > 0 && surely_unsealed(segment, state))) return used;
+  if (is_blank(next) || (used > 0 && is_provably_unsealed(segment, state))) return used;
   return used + 1;
 }
 
@@ -88,11 +88,11 @@ PreallocationDefect missing_preallocated(const std::string& directory, std::uint
           TailClass::corrupt};
 }
 
-std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws, const HardState& state,
+std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> defects, const HardState& state,
                                                  const UsedEnd& end) {
-  std::ranges::sort(flaws, {}, &PreallocationDefect::segment_id);
+  std::ranges::sort(defects, {}, &PreallocationDefect::segment_id);
   std::vector<Finding> findings;
-  for (const PreallocationDefect& flaw : flaws) {
+  for (const PreallocationDefect& flaw : defects) {
     // An intact preallocated segment is unsealed, so no segment after it was used.
     const bool after_blank = flaw.segment_id - end.segment_id - 1 > findings.size();
     const bool never_used = end.unsealed || after_blank || flaw.segment_id > state.newest_segment_id;

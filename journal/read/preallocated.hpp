@@ -46,7 +46,7 @@ struct UsedEnd {
   bool unsealed = false;  ///< The segment was certainly never sealed.
 };
 /// Classifies the defects of the segments after `end`.
-[[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> flaws,
+[[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> defects,
                                                                const HardState& state, const UsedEnd& end);
 
 }  // namespace lockstep

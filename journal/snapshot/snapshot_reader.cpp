@@ -117,9 +117,9 @@ Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t max_bytes)
     buffered_until_ += into.size();
     buffered_ = into;
   }
-  const auto handed_out = buffered_.first(std::min<std::uint64_t>(max_bytes, buffered_.size()));
-  buffered_ = buffered_.subspan(handed_out.size());
-  return handed_out;
+  const auto chunk = buffered_.first(std::min<std::uint64_t>(max_bytes, buffered_.size()));
+  buffered_ = buffered_.subspan(chunk.size());
+  return chunk;
 }
 
 Result<void> SnapshotReader::read_image(std::span<std::byte> into) {

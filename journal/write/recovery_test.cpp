@@ -190,8 +190,8 @@ TEST_CASE("a shortened last segment is never treated as a torn tail") {
     const std::size_t size = bytes.size() * cut / 40 + cut;
     journal.disk.put(segment_path(1), {bytes.begin(), bytes.begin() + static_cast<std::ptrdiff_t>(size)});
     const auto rejected = journal.rejection();
-    const bool all_there = size >= end;
-    CHECK_MESSAGE((rejected == ErrorCode::corrupt || rejected == ErrorCode::ambiguous || all_there), "size " << size);
+    const bool is_complete = size >= end;
+    CHECK_MESSAGE((rejected == ErrorCode::corrupt || rejected == ErrorCode::ambiguous || is_complete), "size " << size);
   }
 }
 

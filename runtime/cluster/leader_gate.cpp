@@ -10,17 +10,17 @@ namespace lockstep::cluster {
 void LeaderGate::update() {
   const consensus::Status& status = parts_.engine.status();
   // A sole voter becomes leader even if it is fenced or log-only.
-  const bool may_stamp = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
-                         !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
-                         !parts_.state.has_ended();
+  const bool may_sequence = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
+                            !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
+                            !parts_.state.has_ended();
   Leadership& leadership = parts_.leadership;
   if (leadership.leader.load(std::memory_order_relaxed) != status.leader)
     leadership.leader.store(status.leader, std::memory_order_relaxed);
-  if (leadership.stamping.load(std::memory_order_relaxed) == may_stamp) return;
+  if (leadership.sequencing.load(std::memory_order_relaxed) == may_sequence) return;
   log(LogLevel::info, "cluster", "{} in term {}, after batch {}",
-      may_stamp ? "this node is the leader" : "this node stepped down", status.term, parts_.sequencer.end().index);
-  parts_.sequencer.set_stamping(may_stamp);
-  leadership.stamping.store(may_stamp, std::memory_order_relaxed);
+      may_sequence ? "this node is the leader" : "this node stepped down", status.term, parts_.sequencer.end().index);
+  parts_.sequencer.set_sequencing(may_sequence);
+  leadership.sequencing.store(may_sequence, std::memory_order_relaxed);
 }
 
 void LeaderGate::watch_clock(const Now& now) {

@@ -59,7 +59,7 @@ void add_member_samples(const MemberFacts& facts, std::vector<Sample>& all) {
                    status.role == role ? 1.0 : 0.0,
                    {{"role", name}}});
   add(Sample::Kind::gauge, "lockstep_cluster_accepts_requests", "1 if this member is the leader and accepts requests.",
-      facts.stamps);
+      facts.accepts_requests);
   add(Sample::Kind::gauge, "lockstep_cluster_term", "Current Raft term.", status.term);
   add(Sample::Kind::gauge, "lockstep_cluster_leader", "Node ID of the leader, or 0 if unknown.", status.leader);
   add(Sample::Kind::counter, "lockstep_cluster_leaders_total", "Leader changes seen by this member.",

@@ -20,8 +20,8 @@ struct ReplicatorCounters {
 struct MemberFacts {
   consensus::NodeId self = 0;
   consensus::Status status;
-  bool stamps = false;     ///< The member accepts requests.
-  bool is_fenced = false;  ///< The member diverged from the majority.
+  bool accepts_requests = false;  ///< The member accepts requests.
+  bool is_fenced = false;         ///< The member diverged from the majority.
   MembershipView members;
   std::uint64_t leaders_total = 0;
 };

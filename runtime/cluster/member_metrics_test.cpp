@@ -12,7 +12,7 @@ using namespace lockstep::cluster;
 using consensus::MemberRole;
 
 MemberFacts leader_of_three() {
-  MemberFacts facts{.self = 1, .status = {}, .stamps = true, .members = {}, .leaders_total = 2};
+  MemberFacts facts{.self = 1, .status = {}, .accepts_requests = true, .members = {}, .leaders_total = 2};
   facts.status.role = consensus::Role::leader;
   facts.status.term = 7;
   facts.status.leader = 1;

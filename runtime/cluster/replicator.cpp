@@ -262,10 +262,10 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     return fail(given.error().code, fmt::format("node {} is not connected; check that it is running", away->id));
   }
   LOCKSTEP_ASSERT(*given == index, "engine log must end at the sequencer's last batch");
-  sequencer.set_stamping(false);
+  sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
   LOCKSTEP_ASSERT(sealed, "the slab for the membership batch must still be free");
-  sequencer.set_stamping(parts_.leadership.stamping.load(std::memory_order_relaxed));
+  sequencer.set_sequencing(parts_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
   accept({});
   run_actions();

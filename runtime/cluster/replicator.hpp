@@ -54,7 +54,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     consensus::Engine& engine;  ///< Must not be started yet.
     JournalWriter& writer;
     BatchPool& pool;
-    Sequencer& sequencer;  ///< Must have stamping disabled.
+    Sequencer& sequencer;  ///< Must have sequencing disabled.
     PeerMesh& peers;
     Disk& disk;             ///< The journal's disk.
     std::string directory;  ///< Journal directory, read for lagging peers.

@@ -135,7 +135,7 @@ struct Fixture {
     engine.status_.recovering = found != RecoveryState::normal;
     writer =
         must(JournalWriter::open(disk, std::move(recovered), {.segment_bytes = 1 << 20, .max_batch_bytes = 4096}, {}));
-    sequencer.set_stamping(false);
+    sequencer.set_sequencing(false);
     mesh = make_mesh(1, 2);
     leader_mesh = make_mesh(2, 1);
     if (is_voter) leader_mesh->set_peers({address_of(1, true)}, {});

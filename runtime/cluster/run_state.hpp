@@ -36,11 +36,11 @@ class RunState {
     if (failed_.load(std::memory_order_relaxed)) return;
     failure_ = std::move(error);
     failed_.store(true, std::memory_order_release);
-    leadership_.stamping.store(false, std::memory_order_relaxed);
+    leadership_.sequencing.store(false, std::memory_order_relaxed);
   }
   void request_reopening() {
     wants_reopening_.store(true, std::memory_order_release);
-    leadership_.stamping.store(false, std::memory_order_relaxed);
+    leadership_.sequencing.store(false, std::memory_order_relaxed);
   }
 
   [[nodiscard]] bool is_log_only() const { return is_log_only_; }

@@ -24,7 +24,7 @@ struct ReadRounds {
 struct Leadership {
   /// True if this node is the leader and has all acknowledged batches. Relaxed ordering suffices because the flag is
   /// only a hint: the sequencer may still reject an admitted request.
-  std::atomic<bool> stamping{false};
+  std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
   ReadRounds reads;
 };

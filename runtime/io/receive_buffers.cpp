@@ -52,7 +52,7 @@ void ReceiveBuffers::hold(HeldBuffers& chain, std::span<const std::byte> data) {
   chain.last = index;
 }
 
-std::span<const std::byte> ReceiveBuffers::unhold(HeldBuffers& chain) {
+std::span<const std::byte> ReceiveBuffers::pop_held(HeldBuffers& chain) {
   const std::uint32_t index = chain.first;
   chain.first = links_[index].next;
   if (chain.empty()) chain.last = HeldBuffers::none;

@@ -41,7 +41,7 @@ class ReceiveBuffers {
   /// Appends `data` to the chain. `data` must begin at the start of a buffer.
   void hold(HeldBuffers& chain, std::span<const std::byte> data);
   /// Removes and returns the oldest buffer. The chain must not be empty.
-  [[nodiscard]] std::span<const std::byte> unhold(HeldBuffers& chain);
+  [[nodiscard]] std::span<const std::byte> pop_held(HeldBuffers& chain);
 
  private:
   struct Link {

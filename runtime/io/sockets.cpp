@@ -73,7 +73,7 @@ Result<ListeningSocket> open_listener(const Endpoint& at) {
   return ListeningSocket{std::move(listener), Endpoint{at.host, port_of(bound), at.shared}};
 }
 
-Result<DiallingSocket> open_dialler(const Endpoint& to, int flags) {
+Result<DialingSocket> open_dialer(const Endpoint& to, int flags) {
   addrinfo hints{};
   hints.ai_family = AF_UNSPEC;
   hints.ai_socktype = SOCK_STREAM;
@@ -83,14 +83,14 @@ Result<DiallingSocket> open_dialler(const Endpoint& to, int flags) {
     return fail(ErrorCode::usage, "connect to " + to.text() + ": " + ::gai_strerror(error) +
                                       "; use a numeric address and a port, such as 10.0.0.2:7100");
   const AddressList addresses(found, &::freeaddrinfo);
-  DiallingSocket dialler;
-  dialler.socket = Descriptor(::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, IPPROTO_TCP));
-  if (!dialler.socket.is_open()) return system_failure("connect", "to " + to.text(), errno);
+  DialingSocket dialer;
+  dialer.socket = Descriptor(::socket(found->ai_family, SOCK_STREAM | SOCK_CLOEXEC | flags, IPPROTO_TCP));
+  if (!dialer.socket.is_open()) return system_failure("connect", "to " + to.text(), errno);
   const int on = 1;
-  ::setsockopt(dialler.socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-  std::memcpy(&dialler.to, found->ai_addr, found->ai_addrlen);
-  dialler.to_bytes = found->ai_addrlen;
-  return dialler;
+  ::setsockopt(dialer.socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
+  std::memcpy(&dialer.to, found->ai_addr, found->ai_addrlen);
+  dialer.to_bytes = found->ai_addrlen;
+  return dialer;
 }
 
 bool is_accept_retryable(int error) {

@@ -20,13 +20,13 @@ struct ListeningSocket {
 [[nodiscard]] Result<ListeningSocket> open_listener(const Endpoint& at);
 
 /// An unconnected socket and its destination address.
-struct DiallingSocket {
+struct DialingSocket {
   Descriptor socket;
   sockaddr_storage to{};
   socklen_t to_bytes = 0;
 };
 /// Creates a socket for connecting to the numeric address `to`. `flags` is passed to socket(2).
-[[nodiscard]] Result<DiallingSocket> open_dialler(const Endpoint& to, int flags);
+[[nodiscard]] Result<DialingSocket> open_dialer(const Endpoint& to, int flags);
 
 /// Returns true if an accept error affects only one connection. After other errors, such as EMFILE, the listener must
 /// back off.

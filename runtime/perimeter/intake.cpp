@@ -39,7 +39,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || handler->is_query()) return Admission::unknown_type;
   if (routes_.halted) return Admission::halted;
-  if (!may_stamp()) return Admission::not_leader;
+  if (!may_sequence()) return Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
   RecordHeader header;
   header.length = static_cast<std::uint32_t>(message.payload.size());
@@ -84,7 +84,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std
 Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::uint64_t route,
                                  std::span<const std::byte> payload, std::int64_t arrival_ns) {
   if (routes_.halted) return Admission::halted;
-  if (!may_stamp()) return Admission::not_leader;
+  if (!may_sequence()) return Admission::not_leader;
   RecordHeader header;
   header.kind = kind;
   header.length = static_cast<std::uint32_t>(payload.size());
@@ -113,7 +113,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
   if (handler == nullptr || !handler->is_query()) return Admission::unknown_type;
   const bool waits = waiting_ != nullptr && !stale;
-  if (waits && !may_stamp()) return routes_.halted ? Admission::halted : Admission::not_leader;
+  if (waits && !may_sequence()) return routes_.halted ? Admission::halted : Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);

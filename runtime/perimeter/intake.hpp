@@ -83,8 +83,8 @@ class Intake {
   [[nodiscard]] std::size_t max_payload_bytes() const { return max_payload_bytes_; }
   [[nodiscard]] bool is_halted() const { return routes_.halted; }
   /// Returns true on a standalone node or on a leader that is ready for requests.
-  [[nodiscard]] bool may_stamp() const {
-    return routes_.leadership == nullptr || routes_.leadership->stamping.load(std::memory_order_relaxed);
+  [[nodiscard]] bool may_sequence() const {
+    return routes_.leadership == nullptr || routes_.leadership->sequencing.load(std::memory_order_relaxed);
   }
   /// Returns the leader's id, or 0 if unknown.
   [[nodiscard]] std::uint64_t leader() const {

@@ -36,7 +36,7 @@ Perimeter::Perimeter(io::Network& network, const Application& application, Intak
       native_(intake_, outbox_, metrics_, options.codec, options.schema_id,
               options.draw_secret != nullptr ? options.draw_secret : random_secret),
       frames_(options.frame_timeout_ns),
-      was_leader_(intake_.may_stamp()) {
+      was_leader_(intake_.may_sequence()) {
   if (options.resp) resp_.emplace(intake_, outbox_, metrics_, options.codec, *options.resp);
 }
 
@@ -60,7 +60,7 @@ int Perimeter::do_work(const Now& now) {
   done += retry_held();
   done += take_events();
   intake_.flush();
-  end_overdue();
+  close_timed_out();
   step_stop();
   flush_output();
   close_ended();
@@ -214,7 +214,7 @@ void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
 }
 
 /// Closes connections whose frame timeout has expired, so that they cannot occupy a slot forever.
-void Perimeter::end_overdue() {
+void Perimeter::close_timed_out() {
   while (Connection* const connection = frames_.overdue(now_.steady_ns)) {
     metrics_.overdue_total.add();
     end(*connection);
@@ -294,7 +294,7 @@ void Perimeter::close_ended() {
 /// Disconnects clients when leadership is lost. Their requests may or may not commit, so they retry on the new leader
 /// with the same request numbers. Idle native connections without a session stay open.
 void Perimeter::follow_leadership() {
-  if (std::exchange(was_leader_, intake_.may_stamp()) <= intake_.may_stamp()) return;
+  if (std::exchange(was_leader_, intake_.may_sequence()) <= intake_.may_sequence()) return;
   for (Connection& connection : connections_.all()) {
     if (connection.id == io::ConnectionId::none || connection.closing || connection.close_when_flushed) continue;
     if (connection.codec == CodecKind::native && connection.durable == 0 && connection.in_flight == 0) continue;

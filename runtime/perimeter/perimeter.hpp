@@ -92,7 +92,7 @@ class Perimeter final : public Agent {
   void flush_output();
   void close_ended();
   void update_frame_deadline(Connection& connection, bool restart);
-  void end_overdue();
+  void close_timed_out();
   void step_stop();
   void follow_leadership();
 
@@ -115,7 +115,7 @@ class Perimeter final : public Agent {
   std::uint64_t in_flight_ = 0;       ///< Total across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
-  bool was_leader_;  ///< Value of may_stamp() in the previous iteration.
+  bool was_leader_;  ///< Value of may_sequence() in the previous iteration.
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;

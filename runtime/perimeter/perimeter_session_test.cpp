@@ -215,7 +215,7 @@ TEST_CASE("a member that does not serve queries redirects them to the leader") {
 
 TEST_CASE("losing leadership disconnects clients with sessions but keeps idle sessionless clients") {
   Leadership leadership;
-  leadership.stamping = true;
+  leadership.sequencing = true;
   PerimeterFixture fixture({.leadership = &leadership});
   const auto client = fixture.network.connect();
   const auto reader = fixture.network.connect();
@@ -225,7 +225,7 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   fixture.poll_times(2);
   REQUIRE(fixture.read(client).size() == 1);
   fixture.send_and_poll(client, deposit_frame(1), 2);
-  leadership.stamping = false;
+  leadership.sequencing = false;
   fixture.poll_times(3);
   const auto read = fixture.read(client);
   REQUIRE(read.size() == 1);
@@ -234,7 +234,7 @@ TEST_CASE("losing leadership disconnects clients with sessions but keeps idle se
   CHECK(fixture.network.is_open(reader));
   fixture.execute();  // The client's request may still commit.
   fixture.poll_times(2);
-  leadership.stamping = true;
+  leadership.sequencing = true;
   CHECK(fixture.network.is_open(reader));
 }
 

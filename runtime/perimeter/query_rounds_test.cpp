@@ -21,7 +21,7 @@ std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
 /// A cluster member's perimeter with one connected client that has no session.
 struct MemberFixture {
   explicit MemberFixture(bool leads) {
-    leadership.stamping = leads;
+    leadership.sequencing = leads;
     leadership.leader = 3;
     reader = connect_client();
   }
@@ -88,14 +88,14 @@ TEST_CASE("losing leadership drops waiting queries and redirects their clients")
   MemberFixture member(true);
   const auto idle = member.connect_client();
   member.send(query_frame(1));
-  member.leadership.stamping = false;
+  member.leadership.sequencing = false;
   member.fixture.poll_times(3);
   const auto read = member.fixture.read(member.reader);
   REQUIRE(read.size() == 1);
   CHECK(read[0].error().code == WireError::not_leader);
   CHECK_FALSE(member.fixture.network.is_open(member.reader));
   CHECK(member.fixture.network.is_open(idle));
-  member.leadership.stamping = true;
+  member.leadership.sequencing = true;
   member.pass_round();
   member.fixture.poll_times(3);
   CHECK(member.fixture.execute_queries() == 0);

@@ -108,9 +108,9 @@ void Sequencer::append_control(RecordKind kind, std::span<const std::byte> paylo
   commit(header, now_ns);
 }
 
-void Sequencer::set_stamping(bool stamping) {
-  if (stamping_ && !stamping) rewind_to(end_);
-  stamping_ = stamping;
+void Sequencer::set_sequencing(bool sequencing) {
+  if (sequencing_ && !sequencing) rewind_to(end_);
+  sequencing_ = sequencing;
   clock_lead_ns_ = unknown_lead_ns;
 }
 
@@ -119,7 +119,7 @@ void Sequencer::seal_open() {
 }
 
 bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload) {
-  LOCKSTEP_ASSERT(index_ == 0 || (!stamping_ && base_ == nullptr),
+  LOCKSTEP_ASSERT(index_ == 0 || (!sequencing_ && base_ == nullptr),
                   "a control batch must not be sealed while client records are being sequenced");
   if (!pool_.can_open(index_ + 1)) return false;
   append_control(kind, payload, time_ns_);
@@ -129,7 +129,7 @@ bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload
 
 void Sequencer::follow() {
   const BatchHeader& batch = pool_.header(index_ + 1);
-  LOCKSTEP_ASSERT(!stamping_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
+  LOCKSTEP_ASSERT(!sequencing_ && batch.index == index_ + 1 && batch.prev_chain == chain_,
                   "a replicated batch must extend the log while sequencing is disabled");
   RecordCursor records({pool_.payload(batch.index), batch.payload_bytes});
   while (const auto record = records.next()) note_session(*record->header);
@@ -163,7 +163,7 @@ void Sequencer::rewind_to(const JournalPosition& end) {
 }
 
 bool Sequencer::open_batch() {
-  if (!pool_.can_open(index_ + 1 + (stamping_ ? options_.spare_slabs : 0))) return false;
+  if (!pool_.can_open(index_ + 1 + (sequencing_ ? options_.spare_slabs : 0))) return false;
   base_ = pool_.payload(index_ + 1);
   used_bytes_ = 0;
   record_count_ = 0;
@@ -210,7 +210,7 @@ bool Sequencer::takes_snapshot(const BatchHeader& batch) {
 
 int Sequencer::do_work(const Now& now) {
   deadline_ns_ = INT64_MAX;
-  if (!stamping_) return 0;
+  if (!sequencing_) return 0;
   watch_clock(now);
   int done = merge_inbound() + expire_sessions(now);
   if (record_count_ != 0) {

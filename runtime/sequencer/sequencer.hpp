@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Assigns sequence numbers and timestamps to records ("stamping"), packs them in journal format and seals batches.
+/// Assigns sequence numbers and timestamps to records, packs them in journal format and seals batches.
 ///
 /// A non-empty batch is sealed when fewer than `seal_depth` batches are uncommitted, or when the next record does not
 /// fit. An idle node therefore seals immediately, and a busy node fills batches during disk writes. No timer adds
@@ -74,11 +74,11 @@ class Sequencer final : public Agent {
 
   /// Enables (the default) or disables the sequencing of new records. Disabling discards the open batch, which was
   /// never replicated.
-  void set_stamping(bool stamping);
+  void set_sequencing(bool sequencing);
   /// Seals the open batch regardless of seal_depth.
   void seal_open();
   /// Seals a control record in its own batch, using the last timestamp. In a new journal it shares the batch with
-  /// genesis; otherwise stamping must be disabled. Returns false if no slab is free.
+  /// genesis; otherwise sequencing must be disabled. Returns false if no slab is free.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
   /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the next slab.
   void follow();
@@ -117,7 +117,7 @@ class Sequencer final : public Agent {
 
   BatchPool& pool_;
   Options options_;
-  bool stamping_ = true;
+  bool sequencing_ = true;
   JournalPosition end_;  // Position after the last sealed batch.
 
   // Current end of the journal. The open batch is index_ + 1.

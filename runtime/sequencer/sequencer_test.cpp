@@ -238,13 +238,13 @@ TEST_CASE("disabling sequencing discards the open batch") {
   fixture.work();
   REQUIRE(fixture.add("open", 2000));  // Stays open because batch 1 is uncommitted.
   fixture.work();
-  fixture.sequencer.set_stamping(false);
+  fixture.sequencer.set_sequencing(false);
   CHECK(fixture.pool.sealed() == 1);
   CHECK(fixture.sequencer.last_seq() == 1);
   CHECK_FALSE(fixture.sequencer.has_open_records());
   fixture.finish(1);
   CHECK(fixture.work(1'000'000) == 0);
-  fixture.sequencer.set_stamping(true);
+  fixture.sequencer.set_sequencing(true);
   REQUIRE(fixture.add("next", 500));
   fixture.work();
   CHECK(fixture.header(2).first_seq == 2);
@@ -261,9 +261,9 @@ TEST_CASE("session timeouts restart after an election or a forward clock jump") 
     sequencer.do_work({.real_ns = real_s * second_ns, .steady_ns = steady_s * second_ns});
     return sequencer.last_seq() != before;
   };
-  sequencer.set_stamping(false);
+  sequencer.set_sequencing(false);
   CHECK_FALSE(closes_at(100, 100));
-  sequencer.set_stamping(true);
+  sequencer.set_sequencing(true);
   CHECK_FALSE(closes_at(200, 200));
   CHECK_FALSE(closes_at(259, 259));
   CHECK_FALSE(closes_at(4000, 260));
@@ -289,7 +289,7 @@ TEST_CASE("a session expires again if its close record is truncated") {
 
 TEST_CASE("a control record gets its own batch with the last timestamp") {
   Fixture fixture({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
-  fixture.sequencer.set_stamping(false);
+  fixture.sequencer.set_sequencing(false);
   REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
   CHECK(fixture.header(5).record_count == 1);
   CHECK(fixture.header(5).last_time_ns == 700);
@@ -304,7 +304,7 @@ TEST_CASE("client records leave reserved slabs free for leader barriers") {
   while (fixture.add(std::string(1000, 'x'), 5)) {
   }
   CHECK(fixture.pool.sealed() == 2);
-  fixture.sequencer.set_stamping(false);
+  fixture.sequencer.set_sequencing(false);
   CHECK(fixture.sequencer.seal_control(RecordKind::barrier, {}));
   CHECK(fixture.sequencer.seal_control(RecordKind::barrier, {}));
   CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
@@ -313,7 +313,7 @@ TEST_CASE("client records leave reserved slabs free for leader barriers") {
 TEST_CASE("a follower's sequencer appends replicated batches and continues after truncation") {
   Fixture leader;
   Fixture follower;
-  follower.sequencer.set_stamping(false);
+  follower.sequencer.set_sequencing(false);
   const auto copy = [&](std::uint64_t index) {
     const BatchView batch = leader.pool.view(index);
     std::memcpy(follower.pool.payload(index), batch.payload.data(), batch.payload.size());
@@ -330,7 +330,7 @@ TEST_CASE("a follower's sequencer appends replicated batches and continues after
   CHECK(follower.pool.sealed() == 3);
   follower.sequencer.rewind_to(position_after(leader.header(1)));
   CHECK(follower.pool.sealed() == 1);
-  follower.sequencer.set_stamping(true);
+  follower.sequencer.set_sequencing(true);
   follower.finish(1);
   REQUIRE(follower.add("another", 50));
   follower.work();

@@ -65,7 +65,7 @@ struct Worker {
   std::uint64_t digest = 0;  ///< Running hash of all handled messages.
   std::uint64_t handled = 0;
   std::int64_t last_now_ns = 0;
-  std::uint64_t ran_back = 0;  ///< Number of times now() decreased.
+  std::uint64_t time_regressions = 0;  ///< Number of times now() decreased.
   TimerId timer = TimerId::none;
   Link kept = {};
   std::uint32_t kept_bytes = 0;
@@ -77,11 +77,11 @@ struct Worker {
     see(cx, m.tag());
     if (m.tag() == failing_alarm) throw std::runtime_error("injected failure");
   }
-  void on(const Look& m, Query& query) const { query.reply<Done>(m.what(), handled, ran_back); }
+  void on(const Look& m, Query& query) const { query.reply<Done>(m.what(), handled, time_regressions); }
 
   void see(Context& cx, std::uint64_t value) {
     const std::int64_t now_ns = cx.now().time_since_epoch().count();
-    ran_back += now_ns < last_now_ns ? 1U : 0U;
+    time_regressions += now_ns < last_now_ns ? 1U : 0U;
     last_now_ns = now_ns;
     ++handled;
     struct Seen {

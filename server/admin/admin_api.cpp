@@ -133,7 +133,7 @@ nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& 
                       {"role", role_names[static_cast<std::size_t>(status.role)]},
                       {"term", status.term},
                       {"leader", status.leader},
-                      {"accepts_requests", member.leadership().stamping.load(std::memory_order_relaxed)},
+                      {"accepts_requests", member.leadership().sequencing.load(std::memory_order_relaxed)},
                       {"last_batch", status.last_index},
                       {"durable_batch", status.durable_index},
                       {"committed_batch", status.commit_index},
@@ -144,7 +144,7 @@ nlohmann::json cluster_json(const NodeConfig& config, cluster::ClusterServices& 
                       {"disk_full", replicator.lacks_space()},
                       {"members", members_of(replicator.members(), config.cluster_node)}};
   if (const auto fetching = replicator.fetching())
-    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->of_bytes}};
+    page["fetching"] = {{"batch", fetching->index}, {"bytes", fetching->bytes}, {"total_bytes", fetching->total_bytes}};
   return page;
 }
 
@@ -156,7 +156,7 @@ AdminHandlers AdminApi::handlers() const {
                     .hash = [*this] { return hashes(); },
                     .snapshot = [*this](bool request) { return snapshot(request); }};
   if (auto* const member = log_.member())
-    all.cluster = std::bind_front(cluster::membership_page, std::ref(member->changer()));
+    all.cluster = std::bind_front(cluster::handle_membership_request, std::ref(member->changer()));
   return all;
 }
 
@@ -179,7 +179,7 @@ std::string AdminApi::metrics() const {
             "Earliest expiry in this member's certificate chain, as Unix time.", *expiry_s);
     cluster::add_member_samples({.self = env_.config.cluster_node,
                                  .status = member_status(),
-                                 .stamps = member->leadership().stamping.load(std::memory_order_relaxed),
+                                 .accepts_requests = member->leadership().sequencing.load(std::memory_order_relaxed),
                                  .is_fenced = state_.fence().has_value(),
                                  .members = member->replicator()->members(),
                                  .leaders_total = member->replicator()->counters().leaders_total.value()},
@@ -218,7 +218,7 @@ std::string AdminApi::status() const {
 
 std::string AdminApi::hashes() const {
   const HashOrigin origin{state_.identity().cluster_id, state_.genesis().application, genesis_digest(state_.genesis())};
-  return print_hash_page({origin, state_.checkpoints().recent()});
+  return print_hash_response({origin, state_.checkpoints().recent()});
 }
 
 std::string AdminApi::snapshot(bool request) const {

@@ -70,7 +70,8 @@ Result<MembershipRequest> read_membership_request(const std::string& verb, const
   return request;
 }
 
-std::string membership_page(MembershipChanger& changer, const std::string& verb, const Parameters& parameters) {
+std::string handle_membership_request(MembershipChanger& changer, const std::string& verb,
+                                      const Parameters& parameters) {
   const auto reject = [](std::string why) { return print(0, {Outcome::rejected, std::move(why), 0, 0}); };
   if (verb.empty()) {
     const std::uint64_t last = changer.last();
@@ -81,7 +82,7 @@ std::string membership_page(MembershipChanger& changer, const std::string& verb,
   const auto request_id = changer.post(std::move(*request));
   if (!request_id) return reject(request_id.error().message);
   constexpr int step_ms = 5;
-  for (int waited_ms = 0; waited_ms < membership_page_wait_ms; waited_ms += step_ms) {
+  for (int waited_ms = 0; waited_ms < membership_wait_ms; waited_ms += step_ms) {
     const auto reply = changer.reply(*request_id);
     if (!reply || reply->outcome != Outcome::waiting) break;
     std::this_thread::sleep_for(std::chrono::milliseconds(step_ms));

@@ -7,7 +7,7 @@
 ///
 ///     {"schema":"lockstep.cluster.change/1","change":7,"outcome":"done","message":"...","leader":0,"batch":4711}
 ///
-/// Thread-safe. Blocks for up to `membership_page_wait_ms`.
+/// Thread-safe. Blocks for up to `membership_wait_ms`.
 
 #include <map>
 #include <string>
@@ -17,7 +17,7 @@
 namespace lockstep::cluster {
 
 /// Must be less than the admin server's connection timeout.
-inline constexpr int membership_page_wait_ms = 1'000;
+inline constexpr int membership_wait_ms = 1'000;
 
 [[nodiscard]] std::string_view outcome_name(MembershipReply::Outcome outcome);
 
@@ -26,7 +26,7 @@ inline constexpr int membership_page_wait_ms = 1'000;
                                                                 const std::map<std::string, std::string>& parameters);
 
 /// Submits a request and returns its outcome as JSON. An empty verb returns the outcome of the last request.
-[[nodiscard]] std::string membership_page(MembershipChanger& changer, const std::string& verb,
-                                          const std::map<std::string, std::string>& parameters);
+[[nodiscard]] std::string handle_membership_request(MembershipChanger& changer, const std::string& verb,
+                                                    const std::map<std::string, std::string>& parameters);
 
 }  // namespace lockstep::cluster

@@ -35,11 +35,13 @@ TEST_CASE("invalid membership requests are rejected") {
 
 TEST_CASE("a pending request is reported as waiting and blocks further changes") {
   MembershipChanger changer(1);
-  CHECK(membership_page(changer, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
-  CHECK(membership_page(changer, "promote", {{"node", "0"}}).find(R"("outcome":"rejected")") != std::string::npos);
-  CHECK(membership_page(changer, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
-  CHECK(membership_page(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
-  CHECK(membership_page(changer, "remove", {{"node", "4"}}).find("change is in progress") != std::string::npos);
+  CHECK(handle_membership_request(changer, "", {}).find(R"("outcome":"unknown")") != std::string::npos);
+  CHECK(handle_membership_request(changer, "promote", {{"node", "0"}}).find(R"("outcome":"rejected")") !=
+        std::string::npos);
+  CHECK(handle_membership_request(changer, "promote", {{"node", "4"}}).find(R"("change":1,)") != std::string::npos);
+  CHECK(handle_membership_request(changer, "", {}).find(R"("outcome":"waiting")") != std::string::npos);
+  CHECK(handle_membership_request(changer, "remove", {{"node", "4"}}).find("change is in progress") !=
+        std::string::npos);
 }
 
 }  // namespace lockstep::membership_endpoint_test

@@ -68,7 +68,7 @@ class Victim final : RaftHandler, SnapshotHandler {
  public:
   Victim() : mesh_(network_, options()) {
     mesh_.set_peers({{friendly_node, {}, true}, {attackers[0], {}, true}}, {{removed_node, 5}});
-    mesh_.set_local_state({.is_empty = false, .hears_leader = true});
+    mesh_.set_local_state({.is_empty = false, .has_leader_contact = true});
     friendly_ = std::make_unique<TestPeer>(network_, friendly_node);
     settle([&] { friendly_->exchange_bytes(); });
     LOCKSTEP_ASSERT(friendly_->link().is_open(), "a member's handshake must succeed");
@@ -81,9 +81,9 @@ class Victim final : RaftHandler, SnapshotHandler {
   void attack_as(consensus::NodeId node, std::string_view bytes, std::size_t chunk_bytes) {
     TestPeer attacker(network_, node);
     // A member without a leader accepts any peer that has the cluster key.
-    mesh_.set_local_state({.is_empty = false, .hears_leader = false});
+    mesh_.set_local_state({.is_empty = false, .has_leader_contact = false});
     settle([&] { attacker.exchange_bytes(); });
-    mesh_.set_local_state({.is_empty = false, .hears_leader = true});
+    mesh_.set_local_state({.is_empty = false, .has_leader_contact = true});
     LOCKSTEP_ASSERT(attacker.link().is_open(), "a handshake with the cluster key must succeed");
     send_and_check(attacker.id(), bytes, chunk_bytes);
   }

@@ -59,11 +59,11 @@ struct Mutant {
   std::uint64_t seeds = 100;  ///< Maximum number of seeds to try.
 };
 
-Mutant of_engine(std::string_view name, Invariants breaks, Scenario scenario = campaign) {
+Mutant mutant_in_engine(std::string_view name, Invariants breaks, Scenario scenario = campaign) {
   return {
       .name = name, .breaks = std::move(breaks), .engine = {.wrap = engine_mutant(name).wrap}, .scenario = scenario};
 }
-Mutant of_node(std::string_view name, NodeBug bug, Invariants breaks, Scenario scenario = campaign) {
+Mutant mutant_in_node(std::string_view name, NodeBug bug, Invariants breaks, Scenario scenario = campaign) {
   return {.name = name, .breaks = std::move(breaks), .bug = bug, .scenario = scenario};
 }
 Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, Invariants breaks,
@@ -74,39 +74,39 @@ Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, In
 }
 
 /// Diverging committed logs can surface as a violation of any of these invariants.
-const Invariants two_journals{invariant::same_journal, invariant::one_leader,   invariant::one_vote,
-                              invariant::equal_states, invariant::members_live, invariant::members_start};
+const Invariants two_journals{invariant::same_journal, invariant::one_leader,      invariant::one_vote,
+                              invariant::equal_states, invariant::members_stay_up, invariant::members_start};
 
 std::vector<Mutant> mutants() {
   using consensus::RaftRules;
   using namespace scenarios;
   return {
-      of_engine("stores no vote", two_journals),
-      of_engine("counts rejections as votes", two_journals),
-      of_engine("votes for an outdated log", two_journals),
-      of_engine("acknowledges entries before they are durable", two_journals,
-                directed<followers_lose_what_they_were_sent>),
-      of_engine("acknowledges unmatched entries",
-                {invariant::convergence, invariant::same_journal, invariant::members_live}),
+      mutant_in_engine("stores no vote", two_journals),
+      mutant_in_engine("counts rejections as votes", two_journals),
+      mutant_in_engine("votes for an outdated log", two_journals),
+      mutant_in_engine("acknowledges entries before they are durable", two_journals,
+                       directed<followers_lose_what_they_were_sent>),
+      mutant_in_engine("acknowledges unmatched entries",
+                       {invariant::convergence, invariant::same_journal, invariant::members_stay_up}),
       // This bug either stalls replication or conflicts with the next leader's log.
-      of_engine("commits without a quorum", {invariant::same_journal, invariant::convergence, invariant::members_live,
-                                             invariant::commit_monotonic}),
-      of_engine("commits entries before they are durable", two_journals),
-      of_engine("commits on receipt as a follower", two_journals),
-      of_engine("commits unmatched entries", two_journals),
-      of_engine("serves before applying its barrier entry", two_journals),
-      of_engine("never sends the commit index", {invariant::convergence}),
+      mutant_in_engine("commits without a quorum", {invariant::same_journal, invariant::convergence,
+                                                    invariant::members_stay_up, invariant::commit_monotonic}),
+      mutant_in_engine("commits entries before they are durable", two_journals),
+      mutant_in_engine("commits on receipt as a follower", two_journals),
+      mutant_in_engine("commits unmatched entries", two_journals),
+      mutant_in_engine("serves before applying its barrier entry", two_journals),
+      mutant_in_engine("never sends the commit index", {invariant::convergence}),
       without_rule("treats replaced in-flight writes as durable", &RaftRules::clamp_in_flight, two_journals,
                    directed<truncation_while_writes_are_in_flight>),
       without_rule("lets the commit index decrease", &RaftRules::monotonic_commit, {invariant::commit_monotonic}),
-      of_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
-      of_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
-      of_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
-      of_node("does not deduplicate requests", NodeBug::skip_deduplication,
-              {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
-      of_node("serves queries without confirming leadership", NodeBug::skip_leadership_check, {invariant::linearizable},
-              directed<leaders_are_cut_off>),
-      of_node("ignores checkpoint mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
+      mutant_in_node("treats the whole journal as committed on restart", NodeBug::restart_commits_all, two_journals),
+      mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
+      mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
+      mutant_in_node("does not deduplicate requests", NodeBug::skip_deduplication,
+                     {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
+      mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
+                     {invariant::linearizable}, directed<leaders_are_cut_off>),
+      mutant_in_node("ignores checkpoint mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
   };
 }
 
@@ -123,7 +123,7 @@ Found run(std::uint64_t seed, const Mutant& mutant) {
     if (mutant.bug == NodeBug::none || intercepted_calls != 0) return result;
     return std::string("\nthe linker wrap intercepted no call; see runtime_wrapped_sources in runtime/meson.build");
   });
-  if (!child.ended) return {std::string(invariant::members_live), child.output};
+  if (!child.ended) return {std::string(invariant::members_stay_up), child.output};
   const std::size_t end = child.output.find('\n');
   if (end == std::string::npos) return {};
   return {child.output.substr(0, end), child.output.substr(end + 1)};

@@ -74,7 +74,7 @@ struct RepairFixture {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
   }
   /// Kills the member, waits for its peers to prune their first segment, then deletes its own.
-  void lose_what_others_prune(std::uint32_t member) {
+  void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
       test_clients.act();
@@ -331,7 +331,7 @@ TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is 
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
     fixture.test_clients.on_member_crash(first);
-    fixture.members.kill(first, SimulatedMembers::Crash::process_dies);
+    fixture.members.kill(first, SimulatedMembers::Crash::process_crash);
     fixture.corrupt_disk(first, [&](MemoryDisk& disk, const std::vector<std::string>&) {
       mark_durable(disk);
       const FoundBlock place = truncate_blocks(disk).back();
@@ -377,7 +377,7 @@ TEST_CASE("a journal corrupt from its first batch is repaired without a snapshot
 
 TEST_CASE("repair installs a snapshot if all peers have pruned the missing batches") {
   RepairFixture fixture(1, 1'200'000);
-  fixture.lose_what_others_prune(1);
+  fixture.lose_pruned_batches(1);
   fixture.start_and_repair(1);
   CHECK(fixture.oldest_segment_of(1) > 1);
 }
@@ -386,7 +386,7 @@ TEST_CASE("repair switches peers if the snapshot source crashes") {
   for (const std::uint32_t source_peer : {0U, 2U}) {
     CAPTURE(source_peer);
     RepairFixture fixture(1, 1'200'000);
-    fixture.lose_what_others_prune(1);
+    fixture.lose_pruned_batches(1);
     fixture.members.start(1);
     REQUIRE(fixture.wait([&] {
       return std::ranges::count(fixture.members.at(1).disk().list("/node").value(), install_snapshot_name) != 0;
@@ -404,12 +404,11 @@ TEST_CASE("repair can install a snapshot that the member already has") {
   const auto state_of = [&](std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node").value();
   };
-  const auto have_the_same = [&] {
+  const auto logs_match = [&] {
     return state_of(1).oldest_segment_id > 1 && state_of(0).snapshot_index == state_of(1).snapshot_index &&
            state_of(1).snapshot_index == state_of(2).snapshot_index;
   };
-  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), have_the_same(); }, 200'000'000'000),
-                  members.describe());
+  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), logs_match(); }, 200'000'000'000), members.describe());
   test_clients.on_member_crash(1);
   members.kill(1);
   MemoryDisk disk = members.disk_of(1).copy();

@@ -20,7 +20,7 @@ using namespace lockstep::testing;
 
 /// Restarts a member with enough crash markers on one message to make it halt before that message.
 void halt(SimulatedMembers& members, std::uint32_t member) {
-  members.kill(member, SimulatedMembers::Crash::process_dies);
+  members.kill(member, SimulatedMembers::Crash::process_crash);
   MemoryDisk disk = members.disk_of(member).copy();
   auto reader = must(JournalReader::open(disk, "/node", 50));
   const std::uint64_t poison_seq = reader.position().seq + 1;
@@ -55,7 +55,7 @@ struct BiasedCluster {
   }
   /// Stops, unfences and restarts a member.
   cluster::Unfenced unfence_member(std::uint32_t member) {
-    crash_member(member, SimulatedMembers::Crash::process_dies);
+    crash_member(member, SimulatedMembers::Crash::process_crash);
     MemoryDisk disk = members.disk_of(member).copy();
     const auto unfenced = must(cluster::unfence(disk, "/node"));
     members.replace_disk(member, std::move(disk));
@@ -187,7 +187,7 @@ TEST_CASE("unfencing is crash-safe and can be retried") {
   const std::uint32_t wrong = Roles(cluster).follower;
   cluster.bias[wrong] = 1;
   REQUIRE(cluster.wait([&] { return cluster.is_fenced(wrong); }));
-  cluster.crash_member(wrong, SimulatedMembers::Crash::process_dies);
+  cluster.crash_member(wrong, SimulatedMembers::Crash::process_crash);
   const MemoryDisk& fenced = cluster.members.disk_of(wrong);
   MemoryDisk whole = fenced.copy();
   whole.watch_lock("/node");
@@ -236,7 +236,7 @@ TEST_CASE("a halted member keeps voting and serves stale queries") {
   }
   // Copying the disk drops the crash markers, so the restart clears the halt.
   for (const std::uint32_t each : {halted, dead}) {
-    if (each == halted) members.kill(each, SimulatedMembers::Crash::process_dies);
+    if (each == halted) members.kill(each, SimulatedMembers::Crash::process_crash);
     members.start(each);
   }
   check_convergence(members, test_clients);

@@ -94,14 +94,14 @@ HashSource load_from_directory(const std::string& directory) {
   return source;
 }
 
-Result<HashPage> page_of_node(const io::Endpoint& admin, int timeout_ms) {
+Result<HashResponse> fetch_hashes(const io::Endpoint& admin, int timeout_ms) {
   const auto body = LOCKSTEP_TRY(admin_get(admin, "/hash", timeout_ms));
-  return parse_hash_page(body);
+  return parse_hash_response(body);
 }
 
 HashSource load_from_node(const std::string& name, const io::Endpoint& admin, int timeout_ms) {
   HashSource source{.name = name, .checkpoints = {}, .closing = {}, .error = {}, .lost = {}, .origin = {}};
-  auto page = page_of_node(admin, timeout_ms);
+  auto page = fetch_hashes(admin, timeout_ms);
   if (page) {
     source.checkpoints = std::move(page->checkpoints);
     source.origin = page->origin;

@@ -67,13 +67,14 @@ ExitCode journal_info_command(const JournalInspectOptions& options) {
     return info->valid() ? ExitCode::equal : ExitCode::corrupt;
   }
   std::uint64_t bytes = 0;
-  std::uint64_t spares = 0;
+  std::uint64_t preallocated_count = 0;
   for (const SegmentInfo& segment : info->segments) {
     bytes += segment.used_bytes;
-    spares += segment.preallocated ? 1 : 0;
+    preallocated_count += segment.preallocated ? 1 : 0;
   }
   fmt::print("journal    {}   {} and {} preallocated, {:.2f} MiB used\n", options.data,
-             pluralize(info->segments.size() - spares, "segment"), spares, static_cast<double>(bytes) / (1 << 20));
+             pluralize(info->segments.size() - preallocated_count, "segment"), preallocated_count,
+             static_cast<double>(bytes) / (1 << 20));
   fmt::print("cluster    {}   replica {}   incarnation {}\n", info->hard_state.cluster_id.hex(),
              info->hard_state.replica_id, info->hard_state.incarnation);
   fmt::print("range      batches {}..{}   seq {}..{}   last timestamp {}\n", with_separators(info->first_index),

@@ -79,7 +79,7 @@ class ReadyFile {
   std::FILE* file_ = nullptr;
 };
 
-std::string ready_page(const Node& node) {
+std::string ready_file_text(const Node& node) {
   const nlohmann::json page{{"schema", "lockstep.ready/1"},
                             {"pid", getpid()},
                             {"listen", node.native_endpoint().text()},
@@ -147,7 +147,7 @@ Result<void> NodeSupervisor::start() {
   node_->start();
   if (!serves_clients()) return {};
   log(LogLevel::info, "node", "serving {}", addresses(*node_));
-  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_page(*node_)) : Result<void>{};
+  return ready_ ? std::exchange(ready_, std::nullopt)->write(ready_file_text(*node_)) : Result<void>{};
 }
 
 Result<void> NodeSupervisor::serve() {

@@ -12,8 +12,8 @@ namespace lockstep::testing {
 
 std::vector<std::string> used_segments(const MemoryDisk& disk) {
   std::vector<std::string> used;
-  MemoryDisk looked = disk.copy();
-  const auto names = looked.list("/node");
+  MemoryDisk scratch_disk = disk.copy();
+  const auto names = scratch_disk.list("/node");
   if (!names) return used;
   for (const std::string& name : *names) {
     if (!segment_id_of(name)) continue;

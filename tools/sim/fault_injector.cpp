@@ -38,7 +38,7 @@ void FaultInjector::crash_member(std::uint32_t member) {
   ++stats_.crashes;
   before_crash_(member);
   const std::uint64_t how = below(6);
-  members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_dies : Crash::power_cut);
+  members_.kill(member, how == 0 ? Crash::silent_cut : how < 3 ? Crash::process_crash : Crash::power_cut);
 }
 
 void FaultInjector::inject_fault() {

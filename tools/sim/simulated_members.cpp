@@ -137,7 +137,7 @@ void SimulatedMembers::reset_clock(std::uint32_t member) {
 
 void SimulatedMembers::kill(std::uint32_t member, Crash how, std::optional<std::uint64_t> seed) {
   MemoryDisk& disk = at(member).disk();
-  members_[member].disk = how == Crash::process_dies ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
+  members_[member].disk = how == Crash::process_crash ? disk.copy() : disk.after_power_cut(seed ? *seed : random_());
   disk.hold_files("");
   stall_disk(member, false);  // The node's destructor waits for in-flight I/O.
   members_[member].node.reset();
@@ -150,7 +150,7 @@ bool SimulatedMembers::wants_reopening(std::uint32_t member) const {
 }
 
 void SimulatedMembers::reopen(std::uint32_t member) {
-  kill(member, Crash::process_dies);
+  kill(member, Crash::process_crash);
   start(member);
 }
 
@@ -278,7 +278,7 @@ void SimulatedMembers::poll_once(std::uint32_t member) {
   if (text.find("no majority") != std::string::npos)
     oracle_.report_violation(invariant::equal_states, text);
   else if (!members_[member].may_fail)
-    oracle_.report_violation(invariant::members_live, text);
+    oracle_.report_violation(invariant::members_stay_up, text);
 }
 
 void SimulatedMembers::read_roots(std::uint32_t member) {

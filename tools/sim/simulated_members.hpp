@@ -94,9 +94,9 @@ class SimulatedMembers {
   void before_polls(std::function<void(std::uint32_t)> call) { before_poll_ = std::move(call); }
 
   enum class Crash {
-    power_cut,     ///< Each unsynced 512-byte sector may be lost.
-    silent_cut,    ///< Like power_cut, but peers see no connection reset.
-    process_dies,  ///< All written data survives.
+    power_cut,      ///< Each unsynced 512-byte sector may be lost.
+    silent_cut,     ///< Like power_cut, but peers see no connection reset.
+    process_crash,  ///< All written data survives.
   };
   /// `seed` selects the sectors that survive a power cut. By default it is drawn from the simulation's seed.
   void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});

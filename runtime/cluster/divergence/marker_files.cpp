@@ -90,8 +90,8 @@ Error note_removal(Disk& disk, const std::string& directory, std::uint64_t self,
                    std::uint64_t reported_by) {
   const std::string text =
       fmt::format("node {} was removed from the cluster at batch {} (reported by node {})", self, index, reported_by);
-  if (auto left = write_evidence(disk, directory, text + "\n", removal_name); !left)
-    log(LogLevel::error, "cluster", "{}", left.error().message);
+  if (auto written = write_evidence(disk, directory, text + "\n", removal_name); !written)
+    log(LogLevel::error, "cluster", "{}", written.error().message);
   return {ErrorCode::incompatible,
           fmt::format(
               "{}: {}; to rejoin, clear the directory, start with [cluster] join = true and run 'lockstep cluster add'",

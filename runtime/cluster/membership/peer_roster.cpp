@@ -28,7 +28,7 @@ void PeerRoster::update() {
   if (membership_.commit(std::min(status.commit_index, parts_.sequencer.end().index))) membership_changed_ = true;
   const consensus::NodeId self = parts_.agreement.self();
   parts_.peers.set_local_state({.is_empty = parts_.sequencer.end().index == 0,
-                                .hears_leader = status.leader != 0 && status.leader != self,
+                                .has_leader_contact = status.leader != 0 && status.leader != self,
                                 .leads = status.role == consensus::Role::leader,
                                 .is_log_only = parts_.state.is_log_only()});
   if (!membership_changed_) return;

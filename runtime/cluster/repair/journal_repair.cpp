@@ -31,7 +31,7 @@ JournalRepair::JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, C
       fetch_(disk, recovered_.directory, state().cluster_id),
       gaps_(recovered_.gaps.begin(), recovered_.gaps.end()),
       first_gap_(gaps_.front()) {
-  peers_.set_local_state({.is_empty = false, .hears_leader = false, .leads = false});
+  peers_.set_local_state({.is_empty = false, .has_leader_contact = false, .leads = false});
   for (const Gap& gap : gaps_)
     log(LogLevel::warning, "cluster", "{}/{}; repairing from peers", recovered_.directory, describe(gap));
   begin_gap();
@@ -68,7 +68,7 @@ void JournalRepair::begin_gap() {
     gap.chain = state().snapshot_chain;
   }
   if (!gap.chain) return fall_back("the original end of the journal is unknown");
-  if (segment_bytes_ == 0 || !knows_beginning()) fall_back("the start of the segment is unknown");
+  if (segment_bytes_ == 0 || !knows_segment_start()) fall_back("the start of the segment is unknown");
 }
 
 /// Restarts fetching at the start of the current gap, with all peers eligible.
@@ -84,7 +84,7 @@ void JournalRepair::restart_fetch() {
 }
 
 /// Returns false if the gap is at the start of a pruned journal, where the first index is unknown.
-bool JournalRepair::knows_beginning() const {
+bool JournalRepair::knows_segment_start() const {
   return gaps_.front().before.index != 0 || state().oldest_segment_id == 1;
 }
 
@@ -195,7 +195,7 @@ void JournalRepair::fill() {
 void JournalRepair::fall_back(std::string_view why) {
   const Gap& gap = gaps_.front();
   // If the first batches are missing, truncation would also discard the only record of where the journal starts.
-  const bool has_beginning = gap.before.index != 0 || (knows_beginning() && !gap.chain);
+  const bool has_beginning = gap.before.index != 0 || (knows_segment_start() && !gap.chain);
   const bool may_end = segment_bytes_ != 0 && has_beginning && gap.before.index >= state().snapshot_index;
   if (!may_end) return switch_to_snapshot(why);
   log(LogLevel::warning, "cluster", "{}/{}: {}; fetching the rest of the log from the leader", recovered_.directory,
@@ -235,9 +235,9 @@ void JournalRepair::end_before() {
 void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
-  const bool may_go = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
+  const bool may_discard = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
   const std::string why = fmt::format("committed batch {} does not follow the local journal", position_.index + 1);
-  if (!may_go) return switch_to_snapshot(why);
+  if (!may_discard) return switch_to_snapshot(why);
   log(LogLevel::warning, "cluster", "{}: {}; refetching everything after batch {}", recovered_.directory, why,
       committed.index);
   gap.before = committed;
@@ -395,9 +395,9 @@ RepairProgress JournalRepair::progress() const {
   return progress_;
 }
 
-void JournalRepair::publish_progress(std::string_view doing) {
+void JournalRepair::publish_progress(std::string_view activity) {
   const std::lock_guard lock(progress_mutex_);
-  progress_ = {.gaps = gaps_.size(), .doing = std::string(doing)};
+  progress_ = {.gaps = gaps_.size(), .activity = std::string(activity)};
   if (gaps_.empty()) return;
   const Gap& gap = gaps_.front();
   progress_.first = gap.before.index + 1;

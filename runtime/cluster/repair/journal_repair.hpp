@@ -41,7 +41,7 @@ struct RepairProgress {
   std::uint64_t first = 0;  ///< First missing batch of the current gap.
   std::uint64_t last = 0;
   std::uint64_t fetched = 0;  ///< Batches fetched for the current gap.
-  std::string doing;
+  std::string activity;
 };
 
 class JournalRepair final : public Agent,
@@ -98,7 +98,7 @@ class JournalRepair final : public Agent,
   void begin_gap();
   void restart_fetch();
   void take_batches(consensus::NodeId peer, const BatchPieceView& reply);
-  [[nodiscard]] bool knows_beginning() const;
+  [[nodiscard]] bool knows_segment_start() const;
   [[nodiscard]] bool matches_chain(const BatchHeader& batch) const;
   [[nodiscard]] bool note_term(consensus::Term newest);
   void fill();
@@ -114,7 +114,7 @@ class JournalRepair final : public Agent,
   void wait(bool is_alone);
   [[nodiscard]] bool begin_recovering();
   [[nodiscard]] bool note_end();
-  void publish_progress(std::string_view doing);
+  void publish_progress(std::string_view activity);
   void fail_with(Error error);
 
   PeerMesh& peers_;

@@ -82,13 +82,13 @@ int SnapshotFetch::work(std::int64_t now_ns, const Ask& ask) {
   } else {
     if (now_ns >= asked_ns_ + retry_ns) asked_ = have_, asked_ns_ = now_ns;
     const std::uint64_t asked_before = asked_;
-    ask_for_more(ask);
+    request_more(ask);
     return asked_ == asked_before ? 0 : 1;
   }
   return 1;
 }
 
-void SnapshotFetch::ask_for_more(const Ask& ask) {
+void SnapshotFetch::request_more(const Ask& ask) {
   const SnapshotManifest& manifest = offer_->manifest;
   while (asked_ < manifest.file_bytes && asked_ < have_ + window_bytes) {
     const std::uint64_t length = std::min<std::uint64_t>(snapshot_piece_bytes, manifest.file_bytes - asked_);

@@ -28,7 +28,7 @@ struct FetchProgress {
   consensus::NodeId peer = 0;  ///< The source peer.
   std::uint64_t index = 0;     ///< The snapshot's batch index.
   std::uint64_t bytes = 0;     ///< Bytes received.
-  std::uint64_t of_bytes = 0;
+  std::uint64_t total_bytes = 0;
 };
 
 class SnapshotFetch {
@@ -69,7 +69,7 @@ class SnapshotFetch {
   void stop();
   void begin_newer();
   void begin();
-  void ask_for_more(const Ask& ask);
+  void request_more(const Ask& ask);
   void begin_verifying();
   void verify();
   [[nodiscard]] std::string fault_of(const SnapshotReader& snapshot) const;

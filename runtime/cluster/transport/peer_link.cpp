@@ -22,8 +22,8 @@ bool is_tls(std::uint32_t length) {
 
 }  // namespace
 
-PeerLink::PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialled)
-    : self_(self), side_(side), dialled_(dialled), hello_(self.hello), body_(max_handshake_bytes) {
+PeerLink::PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialed)
+    : self_(self), side_(side), dialed_(dialed), hello_(self.hello), body_(max_handshake_bytes) {
   std::ranges::copy(nonce, hello_.nonce);
   if (side_ == PeerSide::dialer) write_frame(PeerFrameKind::hello, object_bytes(hello_), output_);
 }
@@ -89,7 +89,7 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
     return std::ranges::find(nodes, hello.node) != nodes.end();
   };
   if (hello.node == own.node || !(is_one_of(self_.members) || is_one_of(self_.removed) || self_.accepts_non_members) ||
-      (dialled_ != 0 && hello.node != dialled_))
+      (dialed_ != 0 && hello.node != dialed_))
     return fail_with(fmt::format("peer unexpectedly identifies as node {}", hello.node));
   if (hello.is_empty != 0 && is_one_of(self_.voters))
     return fail_with(

@@ -43,7 +43,7 @@ class PeerLink {
   };
 
   /// `nonce` must be random and unique per link. `dialled` is the expected peer, or 0 for an acceptor.
-  PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialled);
+  PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialed);
 
   /// Consumes at most one frame and returns the number of bytes used. Discards all input after a failure.
   [[nodiscard]] std::size_t take(std::span<const std::byte> bytes);
@@ -79,7 +79,7 @@ class PeerLink {
 
   const Self& self_;
   PeerSide side_;
-  consensus::NodeId dialled_;
+  consensus::NodeId dialed_;
   PeerHello hello_;  ///< The local hello.
   PeerHello peer_;
   Stage stage_ = Stage::hello;

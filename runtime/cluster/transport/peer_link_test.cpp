@@ -32,18 +32,18 @@ PeerLink::Self self_of(consensus::NodeId node) {
 /// A dialer (node 1) connected to an acceptor (node 2).
 struct Pair {
   explicit Pair(const PeerLink::Self& one = self_of(1), const PeerLink::Self& two = self_of(2), std::uint64_t seed = 1)
-      : dialler_self(one), acceptor_self(two), random(seed) {
+      : dialer_self(one), acceptor_self(two), random(seed) {
     std::uint8_t nonces[2][32];
     for (auto& nonce : nonces)
       for (std::uint8_t& byte : nonce) byte = static_cast<std::uint8_t>(random());
-    dialler.emplace(dialler_self, PeerSide::dialer, nonces[0], consensus::NodeId{2});
+    dialer.emplace(dialer_self, PeerSide::dialer, nonces[0], consensus::NodeId{2});
     acceptor.emplace(acceptor_self, PeerSide::acceptor, nonces[1], consensus::NodeId{0});
   }
   /// Delivers both sides' output in random fragments until none is left.
   void pump() {
-    while (!dialler->output().empty() || !acceptor->output().empty()) {
-      carry(*dialler, *acceptor);
-      carry(*acceptor, *dialler);
+    while (!dialer->output().empty() || !acceptor->output().empty()) {
+      carry(*dialer, *acceptor);
+      carry(*acceptor, *dialer);
     }
   }
   void carry(PeerLink& from, PeerLink& to) {
@@ -62,10 +62,10 @@ struct Pair {
     }
   }
 
-  PeerLink::Self dialler_self;
+  PeerLink::Self dialer_self;
   PeerLink::Self acceptor_self;
   std::mt19937_64 random;
-  std::optional<PeerLink> dialler;
+  std::optional<PeerLink> dialer;
   std::optional<PeerLink> acceptor;
   std::vector<std::pair<PeerFrameKind, std::string>> frames;
   std::string carried;
@@ -75,9 +75,9 @@ TEST_CASE("two members complete the handshake and exchange frames") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     Pair pair(self_of(1), self_of(2), seed);
     pair.pump();
-    REQUIRE(pair.dialler->is_open());
+    REQUIRE(pair.dialer->is_open());
     REQUIRE(pair.acceptor->is_open());
-    CHECK(pair.dialler->peer() == 2);
+    CHECK(pair.dialer->peer() == 2);
     CHECK(pair.acceptor->peer() == 1);
     const VoteReplyBody body{.term = seed, .granted = 1};
     write_frame(PeerFrameKind::vote_reply, object_bytes(body), pair.acceptor->output());
@@ -97,7 +97,7 @@ TEST_CASE("the handshake rejects incompatible peers and non-members") {
     Pair pair(other);
     pair.pump();
     CHECK_FALSE(pair.acceptor->is_open());
-    CHECK_FALSE(pair.dialler->is_open());
+    CHECK_FALSE(pair.dialer->is_open());
     return pair.acceptor->fault();
   };
   CHECK(rejection([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
@@ -115,16 +115,16 @@ TEST_CASE("the handshake rejects incompatible peers and non-members") {
 }
 
 TEST_CASE("different builds connect if either side enables upgrades") {
-  for (const bool old_one_upgrades : {false, true}) {
-    PeerLink::Self old_one = self_of(1);
-    PeerLink::Self new_one = self_of(2);
-    new_one.hello.build = {{0xab, 0xcd}};
-    (old_one_upgrades ? old_one : new_one).hello.upgrades = 1;
-    Pair pair(old_one, new_one);
+  for (const bool old_build_upgrades : {false, true}) {
+    PeerLink::Self old_build = self_of(1);
+    PeerLink::Self new_build = self_of(2);
+    new_build.hello.build = {{0xab, 0xcd}};
+    (old_build_upgrades ? old_build : new_build).hello.upgrades = 1;
+    Pair pair(old_build, new_build);
     pair.pump();
-    CHECK(pair.dialler->is_open());
+    CHECK(pair.dialer->is_open());
     CHECK(pair.acceptor->is_open());
-    CHECK(pair.dialler->build() == new_one.hello.build);
+    CHECK(pair.dialer->build() == new_build.hello.build);
     CHECK(pair.acceptor->build() == BuildId{});
   }
 }
@@ -133,7 +133,7 @@ TEST_CASE("a TLS peer is recognized by its first bytes") {
   for (const std::string_view wire_bytes :
        {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
     Pair pair;
-    for (PeerLink* const link : {&*pair.dialler, &*pair.acceptor}) {
+    for (PeerLink* const link : {&*pair.dialer, &*pair.acceptor}) {
       (void)link->take(std::as_bytes(std::span(wire_bytes)));
       CHECK(link->fault().find("peer uses TLS") != std::string::npos);
     }
@@ -150,24 +150,24 @@ TEST_CASE("an unauthenticated peer receives at most a hello") {
   PeerLink::Self incoming = self_of(1);
   incoming.key = ClusterKey(32, std::byte{9});
   Pair pair(incoming);
-  pair.carry(*pair.dialler, *pair.acceptor);
+  pair.carry(*pair.dialer, *pair.acceptor);
   CHECK(pair.acceptor->output().size() == sizeof(PeerFrameHeader) + sizeof(PeerHello));
-  pair.carry(*pair.acceptor, *pair.dialler);
-  pair.carry(*pair.dialler, *pair.acceptor);
+  pair.carry(*pair.acceptor, *pair.dialer);
+  pair.carry(*pair.dialer, *pair.acceptor);
   CHECK(pair.acceptor->fault().find("another cluster key") != std::string::npos);
   CHECK(pair.acceptor->output().empty());
 
   PeerLink::Self lost = self_of(1);
   ++lost.hello.cluster_id.low;
   Pair foreign(lost);
-  foreign.carry(*foreign.dialler, *foreign.acceptor);
+  foreign.carry(*foreign.dialer, *foreign.acceptor);
   CHECK(foreign.acceptor->output().empty());
 }
 
 TEST_CASE("a dialer rejects a peer with an unexpected node ID") {
   Pair pair(self_of(1), self_of(3));
   pair.pump();
-  CHECK(pair.dialler->fault().find("unexpectedly identifies as node 3") != std::string::npos);
+  CHECK(pair.dialer->fault().find("unexpectedly identifies as node 3") != std::string::npos);
 }
 
 TEST_CASE("a proof is valid for only one connection and side") {
@@ -184,26 +184,26 @@ TEST_CASE("a proof is valid for only one connection and side") {
 
 TEST_CASE("out-of-order, oversized and corrupt frames fail the link") {
   Pair early;
-  write_frame(PeerFrameKind::elect_now, {}, early.dialler->output());
-  early.carry(*early.dialler, *early.acceptor);
+  write_frame(PeerFrameKind::elect_now, {}, early.dialer->output());
+  early.carry(*early.dialer, *early.acceptor);
   CHECK(early.acceptor->fault() == "unexpected frame kind");
 
   Pair late;
   late.pump();
-  write_frame(PeerFrameKind::proof, {}, late.dialler->output());
+  write_frame(PeerFrameKind::proof, {}, late.dialer->output());
   late.pump();
   CHECK(late.acceptor->fault() == "unexpected frame kind");
 
   Pair large;
-  write_frame(PeerFrameKind::hello, std::vector<std::byte>(2000), large.dialler->output());
-  large.dialler->output().erase(0, sizeof(PeerFrameHeader) + sizeof(PeerHello));
-  large.carry(*large.dialler, *large.acceptor);
+  write_frame(PeerFrameKind::hello, std::vector<std::byte>(2000), large.dialer->output());
+  large.dialer->output().erase(0, sizeof(PeerFrameHeader) + sizeof(PeerHello));
+  large.carry(*large.dialer, *large.acceptor);
   CHECK(large.acceptor->fault() == "invalid frame header");
 
   Pair corrupt;
   corrupt.pump();
-  write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), corrupt.dialler->output());
-  corrupt.dialler->output().back() ^= 1;
+  write_frame(PeerFrameKind::append_reply, object_bytes(AppendReplyBody{1, 2, 3}), corrupt.dialer->output());
+  corrupt.dialer->output().back() ^= 1;
   corrupt.pump();
   CHECK(corrupt.acceptor->fault() == "frame checksum mismatch");
 }

@@ -65,8 +65,8 @@ void PeerMesh::set_peers(std::vector<PeerAddress> peers, std::vector<RemovedPeer
 void PeerMesh::set_local_state(const State& state) {
   self_.hello.is_empty = state.is_empty ? 1 : 0;
   self_.hello.is_log_only = state.is_log_only ? 1 : 0;
-  self_.accepts_non_members = !state.hears_leader && !state.leads;
-  dials_all_ = !state.hears_leader;
+  self_.accepts_non_members = !state.has_leader_contact && !state.leads;
+  dials_all_ = !state.has_leader_contact;
 }
 
 void PeerMesh::send_removal_notice(Connection& connection) {
@@ -111,12 +111,12 @@ std::vector<consensus::NodeId> PeerMesh::connected() const {
 }
 
 std::unique_ptr<PeerMesh::Connection> PeerMesh::make_connection(io::ConnectionId id, PeerSide side,
-                                                                consensus::NodeId dialled) {
+                                                                consensus::NodeId dialed) {
   std::uint8_t nonce[32];
   options_.draw_nonce(nonce);
   auto connection = std::make_unique<Connection>();
   connection->id = id;
-  connection->link = std::make_unique<PeerLink>(self_, side, nonce, dialled);
+  connection->link = std::make_unique<PeerLink>(self_, side, nonce, dialed);
   connection->connected = side == PeerSide::acceptor;
   connection->handshake_deadline_ns = now_ns_ + options_.handshake_timeout_ns;
   connection->last_received_ns = connection->last_sent_ns = now_ns_;
@@ -297,10 +297,10 @@ void PeerMesh::drop(Connection& connection, const std::string& why) {
 
 void PeerMesh::closed(const io::NetworkEvent& event) {
   if (Connection* const connection = find(event.connection); connection != nullptr) {
-    const bool was_dialled = connection->connected && owner(*connection) != nullptr;
+    const bool was_dialed = connection->connected && owner(*connection) != nullptr;
     if (!event.data.empty())
       log_fault(*connection, {reinterpret_cast<const char*>(event.data.data()), event.data.size()});
-    else if (was_dialled && !connection->link->is_open())
+    else if (was_dialed && !connection->link->is_open())
       log_fault(*connection, "peer rejected the handshake; see its log for the reason");
     (void)detach(*connection);
   }

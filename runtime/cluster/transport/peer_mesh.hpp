@@ -77,7 +77,7 @@ class PeerMesh {
   /// Local state that controls dialing and future handshakes.
   struct State {
     bool is_empty = false;
-    bool hears_leader = true;  ///< Another node is known to be the leader.
+    bool has_leader_contact = true;  ///< Another node is known to be the leader.
     bool leads = false;
     bool is_log_only = false;
   };
@@ -129,7 +129,7 @@ class PeerMesh {
   [[nodiscard]] Peer* find_node(consensus::NodeId node);
   [[nodiscard]] const Peer* find_node(consensus::NodeId node) const;
   [[nodiscard]] Connection* find(io::ConnectionId id);
-  std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialled);
+  std::unique_ptr<Connection> make_connection(io::ConnectionId id, PeerSide side, consensus::NodeId dialed);
   void dial(Peer& peer);
   void take_event(const io::NetworkEvent& event, const PeerHandlers& handlers);
   [[nodiscard]] Result<bool> deliver(consensus::NodeId node, const PeerLink::Frame& frame,

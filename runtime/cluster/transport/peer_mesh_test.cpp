@@ -77,7 +77,7 @@ struct Simulated {
     tls[i].reset();
     fabric.unplug(i);
   }
-  void turn() {
+  void poll_once() {
     for (std::uint32_t i = 0; i < 3; ++i) {
       if (meshes[i] == nullptr) continue;
       meshes[i]->poll({.real_ns = 0, .steady_ns = clock.steady_ns()}, inboxes[i].handlers());
@@ -87,7 +87,7 @@ struct Simulated {
   }
   template <class Condition>
   bool wait(Condition holds, int iterations = 60'000) {
-    for (; iterations > 0; --iterations, turn())
+    for (; iterations > 0; --iterations, poll_once())
       if (holds()) return true;
     return false;
   }
@@ -131,7 +131,7 @@ TEST_CASE("members reconnect after a restart or a half-open connection") {
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   for (int reset = 0; reset < 20; ++reset) {
     net.fabric.reset_one();
-    for (int turn = 0; turn < 30; ++turn) net.turn();
+    for (int poll_once = 0; poll_once < 30; ++poll_once) net.poll_once();
     REQUIRE(net.wait([&] { return net.all_connected(); }));
   }
 }
@@ -143,7 +143,7 @@ TEST_CASE("members connect over TLS and a stalled handshake times out") {
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   for (int reset = 0; reset < 20; ++reset) {
     net.fabric.reset_one();
-    for (int turn = 0; turn < 30; ++turn) net.turn();
+    for (int poll_once = 0; poll_once < 30; ++poll_once) net.poll_once();
     REQUIRE(net.wait([&] { return net.all_connected(); }));
   }
   net.meshes[0]->send({3, consensus::AppendReply{5, 0, 9}}, net.none);
@@ -173,8 +173,8 @@ TEST_CASE("keepalives preserve idle connections and partitioned connections time
   Simulated net(3);
   REQUIRE(net.wait([&] { return net.all_connected(); }));
   const std::uint64_t before = net.fabric.bytes();
-  for (int turn = 0; turn < 50'000; ++turn) {
-    net.turn();
+  for (int poll_once = 0; poll_once < 50'000; ++poll_once) {
+    net.poll_once();
     REQUIRE(net.all_connected());
   }
   CHECK(net.fabric.bytes() - before < 10'000);  // Keepalive traffic is small.
@@ -190,7 +190,7 @@ TEST_CASE("unauthenticated connections are limited and do not lock out members")
   io::Network& outside = net.fabric.plug_in(3, "d:4");
   std::size_t closed = 0;
   const auto iterations = [&](int count) {
-    for (; count > 0; --count, net.turn())
+    for (; count > 0; --count, net.poll_once())
       for (const io::NetworkEvent& event : outside.poll()) closed += event.kind == io::NetworkEventKind::closed ? 1 : 0;
   };
   for (int i = 0; i < 200; ++i) {
@@ -272,7 +272,7 @@ TEST_CASE("a removed member is notified, also after a restart, and is no longer 
   CHECK(net.inboxes[2].removals.empty());  // No peer dials the removed member.
   net.stop(2);
   net.start(2);
-  net.meshes[2]->set_local_state({.is_empty = false, .hears_leader = false});
+  net.meshes[2]->set_local_state({.is_empty = false, .has_leader_contact = false});
   REQUIRE(net.wait([&] { return !net.inboxes[2].removals.empty(); }));
   CHECK_FALSE(net.meshes[0]->is_connected(3));
 }
@@ -289,9 +289,9 @@ TEST_CASE("a node can connect only after it becomes a member") {
 TEST_CASE("a node without a leader accepts a leader that is missing from its membership") {
   Simulated net(5);
   net.meshes[0]->set_peers(peers_of(1, {1, 2}), {});
-  net.meshes[2]->set_local_state({.is_empty = false, .hears_leader = false, .leads = true});
+  net.meshes[2]->set_local_state({.is_empty = false, .has_leader_contact = false, .leads = true});
   CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1); }, 20'000));
-  net.meshes[0]->set_local_state({.is_empty = false, .hears_leader = false});
+  net.meshes[0]->set_local_state({.is_empty = false, .has_leader_contact = false});
   REQUIRE(net.wait([&] { return net.meshes[2]->is_connected(1) && net.meshes[0]->is_connected(3); }));
   net.meshes[2]->send({1, consensus::AppendReply{5, 0, 9}}, net.none);
   REQUIRE(net.wait([&] { return !net.inboxes[0].messages.empty(); }));
@@ -304,7 +304,7 @@ TEST_CASE("an empty log is rejected for a voter but accepted for a learner") {
   Simulated net(6);
   net.stop(2);
   net.start(2);
-  net.meshes[2]->set_local_state({.is_empty = true, .hears_leader = false});
+  net.meshes[2]->set_local_state({.is_empty = true, .has_leader_contact = false});
   CHECK_FALSE(net.wait([&] { return net.meshes[2]->is_connected(1) || net.meshes[2]->is_connected(2); }, 20'000));
   for (consensus::NodeId node : {1U, 2U}) {
     auto peers = peers_of(node, {1, 2, 3});

@@ -54,12 +54,12 @@ Result<ConnectionId> EpollNetwork::connect(const Endpoint& to) {
   if (connections_.full())
     return fail(ErrorCode::full, "connect to " + to.text() + ": all " + std::to_string(options_.max_connections) +
                                      " connections are in use");
-  auto dialler = LOCKSTEP_TRY(open_dialler(to, SOCK_NONBLOCK));
-  const int done = ::connect(dialler.socket.get(), reinterpret_cast<const sockaddr*>(&dialler.to), dialler.to_bytes);
+  auto dialer = LOCKSTEP_TRY(open_dialer(to, SOCK_NONBLOCK));
+  const int done = ::connect(dialer.socket.get(), reinterpret_cast<const sockaddr*>(&dialer.to), dialer.to_bytes);
   if (done != 0 && errno != EINPROGRESS) return system_failure("connect", "to " + to.text(), errno);
-  const std::uint32_t slot = connections_.add(dialler.socket.release());
+  const std::uint32_t slot = connections_.add(dialer.socket.release());
   const ConnectionId id = connections_.id_of(slot);
-  connections_.at(slot).dialling = true;
+  connections_.at(slot).dialing = true;
   watch(slot);
   return id;
 }
@@ -70,7 +70,7 @@ void EpollNetwork::finish_connect(std::uint32_t slot) {
   socklen_t bytes = sizeof error;
   if (::getsockopt(connection.fd, SOL_SOCKET, SO_ERROR, &error, &bytes) != 0) error = errno;
   if (error != 0) return end(slot, error);
-  connection.dialling = false;
+  connection.dialing = false;
   events_.push({.kind = NetworkEventKind::connected, .connection = connections_.id_of(slot)});
   watch(slot);
 }
@@ -98,7 +98,7 @@ void EpollNetwork::on_ready(Tag tag, std::uint32_t readiness) {
   }
   Connection& connection = connections_.at(tag.slot);
   if (connection.fd < 0 || !tag.matches(connection.generation)) return;
-  if (connection.dialling) return finish_connect(tag.slot);
+  if (connection.dialing) return finish_connect(tag.slot);
   if ((readiness & EPOLLOUT) != 0 && connection.sending) send_some(tag.slot);
   if (connection.fd < 0 || !tag.matches(connection.generation)) return;
   if ((connection.watched & EPOLLIN) != 0) {
@@ -156,7 +156,7 @@ void EpollNetwork::add_connection(int fd, std::uint32_t listener) {
 void EpollNetwork::watch(std::uint32_t slot) {
   Connection& connection = connections_.at(slot);
   const std::uint32_t wanted =
-      connection.dialling ? EPOLLOUT : (connection.paused ? 0u : EPOLLIN) | (connection.rest.empty() ? 0u : EPOLLOUT);
+      connection.dialing ? EPOLLOUT : (connection.paused ? 0u : EPOLLIN) | (connection.rest.empty() ? 0u : EPOLLOUT);
   if (connection.registered && connection.watched == wanted) return;
   epoll_event interest{wanted, {.u64 = Tag{TagKind::receive, connection.generation, slot}.packed()}};
   const int operation = connection.registered ? EPOLL_CTL_MOD : EPOLL_CTL_ADD;
@@ -237,7 +237,7 @@ void EpollNetwork::resume(ConnectionId id) {
   if (connection == nullptr || !connection->paused) return;
   connection->paused = false;
   while (!connection->held.empty()) {
-    const auto data = buffers_.unhold(connection->held);
+    const auto data = buffers_.pop_held(connection->held);
     events_.push({.kind = NetworkEventKind::received, .connection = id, .data = data});
   }
   watch(ConnectionTable<Connection>::slot_of(id));
@@ -254,7 +254,7 @@ void EpollNetwork::close(ConnectionId id) {
 
 void EpollNetwork::end(std::uint32_t slot, int error) {
   Connection& connection = connections_.at(slot);
-  while (!connection.held.empty()) free_buffers_.push_back(buffers_.index_of(buffers_.unhold(connection.held)));
+  while (!connection.held.empty()) free_buffers_.push_back(buffers_.index_of(buffers_.pop_held(connection.held)));
   events_.push({.kind = NetworkEventKind::closed, .error = error, .connection = connections_.id_of(slot)});
   ::close(connection.fd);
   connections_.release(slot);

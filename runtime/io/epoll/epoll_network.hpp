@@ -49,7 +49,7 @@ class EpollNetwork final : public Network {
   struct Connection : ConnectionBase {
     std::uint32_t watched = 0;  ///< Current epoll event mask.
     bool registered = false;
-    bool dialling = false;  ///< connect() is in progress.
+    bool dialing = false;  ///< connect() is in progress.
   };
 
   void accept_some(std::uint32_t listener);

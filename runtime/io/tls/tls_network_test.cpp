@@ -69,11 +69,11 @@ struct End {
 struct Pair {
   explicit Pair(std::uint64_t seed = 1) : fabric(clock, seed) {}
 
-  void connect(const TlsCredentials* dialler_has, const TlsCredentials* acceptor_has) {
+  void connect(const TlsCredentials* dialer_has, const TlsCredentials* acceptor_has) {
     acceptor.emplace(plug_in(1, acceptor_has));
-    dialler.emplace(plug_in(0, dialler_has));
-    const auto id = must(dialler->network.connect({.host = "b", .port = 2}));
-    dialler->id = id;
+    dialer.emplace(plug_in(0, dialer_has));
+    const auto id = must(dialer->network.connect({.host = "b", .port = 2}));
+    dialer->id = id;
   }
   Network& plug_in(std::uint32_t node, const TlsCredentials* credentials) {
     Network& plain = fabric.plug_in(node, node == 0 ? "a:1" : "b:2");
@@ -84,23 +84,23 @@ struct Pair {
   bool wait(Condition holds, int iterations = 20'000) {
     for (; iterations > 0; --iterations) {
       if (holds()) return true;
-      dialler->poll();
+      dialer->poll();
       acceptor->poll();
       clock.advance(100'000);
     }
     return false;
   }
   bool wait_open() {
-    return wait([&] { return dialler->open && acceptor->open; });
+    return wait([&] { return dialer->open && acceptor->open; });
   }
   bool wait_closed() {
-    return wait([&] { return dialler->closed && acceptor->closed; });
+    return wait([&] { return dialer->closed && acceptor->closed; });
   }
 
   ManualClock clock;
   PeerFabric fabric;
   std::array<std::unique_ptr<TlsNetwork>, 2> tls;
-  std::optional<End> dialler;
+  std::optional<End> dialer;
   std::optional<End> acceptor;
 };
 
@@ -128,17 +128,17 @@ TEST_CASE("TLS delivers data intact in both directions and reports each send onc
     REQUIRE(pair.wait_open());
     const std::string question = random_text(3'000'000, seed);
     const std::string reply = random_text(seed, seed);
-    pair.dialler->send(question);  // The handshake is still in progress.
+    pair.dialer->send(question);  // The handshake is still in progress.
     pair.acceptor->send(reply);
-    CHECK(pair.dialler->sent == 0);
-    REQUIRE(pair.wait([&] { return pair.dialler->sent == 1 && pair.acceptor->sent == 1; }));
+    CHECK(pair.dialer->sent == 0);
+    REQUIRE(pair.wait([&] { return pair.dialer->sent == 1 && pair.acceptor->sent == 1; }));
     REQUIRE(pair.wait([&] { return pair.acceptor->received.size() == question.size(); }));
-    REQUIRE(pair.wait([&] { return pair.dialler->received.size() == reply.size(); }));
+    REQUIRE(pair.wait([&] { return pair.dialer->received.size() == reply.size(); }));
     CHECK(pair.acceptor->received == question);
-    CHECK(pair.dialler->received == reply);
-    pair.dialler->network.close(pair.dialler->id);
+    CHECK(pair.dialer->received == reply);
+    pair.dialer->network.close(pair.dialer->id);
     REQUIRE(pair.wait_closed());
-    CHECK(pair.dialler->sent == 1);
+    CHECK(pair.dialer->sent == 1);
     CHECK(pair.acceptor->error == 0);
     CHECK(pair.acceptor->why.empty());
   }
@@ -152,12 +152,12 @@ TEST_CASE("a connection survives a key update") {
   REQUIRE(pair.wait_open());
   constexpr int words = (1 << 16) + 100;
   for (int word = 0; word < words; ++word) {
-    pair.dialler->send("x");
-    REQUIRE(pair.wait([&] { return pair.dialler->sent == word + 1; }));
+    pair.dialer->send("x");
+    REQUIRE(pair.wait([&] { return pair.dialer->sent == word + 1; }));
   }
   REQUIRE(pair.wait([&] { return pair.acceptor->received.size() == words; }));
   pair.acceptor->send("y");
-  CHECK(pair.wait([&] { return pair.dialler->received == "y"; }));
+  CHECK(pair.wait([&] { return pair.dialer->received == "y"; }));
 }
 
 TEST_CASE("a certificate from another CA is rejected and both sides report the reason") {
@@ -167,13 +167,13 @@ TEST_CASE("a certificate from another CA is rejected and both sides report the r
     Pair pair;
     pair.connect(untrusted_dials ? &nodes.untrusted : &nodes.one, untrusted_dials ? &nodes.two : &nodes.untrusted);
     REQUIRE(pair.wait_open());
-    pair.dialler->send("a secret");
+    pair.dialer->send("a secret");
     pair.acceptor->send("another");
     REQUIRE(pair.wait_closed());
-    CHECK(pair.dialler->received.empty());
+    CHECK(pair.dialer->received.empty());
     CHECK(pair.acceptor->received.empty());
-    CHECK(pair.dialler->error == EPROTO);
-    CHECK(contains_text(pair.dialler->why, "peer certificate rejected: "));
+    CHECK(pair.dialer->error == EPROTO);
+    CHECK(contains_text(pair.dialer->why, "peer certificate rejected: "));
     CHECK(contains_text(pair.acceptor->why, "peer rejected the TLS connection: "));
   }
 }
@@ -186,15 +186,15 @@ TEST_CASE("a connection between TLS and plaintext peers closes with a diagnosis"
   CHECK(to_plain.acceptor->received.starts_with("\x16\x03"));
   to_plain.acceptor->network.close(to_plain.acceptor->id);
   REQUIRE(to_plain.wait_closed());
-  CHECK(contains_text(to_plain.dialler->why, "during the TLS handshake"));
+  CHECK(contains_text(to_plain.dialer->why, "during the TLS handshake"));
 
   Pair from_plain;
   from_plain.connect(nullptr, &nodes.two);
   REQUIRE(from_plain.wait_open());
-  from_plain.dialler->send("a greeting");
+  from_plain.dialer->send("a greeting");
   REQUIRE(from_plain.wait_closed());
   CHECK(contains_text(from_plain.acceptor->why, "peer does not use TLS"));
-  CHECK(from_plain.dialler->received == std::string("\x15\x03\x03\x00\x02\x02\x46", 7));
+  CHECK(from_plain.dialer->received == std::string("\x15\x03\x03\x00\x02\x02\x46", 7));
 }
 
 TEST_CASE("random input is never delivered as application data") {
@@ -207,9 +207,9 @@ TEST_CASE("random input is never delivered as application data") {
     REQUIRE(pair.wait_open());
     std::string garbage = random_text(1 + random() % 2000, random());
     if (round % 2 == 0) garbage.replace(0, 5, std::string("\x16\x03\x01\x00\x10", 5));  // Record header.
-    pair.dialler->send(garbage);
+    pair.dialer->send(garbage);
     pair.wait([&] { return pair.acceptor->closed; }, 100);
-    pair.dialler->network.close(pair.dialler->id);  // The acceptor may be waiting for the rest of a record.
+    pair.dialer->network.close(pair.dialer->id);  // The acceptor may be waiting for the rest of a record.
     REQUIRE(pair.wait_closed());
     CHECK(pair.acceptor->received.empty());
     CHECK(pair.acceptor->sent == 0);
@@ -224,11 +224,11 @@ TEST_CASE("a connection cut mid-record delivers a prefix of the data and closes"
     pair.connect(&nodes.one, &nodes.two);
     REQUIRE(pair.wait_open());
     const std::string request = random_text(2'000'000, seed);
-    pair.dialler->send(request);
+    pair.dialer->send(request);
     pair.wait([&] { return pair.acceptor->received.size() > seed * 50'000; });
     pair.fabric.tear_one();
-    pair.wait([&] { return pair.dialler->closed || pair.acceptor->closed; });
-    for (End* end : {&*pair.dialler, &*pair.acceptor})
+    pair.wait([&] { return pair.dialer->closed || pair.acceptor->closed; });
+    for (End* end : {&*pair.dialer, &*pair.acceptor})
       if (!end->closed) end->network.close(end->id);
     REQUIRE(pair.wait_closed());
     CHECK(request.starts_with(pair.acceptor->received));
@@ -243,18 +243,18 @@ TEST_CASE("close() discards queued events") {
   TlsNetwork there(split.second(), nodes.two);
   TlsNetwork here(fabric.plug_in(0, "a:1"), nodes.one);
   REQUIRE(there.listen({}));
-  End dialler(here);
+  End dialer(here);
   End acceptor(there);
   REQUIRE(here.connect({.host = "b", .port = 2}));
   const auto step = [&] {
     CHECK(split.first().poll().empty());
     acceptor.poll();
-    dialler.poll();
+    dialer.poll();
     clock.advance(1'000'000);
   };
   for (int iterations = 0; iterations < 20; ++iterations) step();
   REQUIRE(acceptor.open);
-  dialler.send("too late");
+  dialer.send("too late");
   acceptor.send("too late");
   clock.advance(10'000'000);
   CHECK(split.first().poll().empty());  // Queues events for both sides.
@@ -274,7 +274,7 @@ TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
     TlsNetwork here(reactors[1]->network(), nodes.one);
     const auto at = must(there.listen({}));
     End acceptor(there);
-    End dialler(here);
+    End dialer(here);
     REQUIRE(here.connect(at));
     const std::string request = random_text(4 << 20, 1);
     const std::string replied = random_text(1 << 20, 2);
@@ -283,8 +283,8 @@ TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
     const std::int64_t until_ns = clock.steady_ns() + 60'000'000'000;
     bool paused = false;
     const auto is_done = [&] {
-      return acceptor.received.size() == request.size() && dialler.received.size() == replied.size() &&
-             dialler.sent == 1 && acceptor.sent == 1;
+      return acceptor.received.size() == request.size() && dialer.received.size() == replied.size() &&
+             dialer.sent == 1 && acceptor.sent == 1;
     };
     while (!is_done() && clock.steady_ns() < until_ns) {
       for (const auto& reactor : reactors) reactor->run_once();
@@ -294,15 +294,15 @@ TEST_CASE("random pauses and resumes keep TLS streams intact on real sockets") {
         paused = !paused;
       }
       acceptor.poll();
-      dialler.poll();
+      dialer.poll();
       if (paused) CHECK(acceptor.received.size() == before);
-      if (dialler.open && dialler.in_flight.empty()) dialler.send(request);
+      if (dialer.open && dialer.in_flight.empty()) dialer.send(request);
       if (acceptor.open && acceptor.in_flight.empty()) acceptor.send(replied);
       for (const auto& reactor : reactors) reactor->wait(100'000);
     }
     REQUIRE(is_done());
     CHECK(acceptor.received == request);
-    CHECK(dialler.received == replied);
+    CHECK(dialer.received == replied);
   });
 }
 

@@ -66,14 +66,14 @@ Result<ConnectionId> UringNetwork::connect(const Endpoint& to) {
   if (connections_.full())
     return fail(ErrorCode::full, "connect to " + to.text() + ": all " + std::to_string(options_.max_connections) +
                                      " connections are in use");
-  auto dialler = LOCKSTEP_TRY(open_dialler(to, 0));
-  const std::uint32_t slot = connections_.add(dialler.socket.release());
+  auto dialer = LOCKSTEP_TRY(open_dialer(to, 0));
+  const std::uint32_t slot = connections_.add(dialer.socket.release());
   Connection& connection = connections_.at(slot);
-  connection.dialled = std::make_unique<DiallingSocket>(std::move(dialler));
+  connection.dialed = std::make_unique<DialingSocket>(std::move(dialer));
   ++connection.outstanding;
   ring_.queue(tag_of(TagKind::connect, slot), [&](io_uring_sqe* entry) {
-    io_uring_prep_connect(entry, connection.fd, reinterpret_cast<const sockaddr*>(&connection.dialled->to),
-                          connection.dialled->to_bytes);
+    io_uring_prep_connect(entry, connection.fd, reinterpret_cast<const sockaddr*>(&connection.dialed->to),
+                          connection.dialed->to_bytes);
   });
   return connections_.id_of(slot);
 }
@@ -82,7 +82,7 @@ void UringNetwork::on_connect(const RingCompletion& completion) {
   const std::uint32_t slot = completion.tag.slot;
   if (settle(slot)) return;
   Connection& connection = connections_.at(slot);
-  connection.dialled.reset();
+  connection.dialed.reset();
   if (completion.result < 0) return end(slot, -completion.result);
   events_.push({.kind = NetworkEventKind::connected, .connection = connections_.id_of(slot)});
   arm_receive(slot);
@@ -287,7 +287,7 @@ void UringNetwork::resume(ConnectionId id) {
   if (connection == nullptr || !connection->paused) return;
   connection->paused = false;
   while (!connection->held.empty()) {
-    const auto data = buffers_.unhold(connection->held);
+    const auto data = buffers_.pop_held(connection->held);
     events_.push({.kind = NetworkEventKind::received, .connection = id, .data = data});
   }
   const std::uint32_t slot = ConnectionTable<Connection>::slot_of(id);
@@ -309,7 +309,7 @@ void UringNetwork::end(std::uint32_t slot, int error) {
   Connection& connection = connections_.at(slot);
   connection.ending = true;
   connection.error = error;
-  while (!connection.held.empty()) buffer_ring_.recycle(buffers_.index_of(buffers_.unhold(connection.held)));
+  while (!connection.held.empty()) buffer_ring_.recycle(buffers_.index_of(buffers_.pop_held(connection.held)));
   ::shutdown(connection.fd, SHUT_RDWR);
   ++connection.outstanding;
   if (connection.outstanding > 1) {

@@ -57,7 +57,7 @@ class UringNetwork final : public Network {
 
  private:
   struct Connection : ConnectionBase {
-    std::unique_ptr<DiallingSocket> dialled;  ///< Keeps the address valid during connect.
+    std::unique_ptr<DialingSocket> dialed;  ///< Keeps the address valid during connect.
     bool ending = false;
     bool receiving = false;         ///< A receive is armed.
     bool starved = false;           ///< Waiting for a receive buffer.

@@ -35,8 +35,8 @@ template <std::integral Number>
 
 /// Formats a count and its noun: "1 batch", "1,024 batches".
 [[nodiscard]] inline std::string pluralize(std::uint64_t count, std::string_view noun) {
-  const char* const suffix = noun.ends_with("ch") ? "es" : "s";
-  return with_separators(count).append(" ").append(noun).append(count == 1 ? "" : suffix);
+  const char* const plural = noun.ends_with("ch") ? "es" : "s";
+  return with_separators(count).append(" ").append(noun).append(count == 1 ? "" : plural);
 }
 
 }  // namespace lockstep

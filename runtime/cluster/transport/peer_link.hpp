@@ -42,7 +42,7 @@ class PeerLink {
     std::size_t max_body = 0;
   };
 
-  /// `nonce` must be random and unique per link. `dialled` is the expected peer, or 0 for an acceptor.
+  /// `nonce` must be random and unique per link. `dialed` is the expected peer, or 0 for an acceptor.
   PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialed);
 
   /// Consumes at most one frame and returns the number of bytes used. Discards all input after a failure.

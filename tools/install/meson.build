@@ -12,7 +12,13 @@ if meson.is_subproject()
   subdir_done()
 endif
 
-installed_lib = static_library('lockstep', link_whole: tools_lib, install: true)
+archives = [base_lib, bulk_hash_libs, actors_lib, journal_lib, consensus_lib, clients_lib, runtime_lib, replay_lib,
+  server_lib, parser_lib, tools_lib]
+if is_variable('raft')
+  archives += raft.get_variable('raft_lib')
+endif
+installed_lib = custom_target(input: archives, output: 'liblockstep.a', install: true, install_tag: 'devel',
+  command: [find_program('merge_archives.sh'), '@OUTPUT@', '@INPUT@'], install_dir: get_option('libdir'))
 meson.add_install_script('install_headers.sh', get_option('includedir'), meson.current_source_dir(),
   public_include_directories, install_tag: 'devel')
 

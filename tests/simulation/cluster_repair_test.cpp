@@ -176,29 +176,6 @@ TEST_CASE("a member with a higher term than the leader can be repaired") {
   CHECK(fixture.state_of(1) == RecoveryState::normal);
 }
 
-TEST_CASE("a leader that reads a corrupt batch transfers leadership and repairs its journal") {
-  for (std::uint64_t seed = 1; seed <= 2; ++seed) {
-    CAPTURE(seed);
-    RepairFixture fixture(seed);
-    const auto leader = fixture.members.leader();
-    REQUIRE(leader);
-    const std::uint32_t away = (*leader + 1) % 3;
-    fixture.kill(away);
-    MemoryDisk& disk = fixture.members.at(*leader).disk();
-    const std::string path = used_segments(disk).back();
-    const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
-    fixture.work(100);
-    // Corrupt a batch that the stopped member needs and that is no longer in memory.
-    disk.overwrite(path, tail_offset + 4 * disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
-    fixture.members.start(away);
-    REQUIRE_MESSAGE(fixture.wait([&] { return fixture.reopened == 2; }), fixture.members.describe());
-    CHECK(fixture.members.leader() != leader);
-    fixture.work(50);
-    fixture.check_all();
-    CHECK(fixture.reopened == 2);
-  }
-}
-
 struct FoundBlock {
   std::string path;
   std::uint64_t offset = 0;
@@ -219,6 +196,30 @@ std::vector<FoundBlock> find_blocks(const MemoryDisk& disk, const std::string& p
     }
   }
   return found;
+}
+
+TEST_CASE("a leader that reads a corrupt batch transfers leadership and repairs its journal") {
+  for (std::uint64_t seed = 1; seed <= 2; ++seed) {
+    CAPTURE(seed);
+    RepairFixture fixture(seed);
+    const auto leader = fixture.members.leader();
+    REQUIRE(leader);
+    const std::uint32_t away = (*leader + 1) % 3;
+    fixture.kill(away);
+    MemoryDisk& disk = fixture.members.at(*leader).disk();
+    const std::string path = used_segments(disk).back();
+    const std::size_t tail_offset = round_up_to_block(used_bytes(disk.bytes(path)));
+    fixture.work(100);
+    // Corrupt a batch that the stopped member needs and that is no longer in memory.
+    const FoundBlock place = find_blocks(disk, path, tail_offset, BlockType::batch).at(4);
+    disk.overwrite(place.path, place.offset, std::vector<std::byte>(512, std::byte{0x33}));
+    fixture.members.start(away);
+    REQUIRE_MESSAGE(fixture.wait([&] { return fixture.reopened == 2; }), fixture.members.describe());
+    CHECK(fixture.members.leader() != leader);
+    fixture.work(50);
+    fixture.check_all();
+    CHECK(fixture.reopened == 2);
+  }
 }
 
 TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with committed ones") {
@@ -399,31 +400,39 @@ TEST_CASE("repair switches peers if the snapshot source crashes") {
 }
 
 TEST_CASE("repair can install a snapshot that the member already has") {
-  SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 1'200'000);
-  TestClients test_clients(members, 3, 1);
-  const auto state_of = [&](std::uint32_t member) {
-    return load_hard_state(members.at(member).disk(), "/node").value();
-  };
-  const auto logs_match = [&] {
-    return state_of(1).oldest_segment_id > 1 && state_of(0).snapshot_index == state_of(1).snapshot_index &&
-           state_of(1).snapshot_index == state_of(2).snapshot_index;
-  };
-  REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), logs_match(); }, 200'000'000'000), members.describe());
-  test_clients.on_member_crash(1);
-  members.kill(1);
-  MemoryDisk disk = members.disk_of(1).copy();
-  disk.overwrite(used_segments(disk).front(), disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
-  members.replace_disk(1, std::move(disk));
-  members.start(1);
-  std::uint64_t reopened = 0;
-  REQUIRE_MESSAGE(members.wait([&] {
-    reopened += reopen_pending(members, test_clients);
-    return reopened != 0 && members.all_caught_up();
-  }),
-                  members.describe());
-  CHECK(reopened == 1);
-  check_convergence(members, test_clients);
-  REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+  // Members schedule snapshots independently. Try seeds until all three have the same one.
+  for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    CAPTURE(seed);
+    SimulatedMembers members(application<bank::Branch>(), 3, seed, {}, 1'200'000);
+    TestClients test_clients(members, 3, seed);
+    const auto state_of = [&](std::uint32_t member) {
+      return load_hard_state(members.at(member).disk(), "/node").value();
+    };
+    REQUIRE_MESSAGE(members.wait([&] { return test_clients.act(), state_of(1).oldest_segment_id > 1; }),
+                    members.describe());
+    const auto same_snapshot = [&] {
+      return state_of(0).snapshot_index == state_of(1).snapshot_index &&
+             state_of(1).snapshot_index == state_of(2).snapshot_index;
+    };
+    if (!members.wait(same_snapshot, 20'000'000)) continue;
+    test_clients.on_member_crash(1);
+    members.kill(1);
+    MemoryDisk disk = members.disk_of(1).copy();
+    disk.overwrite(used_segments(disk).front(), disk_block_bytes, std::vector<std::byte>(512, std::byte{0x33}));
+    members.replace_disk(1, std::move(disk));
+    members.start(1);
+    std::uint64_t reopened = 0;
+    REQUIRE_MESSAGE(members.wait([&] {
+      reopened += reopen_pending(members, test_clients);
+      return reopened != 0 && members.all_caught_up();
+    }),
+                    members.describe());
+    CHECK(reopened == 1);
+    check_convergence(members, test_clients);
+    REQUIRE_MESSAGE(members.violation().empty(), members.describe());
+    return;
+  }
+  FAIL("no seed gave all members the same snapshot");
 }
 
 }  // namespace lockstep::cluster_repair_test

@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 python = find_program('python3')
 
-doctest_headers_dep = dependency('doctest')
+cpp.has_header('doctest/doctest.h', required: true)
 doctest_dep = declare_dependency(
-  link_with: static_library('doctest_main', 'doctest_main.cpp', dependencies: doctest_headers_dep,
-    override_options: 'optimization=0'),
-  dependencies: doctest_headers_dep)
+  link_with: static_library('doctest_main', 'doctest_main.cpp', override_options: 'optimization=0'))
 
 # Simulated disks, networks and engines from the testing/ folders.
 fakes_lib = static_library('lockstep_fakes', fakes, dependencies: [runtime_dep, pch_dep])

@@ -31,6 +31,7 @@ def usage_and_help():
     fails(2, ["--data"], bank, "serve")
     fails(2, ["fsync", "write", "none"], bank, "serve", "--data", "x", "--durability", "maybe")
     fails(2, ["HOST:PORT"], bank, "serve", "--data", work + "/never", "--listen", "nonsense")
+    fails(2, ["needs actor code"], lockstep, "replay", "verify")
     fails(2, ["'sevre'", "serve, replay"], bank, "sevre")
     fails(2, ["'dmp'", "dump"], lockstep, "journal", "dmp", "x")
     fails(2, ["'--durabilty'", "serve --help"], bank, "serve", "--data", "x", "--durabilty", "none")

@@ -51,7 +51,7 @@ def fenced_member_votes(cluster):
     cluster.wait("the leader reports the divergence",
                  lambda: cluster.nodes[cluster.leader()].metrics().get('lockstep_cluster_peer_diverged{node="3"}') == 1)
     fails(1, [f"lockstep cluster unfence --data {cluster.data(faulty)}"],
-          lockstep, "cluster", "status", "--admin", *cluster.admins())
+          lockstep, "cluster", "status", "--admin", ",".join(cluster.admins()))
     killed = kill_leader(cluster)
     assert poison_add(cluster, 1, 40) == 40 * host_value + 40
     report = unfence(cluster)

@@ -33,6 +33,10 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
+  for (const std::string_view name : {"serve", "replay", "query", "bench"}) {
+    if (application != nullptr || argc < 2 || argv[1] != name) continue;
+    return static_cast<int>(report({ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
+  }
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");
   cli::Command root = parser.root();

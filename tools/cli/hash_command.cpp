@@ -274,7 +274,7 @@ HashSource load_hash_source(const std::string& name, int timeout_ms) {
   }
   HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
   if (!source.error && source.checkpoints.empty())
-    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet" : source.lost};
+    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet; send more requests, or force one with `lockstep snapshot take`" : source.lost};
   return source;
 }
 

@@ -73,6 +73,10 @@ Option Option::required() {
   return Option(option_->required());
 }
 
+Option Option::comma_separated() {
+  return Option(option_->delimiter(','));
+}
+
 Option Option::single() {
   return Option(option_->expected(1));
 }

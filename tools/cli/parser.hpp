@@ -33,6 +33,8 @@ class Option {
   explicit Option(CLI::Option* option) : option_(option) {}
 
   Option required();
+  /// Lets a list be separated by commas as well as spaces.
+  Option comma_separated();
   /// Limits a list to one value.
   Option single();
   /// Shows the target's initial value in the help text.

@@ -242,7 +242,7 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   cli::Command command = parent.add("serve", "Run a node until SIGTERM or SIGINT",
                                     [flags, &application] { return configure_and_serve(application, *flags); });
   flags->options.program = program;
-  command.text("--config", &flags->config_file, "TOML configuration file; flags override it");
+  command.text("--config", &flags->config_file, "TOML file with all settings, including [cluster]; flags override it");
   command.flag("--dump-config", &flags->dump_config, "Print the effective configuration and exit");
   command.text("--ready-file", &flags->options.ready_file,
                "Write the node's addresses to this file once it is serving");
@@ -254,11 +254,11 @@ void add_serve(cli::Command parent, const Application& application, const Progra
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
   setting("--admin", "node.admin", "Loopback HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
-  setting("--durability", "node.durability", "Journal durability required before replying: fsync, write or none");
-  setting("--io", "node.io", "I/O backend: auto, uring or epoll");
+  setting("--durability", "node.durability", "Journal durability required before replying: fsync (default), write or none");
+  setting("--io", "node.io", "I/O backend: auto (default), uring or epoll");
   setting("--executors", "threads.executors", "Number of executors, which run actors; 0 uses all remaining cores");
   setting("--perimeters", "threads.perimeters", "Number of client I/O threads");
-  setting("--threads", "threads.layout", "Thread layout: auto, one or dedicated");
+  setting("--threads", "threads.layout", "Thread layout: auto (default), one or dedicated");
   setting("--spin-us", "threads.spin_us",
           "Microseconds an idle thread polls before sleeping; -1 chooses automatically");
 }

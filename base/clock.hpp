@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Clock abstracts time so that the simulator can control it. A runner reads it once per poll iteration and passes the
-/// value to its agents. Timestamps use real_ns(). Deadlines and idle policies use steady_ns().
+/// Clock abstracts time so that the simulator can control it. Each event loop reads it once per iteration and passes
+/// the value to the components it polls. Timestamps use real_ns(). Deadlines and idle backoff use steady_ns().
 
 #include <cstdint>
 

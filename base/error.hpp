@@ -16,13 +16,13 @@ enum class ErrorCode {
   usage,         ///< A flag or a configuration value is invalid.
   io,            ///< A system call failed. The message includes errno.
   corrupt,       ///< Previously durable data is corrupt.
-  ambiguous,     ///< Data is missing and may have been acknowledged.
+  ambiguous,     ///< Data is missing, and it is unknown whether its write had been acknowledged.
   incompatible,  ///< The data belongs to a newer version, another cluster or another application.
   busy,          ///< A resource, such as a lock or port, is in use.
   full,          ///< Out of space, or a limit was reached.
   unsupported,   ///< The host lacks a required feature.
   diverged,      ///< Replay produced different results from those recorded.
-  incomplete,    ///< A comparison could not run. This must not be treated as a match.
+  incomplete,    ///< A verification could not run, so it must not be treated as passed.
 };
 
 struct Error {

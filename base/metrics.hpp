@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Agents update plain Counters on the hot path. Names and labels are attached only when a scrape collects Samples.
+/// Metrics are plain Counters on the hot path. Names and labels are attached only when a scrape collects Samples.
 
 #include <atomic>
 #include <cstdint>

@@ -49,7 +49,7 @@ Digest TreeDigest::finish() {
 
 void StateDigest::add_pages(std::span<const std::byte> pages) {
   while (!pages.empty()) {
-    LOCKSTEP_ASSERT(left_ > 0, "pages must not extend past the arena image");
+    LOCKSTEP_ASSERT(left_ > 0, "pages must not exceed the size passed to begin_arena()");
     const std::uint64_t bytes = std::min<std::uint64_t>(state_page_bytes, left_);
     pages_.add(xxh3_128(pages.first(bytes)));
     left_ -= bytes;

@@ -30,15 +30,15 @@ inline constexpr std::size_t state_page_bytes = 4096;
   return xxh3_128(std::as_bytes(children), level);
 }
 
-/// Returns the root hash over all shards. effects_root() is the same without the genesis digest.
+/// Hashes the genesis record's digest together with the per-shard hashes. effects_root() hashes only the latter.
 [[nodiscard]] Digest state_root(const Digest& genesis, std::span<const Digest> shards);
 [[nodiscard]] Digest effects_root(std::span<const Digest> shards);
 
-/// Computes a tree root from a stream of leaves.
+/// Computes a Merkle tree's root hash from a stream of leaf hashes.
 class TreeDigest {
  public:
   void add(Digest leaf);
-  /// Returns the root and resets the tree.
+  /// Returns the root hash and resets the tree.
   [[nodiscard]] Digest finish();
 
  private:
@@ -49,21 +49,21 @@ class TreeDigest {
   };
   void push(std::size_t level, Digest digest);
 
-  std::vector<Level> levels_;  // Grows on demand.
+  std::vector<Level> levels_;
 };
 
 /// Computes shard digests from a stream of pages, ordered by shard and then by arena.
 class StateDigest {
  public:
-  /// Starts an arena. `image_bytes` must be positive.
+  /// Starts hashing one actor's arena. `image_bytes` is its used size and must be positive.
   void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes; }
-  /// Adds the arena's next whole pages. Bytes past the end of the image are ignored.
+  /// Adds the arena's next whole pages. Bytes beyond the size passed to begin_arena() are ignored.
   void add_pages(std::span<const std::byte> pages);
   /// Returns the arena's digest. All its pages must have been added.
   [[nodiscard]] Digest end_arena();
   void end_shard() { shards_.push_back(arenas_.finish()); }
   [[nodiscard]] std::span<const Digest> shards() const { return shards_; }
-  /// Returns the number of image bytes still to be added.
+  /// Returns the number of bytes of the current arena that have not been added yet.
   [[nodiscard]] std::uint64_t left_bytes() const { return left_; }
 
  private:

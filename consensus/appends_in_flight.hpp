@@ -23,7 +23,7 @@ class AppendsInFlight {
     for (InFlight& append : appends_) append.last = std::min(append.last, first - 1);
   }
 
-  /// Completes all appends up to `ticket`. Returns the highest index they made durable, or 0.
+  /// Completes the append numbered `ticket` and all earlier ones. Returns the highest index they made durable, or 0.
   [[nodiscard]] Index finish(Ticket ticket) {
     Index last = 0;
     for (; !appends_.empty() && appends_.front().ticket <= ticket; appends_.pop_front())

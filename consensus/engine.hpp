@@ -31,7 +31,7 @@
 
 namespace lockstep::consensus {
 
-/// Identifies an Append until it is durable. Strictly increasing.
+/// Identifies an Append, so that persisted() can report it as durable. Each Append gets a higher number.
 using Ticket = std::uint64_t;
 
 /// Raft's persistent term and vote.
@@ -49,7 +49,7 @@ struct Append {
   std::vector<Entry> entries;  ///< Never empty.
 };
 
-/// Actions for the driver to perform, in field order.
+/// Disk writes and messages that the engine's caller must carry out, in field order.
 struct Update {
   std::optional<HardVote> vote;
   std::vector<Append> appends;
@@ -64,8 +64,8 @@ struct Update {
   }
 };
 
-/// Recovery target of a joining node. It may be a former member that lost its disk, so its past acknowledgements are
-/// unknown.
+/// Value of StoredState::recovery_target_index for a joining node. The node may be a former member that lost its disk,
+/// so it cannot know which entries it acknowledged before.
 inline constexpr Index unknown_recovery_target = UINT64_MAX;
 
 /// Persistent state loaded at startup.
@@ -91,9 +91,9 @@ struct Status {
   /// True once this leader has applied an entry of its own term. Its state then includes all acknowledged writes, and
   /// it can accept requests.
   bool settled = false;
-  NodeId transferring_to = 0;  ///< Transfer target. submit() fails while this is set.
+  NodeId transferring_to = 0;  ///< Target of a leadership transfer, or 0. submit() fails while this is set.
   bool installing = false;     ///< True between Update::install and installed().
-  bool recovering = false;     ///< The log has not reached the recovery target.
+  bool recovering = false;     ///< The log may still lack entries that this node once acknowledged.
   Index commit_index = 0;      ///< Never decreases.
   Index applied_index = 0;
   Index durable_index = 0;  ///< Last index that is durable locally.
@@ -105,7 +105,7 @@ enum class CatchUp : std::uint8_t { none, running, aborted, finished };
 
 /// The leader's view of a member's replication progress.
 struct PeerProgress {
-  Index match_index = 0;  ///< Last matching entry that is durable on the member.
+  Index match_index = 0;  ///< The member's durable log matches the leader's up to this index.
   CatchUp catch_up = CatchUp::none;
 };
 
@@ -121,7 +121,7 @@ class Engine {
   /// descriptors. For an InstallRequest, first fetch the files; the node keeps its log and votes meanwhile.
   virtual Result<void> receive(std::uint64_t now_ms, Message message, Update& update) = 0;
 
-  /// Reports that all appends up to and including `ticket` are durable.
+  /// Reports that the Append numbered `ticket` and all earlier ones are durable.
   virtual Result<void> persisted(std::uint64_t now_ms, Ticket ticket, Update& update) = 0;
 
   /// Reports that Update::install is complete. Sets the applied index to the snapshot index.
@@ -153,7 +153,7 @@ class Engine {
   /// status().transferring_to returns to 0 or the leader changes.
   virtual Result<void> transfer(std::uint64_t now_ms, NodeId to, Update& update) = 0;
 
-  /// Replicates to a learner or spare in rounds until it has nearly caught up. See progress().
+  /// Replicates the log to a non-voting member until it has nearly caught up. progress() reports the outcome.
   virtual Result<void> catch_up(std::uint64_t now_ms, NodeId member, Update& update) = 0;
 
   /// Sends the commit index to followers without waiting for the next append or heartbeat. Does nothing unless this
@@ -164,8 +164,8 @@ class Engine {
   /// transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// Lowers the recovery target to `last_index`, the end of the log of the leader of `term`. The value must have been
-  /// requested after start(), so that it covers every committed entry this node acknowledged earlier.
+  /// Lowers StoredState::recovery_target_index to `last_index`, the last log index of the leader of `term`. Request
+  /// that index after start(), so that it covers every committed entry this node acknowledged before restarting.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;

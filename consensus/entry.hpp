@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Value types for the Raft log. An entry carries a batch's descriptor, not its payload.
+/// Value types for the Raft log. An entry holds only a fixed-size summary (Descriptor) of a batch, not its payload.
 
 #include <cstddef>
 #include <cstdint>

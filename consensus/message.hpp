@@ -44,7 +44,7 @@ struct AppendRequest {
 struct AppendReply {
   Term term = 0;
   Index rejected_index = 0;  ///< The rejected previous_index, or 0 on success.
-  Index last_index = 0;      ///< Last durable matching index, or a retry hint on rejection.
+  Index last_index = 0;      ///< Last durable index that matches the leader. On rejection, a hint where to retry.
 
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Mutation tests: each scripted scenario must pass with a correct engine and fail with its mutants. Random simulation
-// rarely hits these orderings. Driver mutants are in tests/simulation.
+// Mutation tests: each scripted scenario must pass with a correct engine and fail with deliberately buggy ones. Random
+// simulation rarely hits these event orders. tests/simulation injects bugs into the code around the engine.
 #include <doctest/doctest.h>
 
 #include <string>
@@ -147,7 +147,7 @@ bool figure_eight(EngineGroup group) {
     const auto* const request = std::get_if<AppendRequest>(&message.body);
     if (from != 1 || request == nullptr) return false;
     reached = reached || (request->previous_index == 2 && !request->entries.empty());
-    return reached && request->previous_index >= 3;  // Drop node 1's barrier entry.
+    return reached && request->previous_index >= 3;  // Drop the no-op entry that starts node 1's term.
   });
   group.restart(1);
   elect(group, 1, 3);
@@ -195,7 +195,7 @@ const Script scripts[] = {
     {"figure 8", figure_eight, {"commits old-term entries by counting replicas"}},
 };
 
-TEST_CASE("each scenario detects its mutants and passes with a correct engine") {
+TEST_CASE("each scenario fails with its injected Raft bugs and passes with a correct engine") {
   for (const Script& script : scripts) {
     CAPTURE(script.name);
     CHECK_FALSE(script.finds(three({})));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// RaftCore methods called by the driver.
+// RaftCore's implementation of the Engine interface, except receive().
 #include "consensus/raft_core.hpp"
 
 #include <fmt/format.h>
@@ -163,8 +163,8 @@ Result<void> RaftCore::installed(std::uint64_t now_ms, Update& update) {
 
 Result<void> RaftCore::timeout(std::uint64_t now_ms, Update& update) {
   LOCKSTEP_TRY(begin_call(now_ms));
-  // A node that may not campaign still becomes a pre-vote candidate, with its requests suppressed. libraft needs this
-  // to forget the old leader and grant votes again. A sole voter is excluded because it would win immediately.
+  // libraft grants votes only after a timeout makes it forget the old leader. So a node that may not campaign times out
+  // too, but its pre-vote requests are dropped. The exception is a sole voter, which would win immediately.
   if (may_campaign() || leads() || !is_sole_voter(membership_)) {
     if (options_.rules.pre_vote_each_term && raft_.pre_vote && state_of(raft_) == RAFT_CANDIDATE &&
         now_ms >= raft_timeout(&raft_)) {
@@ -353,7 +353,7 @@ void RaftCore::may_lead(bool allowed) {
   raft_set_pre_vote(&raft_, options_.pre_vote || !may_campaign());
 }
 
-/// Ignores targets from earlier terms: committing the new leader's first entry ends that recovery anyway.
+/// Does nothing if the recovery target was set in an earlier term: the new leader's first commit ends recovery anyway.
 void RaftCore::limit_recovery_target(Term term, Index last_index) {
   if (leads() || term != raft_current_term(&raft_) || last_index >= recovery_target_index_) return;
   if (recovery_target_index_ != unknown_recovery_target && recovery_target_term_ != term) return;

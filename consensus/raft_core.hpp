@@ -46,7 +46,7 @@ class RaftCore final : public Engine {
     Membership membership;
   };
 
-  // raft_core.cpp
+  // Defined in raft_core.cpp.
   [[nodiscard]] Result<void> check_stored(const StoredState& state) const;
   Result<void> start_from(const StoredState& state, Update& update);
   Result<void> check_change(const Membership& next) const;
@@ -56,7 +56,7 @@ class RaftCore final : public Engine {
   [[nodiscard]] bool may_campaign() const { return may_lead_ && recovery_target_index_ == 0; }
   [[nodiscard]] bool is_sole_voter(const Membership& membership) const;
 
-  // raft_receive.cpp
+  // Defined in raft_receive.cpp.
   Result<void> on(NodeId peer, const VoteRequest& request, Update& update);
   Result<void> on(NodeId peer, const VoteReply& reply, Update& update);
   Result<void> on(NodeId peer, AppendRequest& request, Update& update);
@@ -76,7 +76,7 @@ class RaftCore final : public Engine {
   [[nodiscard]] bool is_behind(Index last_index, Term last_term);
   Result<void> vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update);
 
-  // raft_update.cpp
+  // Defined in raft_update.cpp.
   /// Passes `event` to libraft and adds its output to `update`. Returns 0 or a libraft error code.
   [[nodiscard]] int try_step(raft_event& event, Update& update);
   /// Like try_step(), but an error is fatal to the engine.
@@ -88,10 +88,10 @@ class RaftCore final : public Engine {
   void take_install(const raft_update& made, Update& update);
   void take_message(const raft_message& message, Update& update);
   void take_commit();
-  /// Ends each call: appends a barrier entry if newly elected, and refreshes the status.
+  /// Runs at the end of an Engine call. Appends a no-op entry if this node was just elected, and refreshes the status.
   Result<void> finish(Update& update);
   void refresh();
-  /// Sends `peer` the commit index in a heartbeat anchored at its match index.
+  /// Sends `peer` the commit index in a heartbeat whose previous_index is the peer's match index.
   void hint_to(NodeId peer, Update& update);
   [[nodiscard]] Term term_of(Index index) const;
 
@@ -104,7 +104,7 @@ class RaftCore final : public Engine {
   Index recovery_target_index_ = 0;
   Term recovery_target_term_ = 0;
   Term barrier_term_ = 0;  ///< Last term in which this node became leader.
-  Term settled_term_ = 0;  ///< Last term in which it applied its own entry as leader.
+  Term settled_term_ = 0;  ///< Last term in which this node, as leader, applied an entry of that term.
   NodeId promoted_ = 0;    ///< Node promoted by the entry at promoted_index_.
   Index promoted_index_ = 0;
   Index commit_index_ = 0;
@@ -122,10 +122,10 @@ class RaftCore final : public Engine {
   std::optional<Snapshot> snapshot_;
   std::optional<Snapshot> installing_;
   std::map<NodeId, Index> offered_to_;                ///< Last snapshot index offered to each peer.
-  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When a peer first rejected matched entries.
+  std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
   Snapshot offered_;                                  ///< Snapshot being passed to libraft.
   std::vector<CommittedMembership> memberships_;      ///< Applied memberships since the snapshot.
-  const raft_server* known_servers_ = nullptr;        ///< Cache key for membership_.
+  const raft_server* known_servers_ = nullptr;        ///< If libraft's pointer differs, membership_ is out of date.
   Index known_change_ = 0;
   Membership membership_;
   Status status_;

@@ -21,7 +21,7 @@ struct RaftRules {
   bool monotonic_commit = true;
   /// 3. Deliver vote replies only to candidates. In other roles libraft reads an inactive union member.
   bool votes_for_candidates_only = true;
-  /// 4. Split AppendRequests so that a membership entry comes first. libraft assigns it the request's first index.
+  /// 4. Split AppendRequests before each membership entry, because libraft assumes that it is the first in its request.
   bool membership_first = true;
   /// 5. Reject stale pre-votes with the current term. Otherwise two nodes may never converge on a term.
   bool reply_to_stale_pre_votes = true;
@@ -35,15 +35,15 @@ struct RaftRules {
   bool snapshot_within_durable = true;
   /// 9. Trim an AppendRequest that starts before the snapshot. Rejecting it would make the leader resend everything.
   bool anchor_at_snapshot = true;
-  /// 10. Drop delayed rejections of matched entries. They stall replication to that follower until the next election.
+  /// 10. Ignore late rejections of entries a follower has since acknowledged. They stall it until the next election.
   bool drop_stale_rejections = true;
   /// 11. Let non-voters vote. The candidate's log may contain a promotion that they have not received yet.
   bool vote_before_promotion = true;
-  /// 12. Acknowledge the committed prefix before rejecting a heartbeat past the end of the log. A leader that is
-  /// offering a snapshot ignores other progress reports.
+  /// 12. A follower that rejects a heartbeat because its log is too short first acknowledges its committed entries.
+  /// Otherwise a leader that is offering it a snapshot would not notice its progress.
   bool ack_before_rejection = true;
-  /// 13. Treat a rejection at a newer snapshot's index as a failure of the earlier snapshot offer. libraft would wait
-  /// for the offer to time out.
+  /// 13. If a follower that was offered a snapshot rejects a later index and still lacks the snapshot, treat the offer
+  /// as failed. libraft would wait for the offer to time out.
   bool rejections_of_newer_snapshots = true;
   /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft never
   /// resends matched entries within a term.

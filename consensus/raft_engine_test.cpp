@@ -17,13 +17,13 @@ Snapshot snapshot_at(Index index, Term term, const Membership& members) {
   return {{index, term, 1, members}, std::vector<std::byte>(3, std::byte{7})};
 }
 
-TEST_CASE("a new leader appends a barrier entry and is settled after applying it") {
+TEST_CASE("a new leader appends a no-op entry and is ready for requests after applying it") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
   CHECK(group[1].status().last_index == 2);
   CHECK(group[1].status().settled);
-  // Node 2 appends a barrier even though it has no uncommitted entries.
+  // Once elected, node 2 appends a no-op entry even though it has no uncommitted entries.
   for (const NodeId id : {NodeId{2}, NodeId{3}}) group.restart(id);
   group.elect(2);
   CHECK(group[2].status().last_index == 3);
@@ -31,7 +31,7 @@ TEST_CASE("a new leader appends a barrier entry and is settled after applying it
   CHECK(!group[1].status().settled);
 }
 
-TEST_CASE("a quorum of followers commits without the leader's disk") {
+TEST_CASE("an entry stored by a quorum of followers commits before the leader has stored it") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -65,10 +65,10 @@ TEST_CASE_FIXTURE(Elected, "a slow follower receives the commit index after it c
   const Update hinted = leader.receive(3, AppendReply{term, 0, 2});
   CHECK(sent<AppendRequest>(hinted, 3) == AppendRequest{term, 2, term, 2, {}});
   CHECK(hinted.messages.size() == 1);
-  CHECK(leader.receive(3, AppendReply{term, 0, 2}).messages.empty());  // The hint is not repeated.
+  CHECK(leader.receive(3, AppendReply{term, 0, 2}).messages.empty());  // The commit index is sent only once.
 }
 
-TEST_CASE_FIXTURE(Elected, "no separate commit hint is sent while entries are pending") {
+TEST_CASE_FIXTURE(Elected, "the commit index is not sent separately to a follower that still lacks entries") {
   leader.receive(2, AppendReply{term, 0, 2});
   leader.submit(1);
   const Update reply = leader.receive(3, AppendReply{term, 0, 2});
@@ -220,7 +220,7 @@ TEST_CASE("a node barred from leading votes but does not campaign") {
   CHECK(group.leads(1));
 }
 
-TEST_CASE("a recovering node votes only for logs that reach its recovery target") {
+TEST_CASE("a node that lost log entries votes only for candidates whose logs cover the lost range") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
@@ -237,7 +237,7 @@ TEST_CASE("a recovering node votes only for logs that reach its recovery target"
   CHECK(!node.status().recovering);
 }
 
-TEST_CASE("the current leader's last index caps the recovery target") {
+TEST_CASE("a node that lost log entries needs to recover only up to the current leader's last index") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   for (const Entry& entry : batch_entries(4, 2)) state.entries.push_back(entry);
@@ -255,7 +255,7 @@ TEST_CASE("the current leader's last index caps the recovery target") {
   CHECK_FALSE(node.status().recovering);
 }
 
-TEST_CASE("a joining node rejects candidates whose logs end before its recovery target") {
+TEST_CASE("a joining node does not vote for candidates that may lack entries it once acknowledged") {
   // The node was a voter before losing its disk, so the first log entry lists it as one.
   StoredState empty;
   empty.recovery_target_index = unknown_recovery_target;
@@ -271,7 +271,7 @@ TEST_CASE("a joining node rejects candidates whose logs end before its recovery 
   CHECK_FALSE(votes());
 }
 
-TEST_CASE("a committed entry from a newer term ends recovery early") {
+TEST_CASE("a node that lost log entries finishes recovering once it stores a committed entry of a newer term") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 4;
   state.recovery_target_index = 9;

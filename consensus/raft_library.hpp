@@ -83,7 +83,7 @@ class RaftEntries {
 
   [[nodiscard]] raft_entry* data() { return array_; }
   [[nodiscard]] unsigned size() const { return size_; }
-  /// Releases the payloads to libraft and keeps the array.
+  /// Gives up ownership of the payloads, which libraft now owns. This object still frees the entry array.
   void release_contents() { contents_ = nullptr; }
   void release_all() { contents_ = nullptr, array_ = nullptr; }
 

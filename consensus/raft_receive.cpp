@@ -120,9 +120,9 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   return deliver(peer, message, update);
 }
 
-/// Votes as a non-voter, which libraft never does. The candidate's log may already promote this node, so the election
-/// may depend on this vote. libraft updates the term and this function applies the usual voting rules. Leader liveness
-/// is based on time because a learner never clears its leader.
+/// Lets a non-voter vote, which libraft never does. The candidate's log may already promote this node, so the election
+/// may need this vote. libraft updates the term and this function applies the usual voting rules. A learner never
+/// forgets its leader, so the time since the last contact decides whether that leader is still active.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
   const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
                       !installing_ && !is_behind(request.last_index, request.last_term);
@@ -195,7 +195,7 @@ Result<void> RaftCore::settle_earlier_change(Index previous_index, Term previous
   return note_change(earlier, update);
 }
 
-/// Acknowledges the durable committed prefix. By leader completeness, it matches the leader's log in any term.
+/// Acknowledges the entries that are both committed and durable here. Raft guarantees that the leader has them too.
 void RaftCore::ack_committed_prefix(NodeId peer, const AppendRequest& request, Update& update) {
   const Index known = std::min<Index>(commit_index_, raft_.last_stored);
   if (!options_.rules.ack_before_rejection || installing_ || known == 0) return;
@@ -237,8 +237,8 @@ Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update)
   return deliver_reply(peer, {reply.term, lacks, reply.last_index}, update);
 }
 
-/// Returns true if `peer` has rejected matched entries for two election timeouts. Isolated rejections may just be
-/// delayed messages.
+/// Returns true if, for two election timeouts, `peer` has kept rejecting entries that it acknowledged earlier. A single
+/// rejection may just be a delayed message.
 bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index matched) {
   if (reply.last_index >= matched) rejects_since_ms_.erase(peer);
   if (reply.rejected_index == 0 || reply.rejected_index > matched) return false;
@@ -249,7 +249,7 @@ bool RaftCore::has_lost_entries(NodeId peer, const AppendReply& reply, Index mat
 Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Update& update) {
   Term term = reply.term;
   if (const auto known = progress(peer); leads() && known && term == raft_current_term(&raft_)) {
-    // Fake a higher term to step down, which resets all match indexes.
+    // If the peer lost entries, pass libraft a higher term. The leader then steps down and forgets all match indexes.
     if (has_lost_entries(peer, reply, known->match_index))
       ++term;
     else if (options_.rules.drop_stale_rejections && reply.rejected_index != 0 &&
@@ -262,8 +262,8 @@ Result<void> RaftCore::deliver_reply(NodeId peer, const AppendReply& reply, Upda
   const auto before = progress(peer);
   const Index committed = commit_index_;
   LOCKSTEP_TRY(deliver(peer, message, update));
-  // Resend the commit index to a peer that stored the last entry after it committed. Earlier hints covered only the
-  // peer's durable prefix.
+  // Resend the commit index to a slow peer that stored the last entry after it committed. Earlier heartbeats let the
+  // peer commit only the entries it had already stored.
   const auto after = progress(peer);
   const bool is_late = leads() && before && after && before->match_index < after->match_index &&
                        after->match_index == raft_last_index(&raft_) && after->match_index <= committed;
@@ -279,7 +279,7 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
   if (request.term == raft_current_term(&raft_) && leads())
     return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
-  const bool forgotten = installing_.has_value();  // libraft ignores the request without freeing it.
+  const bool forgotten = installing_.has_value();  // While installing, libraft ignores and leaks a new request.
   const SnapshotMark& mark = request.snapshot.mark;
   raft_message message{};
   message.type = RAFT_INSTALL_SNAPSHOT;
@@ -302,7 +302,7 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
 Result<void> RaftCore::on(NodeId peer, const ElectNow& request, Update& update) {
   if (!may_campaign()) return {};
   if (options_.rules.campaign_once_durable && raft_.last_stored < request.last_index) {
-    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};  // The transfer expires then.
+    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};  // Expires with the leadership transfer.
     return {};
   }
   raft_message message{};

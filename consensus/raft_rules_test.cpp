@@ -82,7 +82,7 @@ TEST_CASE("clamp_in_flight: a completed write does not acknowledge replaced entr
     const Update second = follower.receive(3, AppendRequest{3, 2, 2, 1, batch_entries(3, 2)});
     REQUIRE(second.appends.at(0).first_index == 3);
     const Update done = follower.persisted(first.appends.at(0).ticket);
-    CHECK(sent<AppendReply>(done, 3).last_index == (enabled ? 2 : 4));  // Entries 3 and 4 are in flight.
+    CHECK(sent<AppendReply>(done, 3).last_index == (enabled ? 2 : 4));  // Entries 3 and 4 are not durable yet.
   }
 }
 
@@ -171,7 +171,7 @@ TEST_CASE("settled_changes_only: membership changes wait for a commit in the lea
     group.cut(3, 4);
     REQUIRE(group.submit(2, 77));
     group.pass(40);
-    // Nodes 1, 4 and 5 are a disjoint quorum of the five-voter membership.
+    // Nodes 1, 4 and 5 are a quorum of the five voters, and share no node with the quorum {2, 3}.
     group.heal(1, 4);
     group.heal(4, 5);
     for (const NodeId each : ids({1, 4, 5})) group.restart(each);
@@ -313,7 +313,7 @@ TEST_CASE("ack_before_rejection: a lagging follower acknowledges its committed p
   }
 }
 
-TEST_CASE("rejections_of_newer_snapshots: a lost offer is retried at once with the newer snapshot") {
+TEST_CASE("rejections_of_newer_snapshots: a lost InstallRequest is retried at once with the newer snapshot") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     LoneEngine leader(stored(voters(3), 30, 1), with(&RaftRules::rejections_of_newer_snapshots, enabled));
@@ -362,7 +362,7 @@ TEST_CASE("step_down_on_lost_entries: a follower receives lost entries again") {
   }
 }
 
-TEST_CASE("step_down_on_lost_entries: isolated rejections do not make the leader step down") {
+TEST_CASE("step_down_on_lost_entries: occasional append rejections do not make the leader step down") {
   LoneEngine leader(stored(voters(3), 4, 1));
   const Update begun = leader.elect(3);
   leader.persisted(begun.appends.at(0).ticket);
@@ -376,7 +376,7 @@ TEST_CASE("step_down_on_lost_entries: isolated rejections do not make the leader
   CHECK(leader.status().term == term);
 }
 
-TEST_CASE("campaign_once_durable: a transfer target campaigns when its log is durable") {
+TEST_CASE("campaign_once_durable: the target of a leadership transfer campaigns once its log is durable") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     LoneEngine transfer_target(bootstrap_state(voters(3)), with(&RaftRules::campaign_once_durable, enabled));
@@ -389,7 +389,7 @@ TEST_CASE("campaign_once_durable: a transfer target campaigns when its log is du
   }
 }
 
-TEST_CASE("campaign_once_durable: an expired transfer does not start an election") {
+TEST_CASE("campaign_once_durable: an expired leadership transfer does not start an election") {
   LoneEngine transfer_target(bootstrap_state(voters(3)));
   const Update entries = transfer_target.receive(2, AppendRequest{2, 1, 1, 1, batch_entries(2, 3)});
   transfer_target.receive(2, ElectNow{2, 4, 2});

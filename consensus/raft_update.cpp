@@ -143,12 +143,12 @@ void RaftCore::take_message(const raft_message& message, Update& update) {
 }
 
 Result<void> RaftCore::finish(Update& update) {
-  // libraft appends a barrier only if there are uncommitted entries. Every term needs one here: applying it proves that
-  // the leader has applied all acknowledged writes.
+  // Start every term with a no-op (barrier) entry: applying it proves that the leader has applied all acknowledged
+  // writes. libraft appends one itself only if there are uncommitted entries.
   if (leads() && barrier_term_ != raft_current_term(&raft_)) {
     barrier_term_ = raft_current_term(&raft_);
     rejects_since_ms_.clear();
-    promoted_ = 0;  // Committing the barrier also settles earlier promotions.
+    promoted_ = 0;  // Stop tracking any earlier promotion: it commits together with the no-op entry.
     if (log_.last_index() < log_.first_index() || log_.at(log_.last_index()).term != barrier_term_) {
       const Entry barrier = barrier_entry(barrier_term_);
       LOCKSTEP_TRY(append({&barrier, 1}, "cannot append barrier entry", update));

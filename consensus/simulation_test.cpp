@@ -44,8 +44,8 @@ void run_seeds(const char* test, SimulationOptions options) {
   CHECK_MESSAGE(sum.acknowledged > 0, text);
 }
 
-/// Returns true if disabling `rule` causes a violation within `seeds` runs. raft_rules_test.cpp covers rules that
-/// random runs miss.
+/// Returns true if disabling the libraft workaround `rule` violates an invariant within `seeds` runs.
+/// raft_rules_test.cpp covers the workarounds that random runs do not exercise.
 bool is_found(bool RaftRules::* rule, SimulationOptions options, std::uint64_t seeds) {
   options.rules.*rule = false;
   for (options.seed = 1; options.seed <= seeds; ++options.seed)

@@ -36,7 +36,7 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   }
   const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
-  // A skip record forces read_skips() to scan the whole journal.
+  // Skip one message, so that read_skips() has to scan the whole journal.
   REQUIRE(append_skip(disk, directory, history.back().first_seq, history.back().first_seq, 0, options));
   return history.size() + 1;
 }
@@ -97,7 +97,7 @@ void check_bounded(const Size& small, const Size& large) {
   CHECK(more.inspection <= less.inspection + allowed);
   CHECK(more.skips <= less.skips + allowed);
   CHECK(more.start <= less.start + allowed);
-  // The limit fits only the read buffer: 1 MiB of read-ahead, held twice while the buffer grows.
+  // The reader needs only its 1 MiB read-ahead buffer, plus a second copy while that buffer grows.
   CHECK(less.reader > batch_bytes);
   CHECK(more.reader < (3U << 20U));
 }

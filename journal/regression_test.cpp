@@ -257,7 +257,7 @@ TEST_CASE("T16: stale blocks from another segment after the journal end are igno
   }
 }
 
-TEST_CASE("T22: recovery fails on a random sector in a sealed segment") {
+TEST_CASE("T22: recovery fails if a sector of a finished segment is overwritten with random bytes") {
   std::mt19937_64 random(22);
   for (std::size_t sector = 0; sector < 15; ++sector) {
     Case sealed;
@@ -300,7 +300,7 @@ TEST_CASE("T28: the segment creation timestamp does not affect recovery") {
     clock.kill();
     const auto segments = list_journal(clock.disk, directory)->segments;
     for (const std::uint64_t id : segments) {
-      if (!clock.blocks(id).empty()) continue;  // Blocks are chained to the segment header's checksum.
+      if (!clock.blocks(id).empty()) continue;  // Editing the header would invalidate the blocks after it.
       SegmentHeader header;
       std::memcpy(&header, clock.disk.bytes(segment_path(id)).data(), sizeof header);
       header.created_ns = created_ns;
@@ -311,7 +311,7 @@ TEST_CASE("T28: the segment creation timestamp does not affect recovery") {
   }
 }
 
-TEST_CASE("T30: a segment receives no block until the previous segment's SEAL is durable") {
+TEST_CASE("T30: a segment is not written until the previous segment's closing SEAL block is durable") {
   Case roll;
   roll.disk.shuffle_completions();
   int seen = 0;
@@ -428,7 +428,7 @@ TEST_CASE("T60: recovery detects corruption after a clean shutdown") {
   CHECK(rejection(stopped.disk) == ErrorCode::corrupt);
 }
 
-TEST_CASE("T61: a missing or corrupt hash log is tolerated, but a corrupt SEAL fails recovery") {
+TEST_CASE("T61: recovery tolerates a lost or corrupt state hash log, but not a corrupt end-of-segment block") {
   Case index;
   index.append_some(20);
   index.kill();
@@ -455,7 +455,7 @@ TEST_CASE("T61: a missing or corrupt hash log is tolerated, but a corrupt SEAL f
   }
 }
 
-// H. Tools
+// H. Tools that read the journal
 
 TEST_CASE("T67: a reader that reaches corruption returns the error on every later call") {
   Case middle;

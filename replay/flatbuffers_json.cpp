@@ -11,7 +11,7 @@
 namespace lockstep {
 namespace {
 
-/// Clamps to the input size. The text is untrusted because names from a corrupt schema appear in it unescaped.
+/// Drops up to `bytes` bytes. The text may be shorter, because a corrupt schema can produce incomplete escapes.
 void skip(std::string_view& text, std::size_t bytes) {
   text.remove_prefix(std::min(bytes, text.size()));
 }
@@ -27,7 +27,7 @@ struct Literal {
   bool utf8 = true;
 };
 
-/// `text` begins with a quote.
+/// Returns the string literal at the start of `text`, which must begin with a quote.
 Literal first_literal(std::string_view text) {
   Literal literal;
   std::size_t at = 1;

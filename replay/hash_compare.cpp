@@ -86,7 +86,7 @@ std::string incompatibility(const std::vector<HashSource>& sources) {
   return {};
 }
 
-/// Numbers the groups of equal checkpoints, the largest first.
+/// Groups the sources that have equal hashes. Groups are numbered by size; group 0 is the largest.
 void group_sources(HashVerdict& verdict) {
   std::vector<std::pair<Checkpoint, std::size_t>> groups;  // Each distinct checkpoint and its count.
   for (const auto& checkpoint : verdict.at) {

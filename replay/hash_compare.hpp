@@ -31,7 +31,7 @@ struct HashVerdict {
   Kind kind = Kind::incomplete;
   std::uint64_t batch = 0;                    ///< The batch compared.
   std::vector<std::optional<Checkpoint>> at;  ///< Each source's checkpoint at `batch`.
-  std::vector<std::size_t> group;             ///< Equality group per readable source; 0 is the largest.
+  std::vector<std::size_t> group;             ///< Per readable source; equal hashes share a number (0: most common).
   std::uint64_t last_equal_batch = 0;         ///< If diverged: the last matching batch, or 0.
   std::uint64_t first_different_batch = 0;    ///< If diverged: the first mismatch.
   std::string reason;                         ///< Set if incomplete or incompatible.

@@ -26,7 +26,7 @@ TEST_CASE("comparing fewer than two sources is incomplete") {
   CHECK(compare_hashes({}, {}).kind == HashVerdict::Kind::incomplete);
 }
 
-TEST_CASE("sources with different origins are incompatible regardless of their hashes") {
+TEST_CASE("hashes from different clusters, programs or genesis records are reported as incompatible") {
   const HashOrigin one{{1, 2}, 3, {4, 5}};
   const auto verdict_of = [&](const HashOrigin& other, std::uint64_t root) {
     return compare_hashes({of(source("a", {at(1, 7)}), one), silent("b"), of(source("c", {at(1, root)}), other)}, {});
@@ -43,7 +43,7 @@ TEST_CASE("sources with different origins are incompatible regardless of their h
         HashVerdict::Kind::incompatible);
 }
 
-TEST_CASE("sources with the same origin or an unknown genesis are compatible") {
+TEST_CASE("hashes from the same cluster are comparable if the genesis records match or one is unknown") {
   const HashOrigin one{{1, 2}, 3, {4, 5}};
   const auto a = of(source("a", {at(1, 7)}), one);
   CHECK(compare_hashes({a, of(source("b", {at(1, 7)}), one)}, {}).kind == HashVerdict::Kind::equal);
@@ -58,7 +58,7 @@ TEST_CASE("sources are compared at their latest common checkpoint") {
   CHECK(verdict.batch == 2);
 }
 
-TEST_CASE("a difference is located between two checkpoints, and the majority is group 0") {
+TEST_CASE("a divergence reports the last equal batch, the first different batch and which nodes agree") {
   const auto verdict =
       compare_hashes({source("a", {at(1, 7), at(2, 99), at(3, 98)}), source("b", {at(1, 7), at(2, 8), at(3, 9)}),
                       source("c", {at(1, 7), at(2, 8), at(3, 9)})},
@@ -115,7 +115,7 @@ TEST_CASE("a checkpoint skipped by one source is a divergence") {
         HashVerdict::Kind::diverged);
 }
 
-TEST_CASE("shutdown entries and shorter retention are not divergences") {
+TEST_CASE("an extra hash taken at shutdown, or missing older hashes, do not count as divergence") {
   HashSource stopped = source("stopped", {at(1, 7), at(3, 8), at(4, 9)});
   stopped.closing = {3};
   CHECK(compare_hashes({stopped, source("b", {at(1, 7), at(4, 9)})}, {}).kind == HashVerdict::Kind::equal);

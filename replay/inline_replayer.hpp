@@ -46,7 +46,7 @@ class InlineReplayer {
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
   /// Computes the hashes after the last batch, even if it is not a checkpoint.
   [[nodiscard]] Checkpoint end();
-  /// Returns the earliest NextDue time of all executors.
+  /// Returns the earliest time at which any executor has a timer or deferred message to run.
   [[nodiscard]] std::int64_t next_due_ns() const;
 
  private:

@@ -36,7 +36,7 @@ class MemoryJournal {
                                  std::uint64_t resume = 0);
   /// Closes a session from connection `route`, or expires it if `route` is 0.
   void add_session_close(std::uint64_t session, std::uint64_t route, std::int64_t time_ns);
-  /// Seals the open batch; without records it is a tick at `time_ns`.
+  /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
 
   [[nodiscard]] std::size_t size() const { return batches_.size(); }

@@ -18,7 +18,7 @@ Result<void> RecordedRoots::compare(const Checkpoint& now) {
   }
   const HashEntry& then = content_.entries[next_];
   if (then.index == now.batch) return compare_entry(then, now);
-  if (then.kind == HashKind::resumed) {  // The recorded run resumed after this batch.
+  if (then.kind == HashKind::resumed) {  // The original run started from a later snapshot.
     ++not_recorded_;
     return {};
   }
@@ -33,7 +33,7 @@ Result<void> RecordedRoots::compare_end(const Checkpoint& now) {
   return compare_entry(content_.entries[next_], now);
 }
 
-/// Advances to the first entry at or after `batch`. Shutdown entries may be skipped, but checkpoints may not.
+/// Advances to the first hash log entry at or after `batch`. Fails if it passes a checkpoint that the replay lacks.
 Result<void> RecordedRoots::pass(std::uint64_t batch) {
   for (; next_ < content_.entries.size() && content_.entries[next_].index < batch; ++next_) {
     const HashEntry& then = content_.entries[next_];

@@ -25,7 +25,7 @@ RecordedRoots recorded(std::vector<HashEntry> entries) {
   return RecordedRoots(std::move(content));
 }
 
-TEST_CASE("a matching replay skips intermediate shutdown entries") {
+TEST_CASE("replay ignores the hashes recorded at earlier shutdowns") {
   RecordedRoots roots =
       recorded({entry(2, 7), entry(3, 70, HashKind::closing), entry(5, 8), entry(6, 9, HashKind::closing)});
   CHECK(roots.compare(at(2, 7)).has_value());
@@ -51,7 +51,7 @@ TEST_CASE("a recorded checkpoint missing from the replay is a divergence") {
   CHECK_FALSE(ended.compare_end(at(5, 8)).has_value());
 }
 
-TEST_CASE("an unrecorded checkpoint is a divergence unless it is after the end of the log") {
+TEST_CASE("a replay checkpoint missing from the hash log is a divergence, unless the log ends before it") {
   RecordedRoots roots = recorded({entry(2, 7), entry(5, 8)});
   CHECK_FALSE(roots.compare(at(1, 7)).has_value());
   RecordedRoots lost = recorded({entry(2, 7)});

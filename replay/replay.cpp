@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Copies batches from the journal into free slabs of the pool.
+/// Copies batches from the journal into free buffers of the batch pool.
 class Feed {
  public:
   Feed(JournalReader& reader, BatchPool& pool, const ReplaySettings& options)

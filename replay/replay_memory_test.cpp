@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Tests memory use and slab reuse during replay.
+/// Tests memory use and the reuse of batch buffers (slabs) during replay.
 
 #include <doctest/doctest.h>
 
@@ -75,7 +75,7 @@ TEST_CASE("T59: replay memory does not grow with journal length") {
   CHECK(more.peak_bytes <= less.peak_bytes + slack_bytes);
 }
 
-/// Polls executors in random order, with a pool of only two slabs.
+/// Polls executors in random order, with only two batch buffers.
 class UnevenScheduler {
  public:
   UnevenScheduler(std::uint32_t executors, std::uint64_t seed)
@@ -83,7 +83,7 @@ class UnevenScheduler {
         execution_(workload(), workload_genesis(),
                    {.executors = executors, .slabs = slabs, .max_batch_bytes = 64U << 10U}) {}
 
-  /// Feeds batches as slabs become free. Overwrites each slab once all executors have finished with it.
+  /// Feeds batches as buffers become free. Fills each released buffer with garbage to expose late reads.
   void run(MemoryJournal& history) {
     for (std::size_t i = 0; i < history.size();) {
       if (pool().can_open(i + 1)) {
@@ -140,11 +140,11 @@ class UnevenScheduler {
   Execution execution_;
   Checkpoint end_;
   std::uint64_t sealed_ = 0;
-  std::uint64_t poisoned_ = 0;  ///< Last batch whose slab was overwritten.
+  std::uint64_t poisoned_ = 0;  ///< Last batch whose buffer was filled with garbage.
   std::uint64_t held_back_ = 0;
 };
 
-TEST_CASE("T59: a slab is kept until all executors finish its batch and is not read afterwards") {
+TEST_CASE("T59: a batch buffer stays intact until all executors finish the batch and is not read afterwards") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     Workload load(seed);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Chooses where replay starts. Startup uses the newest snapshot, for speed. Offline replay uses the first batch, or
-/// the oldest snapshot if the journal was pruned, for coverage.
+/// Chooses where replay starts. Startup uses the newest snapshot, for speed. Offline replay verifies as much as
+/// possible, so it starts at the first batch, or at the oldest snapshot if the journal was pruned.
 ///
 /// Blocking, read-only and single-threaded.
 

@@ -233,7 +233,7 @@ bool TestKitCore::expect_none() {
 
 void TestKitCore::advance(Duration by) {
   const std::int64_t until_ns = core_->clock.real_ns() + by.count();
-  // Like the sequencer, emit a tick when a timer is due or deferred messages are pending.
+  // Like the sequencer, emit an empty batch whenever a timer is due or deferred messages are pending.
   for (std::int64_t due_ns = core_->live.next_due_ns(); due_ns <= until_ns; due_ns = core_->live.next_due_ns()) {
     if (due_ns > core_->clock.real_ns()) core_->clock.advance(due_ns - core_->clock.real_ns());
     core_->run(core_->journal.seal(core_->clock.real_ns()));

@@ -79,10 +79,10 @@ TEST_CASE("time starts at the configured value and changes only with advance()")
   CHECK(kit.now() == Time(6s));
 }
 
-TEST_CASE("messages sent together are one batch, in order") {
+TEST_CASE("messages sent inside together() run in order in a single batch") {
   TestKit<Bank> kit;
   kit.together([&] {
-    kit.send<Do>(ref<Bank>(1), 0U, 2U, 3U, "");  // Reaches bank 2 in the next round.
+    kit.send<Do>(ref<Bank>(1), 0U, 2U, 3U, "");  // Makes bank 1 send a deposit, which runs after the one below.
     kit.send<Deposit>(ref<Bank>(2), 3U, 10);
   });
   CHECK(kit.expect<Balance>([](const Balance& b) { CHECK(b.amount() == 10); }));

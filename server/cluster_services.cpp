@@ -122,7 +122,7 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, c
   return check_log(directory);
 }
 
-/// Rejects an empty log unless bootstrap or join is set. A removed member passes, and learns of its removal from peers.
+/// Rejects an empty log unless bootstrap or join is set. A removed member may start; peers notify it of its removal.
 Result<void> ClusterServices::check_log(const std::string& directory) const {
   if (bootstrap_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
   return fail(ErrorCode::usage,

@@ -56,12 +56,12 @@ class ClusterServices {
     SnapshotControl* snapshots;  ///< Null if snapshots are disabled.
     PeerHello hello;             ///< The caller sets application, schema and genesis.
     JournalPosition committed;
-    bool is_log_only = false;  ///< Nothing is executed; only the replicator uses the pool.
+    bool is_log_only = false;  ///< True if the member stores the log but does not execute it.
   };
   /// Listens for peers and creates the replicator. `config` must match the one passed to make().
   [[nodiscard]] Result<void> join(const NodeConfig& config, const Parts& parts);
 
-  /// Replaces join() when the journal has gaps. Listens for peers and creates the JournalRepair.
+  /// Call instead of join() when the journal is missing batches. Listens for peers and creates the JournalRepair.
   [[nodiscard]] Result<void> repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
                                     const PeerHello& hello);
 

@@ -109,7 +109,7 @@ class ReplicatedLog final : public CommitLog {
   bool failed() const override { return replicator().failed(); }
   const Error& failure() const override { return replicator().failure(); }
   void begin_drain() override { replicator().transfer_leadership(); }
-  /// Ignores pending batches, because they may never commit.
+  /// Shutdown waits only for the leadership transfer, because pending batches may never commit.
   bool is_drained() const override { return !replicator().is_transferring_leadership(); }
 
  private:
@@ -120,7 +120,7 @@ class ReplicatedLog final : public CommitLog {
   std::unique_ptr<Sequencer> sequencer_;
   std::optional<io::NetworkSplit> split_;
   std::unique_ptr<cluster::ClusterServices> member_;
-  std::unique_ptr<JournalWriter> writer_;  // Destroyed first: in-flight writes reference the pool's slabs.
+  std::unique_ptr<JournalWriter> writer_;  // Destroyed first: in-flight writes use the batch pool's buffers.
 };
 
 Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state, Recovered journal, bool is_log_only) {

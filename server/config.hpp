@@ -23,7 +23,7 @@ namespace lockstep {
 
 struct GenesisOptions {
   std::uint32_t shards = 64;                 ///< Determines execution order.
-  std::uint32_t max_rounds = 64;             ///< Rounds of actor messages per batch.
+  std::uint32_t max_rounds = 64;             ///< Maximum depth of actor-to-actor sends within one batch.
   std::uint32_t checkpoint_interval = 1024;  ///< In sequence numbers.
   std::uint64_t seed = 0;                    ///< Seed for random(); 0 generates one.
 };
@@ -51,7 +51,7 @@ struct NodeConfig {
 
   std::uint32_t batch_slabs = 16;
   std::uint32_t max_batch_bytes = 1 << 20;
-  std::uint32_t seal_depth = 2;  ///< The open batch keeps filling while this many await commit.
+  std::uint32_t seal_depth = 2;  ///< Keep filling the current batch while this many batches await commit.
   std::uint64_t segment_bytes = 64 << 20;
   std::uint32_t journal_inflight = 8;  ///< Concurrent block writes.
 
@@ -70,7 +70,7 @@ struct NodeConfig {
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
   std::uint32_t election_ms = 150;  ///< The timeout is randomized up to twice this value.
   std::uint32_t heartbeat_ms = 15;
-  /// Has no configuration key. The simulator replaces it to seed and observe the engine.
+  /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
 
   std::string actor_log;  ///< File for Context::log() output; empty discards it.
@@ -78,7 +78,7 @@ struct NodeConfig {
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
   std::uint32_t snapshots_kept = 2;
   std::uint64_t snapshot_quota_bytes = 64 << 20;   ///< Memory for pages modified during a snapshot.
-  std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Retained beyond the needs of snapshots.
+  std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< 0: no age limit.
 
   GenesisOptions genesis;

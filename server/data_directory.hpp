@@ -17,14 +17,14 @@ class DataDirectory {
   /// Construct before recovery creates any file.
   DataDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
   ~DataDirectory() {
-    if (must_clear_) clear_data_directory(disk_, path_);  // The lock is still held, so all files are this node's.
+    if (must_clear_) clear_data_directory(disk_, path_);  // Safe: the directory was empty and is still locked.
   }
 
   void take_lock(Recovered& journal) {
     lock_.emplace(std::move(journal.lock));
     must_clear_ = journal.created && new_directories_.was_empty();
   }
-  /// Marks the start as successful.
+  /// Call after a successful start, so that the destructor deletes nothing.
   void keep() {
     must_clear_ = false;
     new_directories_.keep();

@@ -75,8 +75,8 @@ class Node {
   /// Returns true if this member diverged from the majority. A fenced member stores the log and votes but does not
   /// execute.
   [[nodiscard]] virtual bool is_fenced() const = 0;
-  /// Returns the Raft status, or nullopt on a standalone node. On a log-only member, the applied index advances
-  /// although nothing is executed.
+  /// Returns the Raft status, or nullopt on a standalone node. A member that only stores the log still advances the
+  /// applied index, without executing the entries.
   [[nodiscard]] virtual std::optional<consensus::Status> consensus_status() const = 0;
   /// Returns null if consensus_status() is empty. Thread-safe.
   [[nodiscard]] virtual cluster::MembershipChanger* membership_changer() const = 0;

@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-/// Half of the 128 TiB address space on x86-64. Up to 1024 shards get the default 64 GiB each; more shards get less.
+/// Address space for all shards: half of x86-64's 128 TiB. Above 1024 shards, each gets less than the default 64 GiB.
 constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
 
 /// Warns about configured values that differ from the journal's. Ignores defaults, which the user may not have set.
@@ -110,7 +110,7 @@ Result<Recovered> recover_and_log(Disk& disk, const RecoveryOptions& options) {
   return recovered;
 }
 
-/// Recovers the journal. Rebuilds corrupt seals, marks and headers from the adjacent blocks, which needs no peers.
+/// Recovers the journal. Corrupt blocks that hold only metadata are rebuilt locally from the adjacent blocks.
 Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   if (auto found = recover_and_log(disk, options); !found || std::ranges::all_of(found->gaps, &Gap::lacks_batches))
     return found;

@@ -16,7 +16,7 @@ namespace lockstep {
 /// The mode is fixed until the node is reopened.
 enum class NodeMode {
   standalone,
-  halted,  ///< A standalone node stopped before a poison message. It serves queries and rejects requests.
+  halted,  ///< A standalone node that stopped executing before a message that crashes it. It serves only queries.
   member,
   log_only,   ///< A fenced or halted member. It stores the log and votes, but does not execute, lead or prune.
   repairing,  ///< A member with gaps in its journal. It only fetches the missing batches.
@@ -26,12 +26,12 @@ struct RecoveredNode {
   NodeMode mode;
   Recovered journal;
   Genesis genesis;
-  bool was_fenced;                                   ///< Before replay; see StateMachine::fence().
+  bool was_fenced;                                   ///< Whether the member was already fenced before replay.
   std::unique_ptr<cluster::ClusterServices> member;  ///< Null if standalone or halted.
   std::unique_ptr<StateMachine> state;               ///< Null if repairing.
 };
 
-/// The directory lock passes to `directory`, except in repairing mode, where it stays with the journal.
+/// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.
 [[nodiscard]] Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& directory,
                                                  const StartProgress& progress);
 

@@ -173,7 +173,7 @@ TEST_CASE("a cancelled startup stops replaying and the next startup succeeds") {
   CHECK(asked > 2);
 }
 
-TEST_CASE("a layout that exceeds host memory fails before allocating and leaves no directory") {
+TEST_CASE("a configuration that exceeds host memory fails before allocating and leaves no data directory") {
   const ScratchDirectory directory;
   SystemClock clock;
   NodeConfig config = threaded_config(directory.path() + "/made");

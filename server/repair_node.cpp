@@ -72,7 +72,7 @@ class RepairNode final : public Node {
   std::unique_ptr<cluster::ClusterServices> member_;
   cluster::JournalRepair& repair_;
   Runner runner_;
-  std::unique_ptr<AdminServer> admin_;  // Destroyed first: its handlers read the other members.
+  std::unique_ptr<AdminServer> admin_;  // Destroyed first: its handlers read the fields above.
 };
 
 Result<void> RepairNode::open_admin(const Genesis& genesis) {

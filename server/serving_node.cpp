@@ -19,7 +19,7 @@
 namespace lockstep {
 namespace {
 
-/// Minimum size of the ring from each additional perimeter to the sequencer.
+/// Minimum size of the rings that carry records to the sequencer from client I/O threads other than the first.
 constexpr std::size_t record_ring_bytes = 4U << 20;
 
 std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
@@ -80,7 +80,7 @@ class ServingNode final : public Node {
   bool started_ = false;
   Result<void> journal_closed_;  // Written by runners_[0]; read after join.
 
-  // Destroyed in reverse order, after all runners have stopped. Each uses those above it.
+  // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices* member_;                // Null on a standalone node.
@@ -131,7 +131,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms =
       static_cast<std::uint32_t>(std::min<std::int64_t>(state_->genesis().session_expiry_ns / 1'000'000, UINT32_MAX));
-  // Every member's perimeter sees every reply, so routes must be unique across the cluster.
+  // Every member computes every reply, so connection IDs include the member ID to be unique across the cluster.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();

@@ -31,20 +31,20 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
   if (halted_before_) return {};
-  // A member keeps markers for later messages: they are committed, so the leader will resend them.
+  // Clear the crash markers. A member keeps those of messages it has not replayed, because the leader will resend them.
   crash_markers_->forget(env_.is_member() ? replayed_.end.seq : UINT64_MAX);
   make_snapshots(plan.start.position.index);
   return open_actor_log();
 }
 
-/// Loads crash markers and skip records, and decides whether to halt before a poison message.
+/// Builds the executor options. Halts execution before a message that keeps crashing the program and is not skipped.
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   Disk& disk = env_.disk();
   crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
   auto skips = LOCKSTEP_TRY(read_skips(disk, config_.data));
 
   const auto poison = crash_markers_->poison(skips);
-  // On a member, the message may be covered by an installed snapshot, or stored only on peers so far.
+  // Halt only if the crashing message is still to be executed. A member may yet receive it from the leader.
   const bool is_ahead =
       poison && poison->seq > plan.start.position.seq && (env_.is_member() || poison->seq <= plan.journal_end.seq);
   if (is_ahead && !fence_) {
@@ -73,7 +73,7 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
 }
 
-/// Truncates entries after `last_index`. None is marked durable, or recovery would have failed.
+/// Opens the hash log and truncates entries after `last_index`. Recovery has checked that none is marked durable.
 Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
@@ -101,7 +101,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   Disk& disk = env_.disk();
   auto content = LOCKSTEP_TRY(read_hash_log(disk, config_.data));
   RecordedRoots roots(std::move(content));
-  // A mismatch with the hash log fences a member.
+  // A member whose replayed state differs from the hash log is fenced: it stops executing.
   const auto fence_if_diverged = [&](const Checkpoint& at, Result<void> equal) {
     if (!equal && equal.error().code == ErrorCode::diverged && env_.is_member()) fence_ = cluster::Fence{at.batch, {}};
     return equal;

@@ -3,7 +3,7 @@
 
 /// A node's executors and the files derived from their state: hash log, snapshots, crash markers and actor log.
 ///
-/// No member changes after open(), so any thread may call the accessors. Each component has its own threading rules.
+/// No field changes after open(), so any thread may call the accessors. Each component has its own threading rules.
 
 #include <cstdint>
 #include <memory>
@@ -78,7 +78,7 @@ class StateMachine {
   std::optional<cluster::Fence> fence_;
   std::optional<CrashMarkers::Crashes> halted_before_;
 
-  // Each of these may refer to those above it.
+  // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;
   std::unique_ptr<Watchdog> watchdog_;
   std::unique_ptr<HashLog> hash_log_;

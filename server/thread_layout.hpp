@@ -26,7 +26,7 @@ class ThreadLayout {
   explicit ThreadLayout(const NodeConfig& config);
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
-  /// Returns true if the executors and the snapshot agent each have a thread, instead of using the first perimeter's.
+  /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
   [[nodiscard]] bool own_threads() const { return own_threads_; }
 
   /// Creates one runner per thread. Runner i polls perimeter i and sleeps in reactor i.

@@ -23,7 +23,7 @@ bool has_file(Disk& disk, const std::string& directory, const std::string& name)
   return names && std::ranges::find(*names, name) != names->end();
 }
 
-/// Chooses the archive folder, reusing one left by an interrupted unfence.
+/// Chooses the folder in which to archive the diverged state. Reuses one left by an interrupted run.
 std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_t batch) {
   std::string folder = fmt::format("{}/{}-{}", directory, evidence_name, batch);
   for (int again = 2; has_file(disk, folder, evidence_name); ++again)
@@ -38,7 +38,7 @@ Result<void> begin_hash_log(Disk& disk, const std::string& directory, const Hard
   if (state.snapshot_index < fence.batch) {
     for (const HashEntry& entry : old_entries)
       if (entry.index <= state.snapshot_index) LOCKSTEP_TRY(log.append(entry));
-    // A `resumed` entry allows earlier checkpoints to be absent.
+    // Store the majority's hash as kind `resumed`, so that replay accepts that earlier hashes are missing.
     if (fence.majority) LOCKSTEP_TRY(log.append(hash_entry(*fence.majority, HashKind::resumed, false)));
   }
   return log.sync();

@@ -33,7 +33,7 @@ class Application {
   }
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
-  /// Returns true if any actor type sends actor messages. Otherwise executors need no barrier between batches.
+  /// Returns true if any actor type sends to actors. If none does, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
   /// Returns the schemas as stored in the journal. Each .bfbs follows a 16-byte header (little-endian u64 length, 8
   /// zero bytes) and is zero-padded to a multiple of 16 bytes.

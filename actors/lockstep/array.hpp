@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Array is a fixed-size, bounds-checked array with value-initialised elements. It is stored inline, so the enclosing
-/// object's undo record covers its writes. It is an aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
+/// Array is a fixed-size, bounds-checked array with value-initialised elements. It is stored inline, so it is rolled
+/// back with the enclosing object. It is an aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
 
 #include "lockstep/detail/elements.hpp"
 
@@ -16,7 +16,7 @@ struct Array {
   T items[N] = {};
 
   [[nodiscard]] static constexpr std::size_t size() { return N; }
-  /// Throws std::out_of_range, which traps the handler, if `index` is out of range.
+  /// Throws std::out_of_range if `index` is out of range. The handler is then rolled back.
   [[nodiscard]] constexpr T& operator[](std::size_t index) { return items[checked(index)]; }
   [[nodiscard]] constexpr const T& operator[](std::size_t index) const { return items[checked(index)]; }
   [[nodiscard]] constexpr T* begin() { return items; }

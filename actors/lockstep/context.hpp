@@ -31,10 +31,10 @@ using Duration = std::chrono::nanoseconds;
 
 /// The executor's inputs to one handler call.
 struct Invocation {
-  EffectHeader effect;                      ///< Initial header of each effect; its kind is `reply`.
-  Address sender;                           ///< Type 0 for a client; the actor itself for a timer.
+  EffectHeader effect;                      ///< Header template for the handler's replies and sends.
+  Address sender;                           ///< Has type 0 for a client request. For a timer, the actor itself.
   std::uint64_t cluster_seed = 0;           ///< Seed for random().
-  std::span<const std::uint32_t> may_send;  ///< Message ids in the actor type's Sends.
+  std::span<const std::uint32_t> may_send;  ///< Ids of the message types that this actor may send.
   const char* actor_name = "";
   LogSink* log = nullptr;  ///< Destination of log(), or null to discard.
 };
@@ -93,10 +93,10 @@ class Context {
   void reply(const Args&... fields) {
     EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
     effect.counter = header_.sends;
-    header_.sends += 1;  // The executor has already saved the header for undo.
+    header_.sends += 1;  // The executor has already saved header_ in the undo log.
   }
 
-  /// Sends an M to an actor, which handles it in the next round. Traps unless the sender's type lists M in Sends.
+  /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
   template <Message M, class To, class... Args>
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
@@ -105,7 +105,7 @@ class Context {
       effect.kind = EffectKind::send;
       effect.set_target(to.address());
       effect.counter = header_.sends;
-      header_.sends += 1;  // The executor has already saved the header for undo.
+      header_.sends += 1;  // The executor has already saved header_ in the undo log.
     }
   }
 

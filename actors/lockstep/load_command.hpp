@@ -24,7 +24,7 @@ class LoadCommand {
  public:
   explicit LoadCommand(MessageBuilder& builder) : builder_(builder) {}
 
-  /// Sends an `M` built from one argument per field, as a query if its handler is a query. Call once per request.
+  /// Sends an `M` built from one argument per field; as a query if the handler is read-only. Call once per request.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,

@@ -11,7 +11,7 @@
 ///     for (auto& [id, balance] : accounts) balance += interest(balance);
 ///     for (auto& [id, balance] : std::as_const(accounts)) sum += balance;
 ///
-/// Non-const find(), operator[] and iteration save the values for undo, which uses the handler's write budget. Use
+/// Non-const find(), operator[] and iteration save the values in the undo log, which has limited space. Use
 /// peek(), get() or std::as_const to read. Inserts and erases invalidate references and iterators.
 
 #include <tuple>

@@ -145,10 +145,10 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
 }
 
 TEST_SUITE("map") {
-  TEST_CASE("random operations on integer keys match std::map across undo and relocation") {
+  TEST_CASE("random operations on integer keys match std::map despite rollbacks and arena moves") {
     run_random_operations<Numbers>(3, 600, 2000);
   }
-  TEST_CASE("random operations on string keys match std::map across undo and relocation") {
+  TEST_CASE("random operations on string keys match std::map despite rollbacks and arena moves") {
     run_random_operations<Strings>(4, 600, 1000);
   }
   TEST_CASE("random operations on aggregate keys and large values match std::map") {
@@ -197,7 +197,7 @@ TEST_SUITE("map") {
     CHECK(fixture.has_image(before));
   }
 
-  TEST_CASE("peek, get, contains and const iteration use no write budget") {
+  TEST_CASE("peek, get, contains and const iteration add nothing to the undo log") {
     StandaloneArena fixture;
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100; ++i) map[i] = i;

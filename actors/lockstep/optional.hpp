@@ -40,7 +40,7 @@ class Optional {
   [[nodiscard]] bool has_value() const { return engaged_[0] != 0; }
   explicit operator bool() const { return has_value(); }
 
-  /// Throws std::out_of_range, which traps the handler, if there is no value.
+  /// Throws std::out_of_range if there is no value. The handler is then rolled back.
   [[nodiscard]] T& operator*() { return *checked(); }
   [[nodiscard]] const T& operator*() const { return *const_cast<Optional*>(this)->checked(); }
   [[nodiscard]] T* operator->() { return checked(); }

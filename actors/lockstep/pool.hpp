@@ -10,7 +10,7 @@
 ///     const auto id = orders.insert({.price = 100});
 ///     if (Order* order = orders.find(id)) order->price += 1;
 ///
-/// Non-const find() and operator[] save the object for undo, which uses the handler's write budget. Use peek() to read.
+/// Non-const find() and operator[] save the object in the undo log, which has limited space. Use peek() to read.
 ///
 ///     directory | chunk of 8 | chunk of 16 | chunk of 32 | ...     Chunks are allocated on demand.
 ///     slot      | generation | next free | object                  Odd generation means in use. Reuse is LIFO.
@@ -101,7 +101,7 @@ class alignas(8) Pool {
     return at != nullptr ? &at->object() : nullptr;
   }
   [[nodiscard]] bool contains(Handle<T> handle) const { return lookup(handle) != nullptr; }
-  /// Throws std::out_of_range for a stale handle, which traps the handler.
+  /// Throws std::out_of_range for a stale handle. The message handler is then rolled back.
   [[nodiscard]] T& operator[](Handle<T> handle) { return *checked(find(handle), handle); }
   [[nodiscard]] const T& operator[](Handle<T> handle) const { return *checked(peek(handle), handle); }
 

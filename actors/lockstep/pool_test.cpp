@@ -31,11 +31,11 @@ struct ModelOrder {
 using Model = std::map<std::pair<std::uint32_t, std::uint32_t>, ModelOrder>;
 
 TEST_SUITE("pool") {
-  TEST_CASE("random operations, including on stale handles, match a model across undo and relocation") {
+  TEST_CASE("random operations on live and stale handles match a reference model despite rollbacks and arena moves") {
     std::mt19937_64 random(10);
     TwinState<Book> twins;
     Model model;
-    std::vector<Handle<Order>> all;  // Every handle issued in a committed step.
+    std::vector<Handle<Order>> all;  // Every handle whose insert was not rolled back.
     for (int step = 0; step < 1000; ++step) {
       const std::uint64_t seed = random();
       const bool keep = random() % 4 != 0;

@@ -15,7 +15,7 @@ class Query {
   Query(const Query&) = delete;
   Query& operator=(const Query&) = delete;
 
-  /// Returns the latest timestamp of the executed batches.
+  /// Returns the latest journal timestamp that has been applied.
   [[nodiscard]] Time now() const { return now_; }
   [[nodiscard]] Address self() const { return self_; }
 

@@ -138,7 +138,7 @@ class Command {
   /// Sets a tag that render() receives as Reply::shape, for choosing among reply formats.
   void set_shape(std::uint32_t shape) { shape_ = shape; }
 
-  // Accessors for the codec.
+  // Accessors for the server's RESP protocol handler.
   [[nodiscard]] bool is_forwarded() const { return asked_ && !replied_; }
   [[nodiscard]] bool has_reply() const { return replied_; }
   [[nodiscard]] const Address& to() const { return to_; }
@@ -175,7 +175,7 @@ struct Reply {
 
 struct Application {
   void (*translate)(Command& command) = nullptr;
-  /// Must write exactly one value.
+  /// Converts an actor's reply to RESP. Must write exactly one RESP value.
   void (*render)(const Reply& reply, Writer& out) = nullptr;
   std::uint32_t databases = 16;  ///< Number of databases available to SELECT.
 };

@@ -8,7 +8,7 @@
 ///     queue.push_back(order);
 ///     while (!queue.empty() && queue.front().expired(now)) queue.pop_front();
 ///
-/// Non-const operator[], front() and back() save the element for undo, which uses the handler's write budget. Use
+/// Non-const operator[], front() and back() save the element in the undo log, which has limited space. Use
 /// peek() to read. Growth invalidates references.
 
 #include <bit>
@@ -49,7 +49,7 @@ class alignas(8) Ring {
   /// Returns the capacity, which is initially 0 and grows by doubling.
   [[nodiscard]] std::uint32_t capacity() const { return data_.is_null() ? 0 : std::uint32_t{1} << log2_capacity_; }
 
-  /// Index 0 is the front. An invalid index throws std::out_of_range, which traps the handler.
+  /// Index 0 is the front. An invalid index throws std::out_of_range, which rolls back the handler.
   [[nodiscard]] T& operator[](std::size_t index) {
     T* const element = slot(checked(index));
     detail::record_write(element, 1);

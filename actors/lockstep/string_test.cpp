@@ -43,7 +43,7 @@ void run(Target& text, const Op& op) {
 }
 
 TEST_SUITE("string") {
-  TEST_CASE("random operations match std::string across undo and relocation") {
+  TEST_CASE("random operations match std::string despite rollbacks and arena moves") {
     std::mt19937_64 random(2);
     TwinState<Text> twins;
     std::string model;
@@ -101,7 +101,7 @@ TEST_SUITE("string") {
     CHECK(String("abc") > "abb");
   }
 
-  TEST_CASE("moving a string transfers its block") {
+  TEST_CASE("moving a string transfers ownership of its memory") {
     StandaloneArena fixture;
     String from("a string of more than twelve bytes");
     String to = std::move(from);

@@ -82,7 +82,7 @@ class TestKitCore {
   bool expect() {
     return expect<M>([](const M&) {});
   }
-  /// Like expect(), for a request that trapped with `kind` or that completed without a reply, respectively.
+  /// Expects that the next request's handler failed with `kind`. expect_no_reply() expects success without a reply.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
   /// Expects that no replies are pending.
@@ -91,7 +91,7 @@ class TestKitCore {
   /// Advances the clock and fires each due timer at its deadline.
   void advance(Duration by);
   [[nodiscard]] Time now() const;
-  /// Returns the root hash of the state.
+  /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
 
   /// Reports failures to `handler`, as one line of text, instead of throwing or aborting.

@@ -14,8 +14,8 @@ enum class TrapKind : std::uint16_t {
   exception = 1,         ///< The handler threw an exception.
   arena_exhausted = 2,   ///< The actor's arena is full.
   too_many_effects = 3,  ///< Too many sends, replies or timers in one handler call.
-  effect_bytes = 4,      ///< One message, or the handler's effects in total, exceeded a size limit.
-  shard_budget = 5,      ///< The shard reached its effect limit for this batch.
+  effect_bytes = 4,      ///< One message, or the handler's total output, exceeded a size limit.
+  shard_budget = 5,      ///< The shard reached its per-batch limit on sends, replies and timers.
   write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends`.
@@ -23,7 +23,7 @@ enum class TrapKind : std::uint16_t {
   skipped = 10,          ///< An operator skipped the message.
 };
 
-/// Returns a human-readable reason for a trap.
+/// Returns a human-readable reason why a handler was aborted.
 [[nodiscard]] constexpr std::string_view trap_text(TrapKind kind) {
   switch (kind) {
     case TrapKind::none:
@@ -52,7 +52,7 @@ enum class TrapKind : std::uint16_t {
   return "unknown trap";
 }
 
-/// Thrown by the SDK to trap a handler. Handlers must not catch it; the executor checks for raised traps regardless.
+/// Thrown by the SDK to abort a handler. Handlers must not catch it; the executor checks for the failure regardless.
 struct TrapError {
   TrapKind kind;
 };

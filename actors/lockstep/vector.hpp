@@ -9,7 +9,7 @@
 ///     orders[0].price += 1;
 ///     for (const Order& order : orders.view()) sum += order.price;
 ///
-/// Non-const operator[] and begin() save the elements for undo, which uses the handler's write budget. Use peek() or
+/// Non-const operator[] and begin() save the elements in the undo log, which has limited space. Use peek() or
 /// view() to read. Growing or erasing invalidates references, iterators and views.
 
 #include <algorithm>
@@ -52,7 +52,7 @@ class alignas(8) Vector {
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t capacity() const { return capacity_; }
 
-  /// Throws std::out_of_range, which traps the handler, if `index` is out of range.
+  /// Throws std::out_of_range if `index` is out of range. The handler is then rolled back.
   [[nodiscard]] T& operator[](std::size_t index) {
     T* const element = data() + checked(index);
     detail::record_write(element, 1);

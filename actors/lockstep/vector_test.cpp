@@ -104,7 +104,7 @@ void check_equal(const Table& table, const Model& model) {
 }
 
 TEST_SUITE("vector") {
-  TEST_CASE("random operations match std::vector across undo and relocation") {
+  TEST_CASE("random operations match std::vector despite rollbacks and arena moves") {
     std::mt19937_64 random(1);
     TwinState<Table> twins;
     Model model;
@@ -162,7 +162,7 @@ TEST_SUITE("vector") {
     CHECK(allocated_bytes(fixture) == start);
   }
 
-  TEST_CASE("a vector that grows past the arena traps and can be undone") {
+  TEST_CASE("growing a vector beyond the arena's capacity throws and can be undone") {
     StandaloneArena fixture(1 << 16);
     const auto before = fixture.copy_image();
     const auto fill = [] {

@@ -78,7 +78,7 @@ inline constexpr std::uint16_t protocol_version = 1;
 /// Optional features. A feature is used only if both sides advertise it.
 enum Capability : std::uint32_t {
   capability_queries = 1U << 0,
-  /// Opens or resumes a session. Without it, the client can only send queries, or a second hello that sets it.
+  /// Opens or resumes a session. Without this flag, the client can only query until it sends a hello with the flag.
   capability_sessions = 1U << 1,
 };
 
@@ -91,7 +91,7 @@ struct Hello {
   std::uint32_t capabilities = 0;
   std::uint64_t resume_session = 0;
   std::uint64_t resume_secret = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the client's .bfbs, or 0 if unknown.
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the client's binary FlatBuffers schema, or 0 if unknown.
 };
 static_assert(sizeof(Hello) == 40);
 static_assert(offsetof(Hello, version_min) == 8 && offsetof(Hello, capabilities) == 12);
@@ -107,7 +107,7 @@ struct HelloOk {
   std::uint64_t schema_id = 0;       ///< Schema id of the node's application.
   std::uint32_t max_payload_bytes = 0;
   std::uint32_t max_in_flight = 0;      ///< The node stops reading at this many outstanding requests.
-  std::uint32_t reply_window = 0;       ///< Exclusive upper bound on ack_distance.
+  std::uint32_t reply_window = 0;       ///< Limit on unacknowledged replies: ack_distance must be below it.
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
 };
 static_assert(sizeof(HelloOk) == 56);
@@ -124,10 +124,10 @@ enum class WireError : std::uint32_t {
   verification_failed = 5,  ///< The payload is not a valid message of its type.
   overload = 6,             ///< The node is at a capacity limit. Retry later.
   unsupported = 7,          ///< The node does not support this operation.
-  trapped = 8,              ///< The handler trapped and was rolled back. `detail` is the TrapKind.
+  trapped = 8,              ///< The handler failed and was rolled back. `detail` is the TrapKind.
   stopping = 9,             ///< The node is shutting down.
-  halted = 10,              ///< The node halted before a message that crashes it.
-  window = 11,              ///< Not executed: ack_distance is not below HelloOk::reply_window.
+  halted = 10,              ///< The node has stopped executing because the next message crashes it.
+  window = 11,              ///< Not executed: too many unacknowledged replies (see HelloOk::reply_window).
   stale = 12,               ///< Not executed: the client has already acknowledged this request number.
   no_session = 13,          ///< The session is unknown or ended, or the secret is wrong. Closes the connection.
   reply_lost = 14,          ///< The request already ran, but its reply did not fit in the reply cache.

@@ -25,7 +25,7 @@ inline constexpr std::size_t account_count = 1024;
 /// Low enough that some transactions are rejected, which makes the result depend on their order.
 inline constexpr std::int64_t initial_balance = 500;
 
-/// Actor state for the runtimes that do not manage state.
+/// The account balances for the CAF, oneTBB and mutex pool runtimes. The lockstep runtime stores its own.
 class Accounts {
  public:
   /// Returns false if the source account has insufficient funds.
@@ -77,7 +77,7 @@ class ActorRuntime {
 
   /// Returns false under backpressure.
   virtual bool send(const Transaction& transaction) = 0;
-  /// Performs the sending thread's work between sends.
+  /// Lets the runtime do pending work, such as reading replies, on the sending thread. Call between sends.
   virtual void poll_once() = 0;
   /// Returns all balances. No transaction may be in flight.
   virtual std::vector<std::int64_t> balances() = 0;

@@ -33,7 +33,7 @@ struct RateSamples {
   std::array<std::vector<double>, percentiles.size()> us;  ///< One value per sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  std::string regimes;  ///< One letter per sample, or ~ if the regime changed.
+  std::string regimes;  ///< Inter-core latency class of each sample (see regime.hpp), or ~ if it changed.
   int overloaded = 0;
 };
 
@@ -66,7 +66,7 @@ std::vector<Contestant> contestants() {
   };
 }
 
-using AtRate = std::vector<RateSamples>;  // Indexed by contestant.
+using AtRate = std::vector<RateSamples>;  // One entry per compared runtime.
 
 void take_sample(const Contestant& contestant, double rate_per_s, double ticks_per_ns, RateSamples& measured) {
   const Probe before = probe_regime();

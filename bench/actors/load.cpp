@@ -38,7 +38,7 @@ class SendTimes {
   std::uint64_t& of(std::uint64_t number) { return ticks_[number % ticks_.size()]; }
 
  private:
-  // Must exceed the span of transaction numbers in flight.
+  // Must be large enough that no two in-flight transactions share an entry.
   std::array<std::uint64_t, 1U << 16U> ticks_{};
 };
 
@@ -168,8 +168,8 @@ class Load final : public Replies {
 }  // namespace
 
 LoadRun run_load(const Contestant& contestant, const LoadPlan& plan, double ticks_per_ns) {
-  // Let other processes run now. After a second of real-time scheduling, the kernel would give them 50 ms in the middle
-  // of a sample.
+  // Sleep so that other processes can run between samples. Otherwise, after a second at real-time priority, the kernel
+  // would suspend the benchmark for 50 ms in the middle of a sample.
   std::this_thread::sleep_for(cooldown);
   const auto load = std::make_unique<Load>(contestant, plan, ticks_per_ns);
   LoadRun result;

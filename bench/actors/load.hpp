@@ -24,7 +24,7 @@ struct Contestant {
 };
 
 struct LoadPlan {
-  double rate_per_s = 0;     ///< 0 selects a closed loop.
+  double rate_per_s = 0;     ///< If 0, sending is limited only by `window` (closed loop).
   std::uint64_t window = 0;  ///< In-flight limit of the closed loop.
   double seconds = 0;        ///< Time spent sending.
 };

@@ -19,7 +19,7 @@
 namespace lockstep::bench {
 namespace {
 
-/// Holds the accounts in hashed state. Reuses the bank example's messages.
+/// The actor that holds the account balances. It reuses the bank example's message types.
 struct Teller {
   static constexpr auto name = "teller";
   using Receives = lockstep::Receives<bank::Transfer, bank::GetBalance>;

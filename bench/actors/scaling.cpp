@@ -39,7 +39,7 @@ std::vector<Degree> in_flight_degrees() {
   return degrees;
 }
 
-/// Returns one degree per executor count, up to the number of CPUs not used by the sender.
+/// Returns one configuration per executor count, from 1 to the number of CPUs not used by the sender.
 std::vector<Degree> executor_degrees() {
   std::vector<Degree> degrees;
   const auto max_executors = static_cast<unsigned>(std::max<std::size_t>(allowed_cpus().size(), 2) - 1);
@@ -55,7 +55,7 @@ std::vector<Degree> executor_degrees() {
   return degrees;
 }
 
-/// Samples all degrees in interleaved rounds.
+/// Samples each concurrency level in turn, and repeats until `seconds` have elapsed.
 void measure(std::vector<Degree>& degrees, double seconds, double ticks_per_ns) {
   const auto start = std::chrono::steady_clock::now();
   do {

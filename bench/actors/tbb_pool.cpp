@@ -50,7 +50,7 @@ class Actor {
   void work() {
     for (int i = 0; i < messages_per_task; ++i) {
       Message message;
-      while (!mailbox_.try_pop(message)) cpu_relax();  // The count guarantees that a message will appear.
+      while (!mailbox_.try_pop(message)) cpu_relax();  // waiting_ is nonzero, so a message will appear.
       handler_(message);
       if (waiting_.fetch_sub(1, std::memory_order_acq_rel) == 1) return;  // Pairs with post() and the destructor.
     }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Compares TickArena with a bare store, std::pmr, glibc malloc, jemalloc and mimalloc. One thread allocates 64-byte
-// blocks, writes a word to each and frees them all after each tick. Times are per block and include freeing.
+// Compares TickArena with a plain pointer increment, std::pmr, glibc malloc, jemalloc and mimalloc. In each cycle
+// (tick), one thread allocates 64-byte blocks, writes a word to each and frees them all. Times are per block.
 
 #include <fmt/format.h>
 
@@ -29,7 +29,7 @@ namespace {
 constexpr std::uint32_t block_bytes = 64;
 constexpr std::uint32_t blocks_per_sample = 1U << 20;
 
-/// Prefaulted memory for the blocks of one tick.
+/// Prefaulted memory for all blocks that are allocated at the same time.
 class Buffer {
  public:
   explicit Buffer(std::uint32_t blocks) : blocks_(blocks) {}
@@ -117,7 +117,7 @@ void store(void* block, std::uint64_t value) {
   *static_cast<volatile std::uint64_t*>(block) = value;
 }
 
-/// Exits if blocks of one tick overlap or lose their contents.
+/// Verifies the allocator: exits if it returns overlapping blocks or a block loses its contents.
 template <class Source>
 void check(Source& source, std::uint32_t blocks_per_tick) {
   std::vector<std::uint64_t*> taken;
@@ -181,7 +181,7 @@ std::string check_goal(const Series& series) {
                      ratio <= goal ? "reached" : "NOT reached");
 }
 
-/// Adds one point to each case's line.
+/// Adds each allocator's median time to its line in the plot.
 void add_points(Plot& plot, const Series& series, std::uint32_t blocks_per_tick) {
   for (std::size_t i = 0; i < series.outcomes.size(); ++i) {
     const Outcome& outcome = series.outcomes[i];

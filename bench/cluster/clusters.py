@@ -302,7 +302,7 @@ class Etcd(Processes):
         return head.startswith(b"HTTP/1.1 200")
 
     def check(self):
-        """Each put increments the revision."""
+        """Checks for lost writes using the etcd revision, which each put increments."""
         found = self.post(self.leader(), "/v3/kv/range", {"key": "AA==", "range_end": "AA==", "count_only": True})
         revision = int(found["header"]["revision"])
         if revision - 1 < self.acknowledged:
@@ -388,7 +388,7 @@ class Nats(Processes):
 
     @staticmethod
     def ask(connection):
-        """A late acknowledgement of an earlier publish also counts."""
+        """Publishes one message and waits for any acknowledgement, even a late one for an earlier message."""
         connection.sendall(b"PUB bench.probe _INBOX.probe 1\r\nx\r\n")
         reply = b""
         while b'"seq":' not in reply:

@@ -22,8 +22,8 @@ namespace lockstep::bench {
 /// A field is empty if its event is unsupported or not permitted.
 struct EventCounts {
   std::optional<std::uint64_t> system_calls;   ///< Made by the server.
-  std::optional<std::uint64_t> ipis;           ///< Sent by server or client (ipi:ipi_send_cpu).
-  std::optional<std::uint64_t> io_uring_ipis;  ///< The subset that delivers io_uring completions.
+  std::optional<std::uint64_t> ipis;           ///< Inter-processor interrupts sent by server or client.
+  std::optional<std::uint64_t> io_uring_ipis;  ///< Interrupts in `ipis` that deliver io_uring completions.
   std::optional<std::uint64_t> l1d_misses;     ///< Load misses in the server.
 };
 

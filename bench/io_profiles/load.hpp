@@ -15,7 +15,7 @@ struct Load {
   std::uint32_t connections = 0;
   std::uint32_t depth = 0;
   std::uint64_t work_ns = 0;  ///< Simulated processing time per request.
-  double rate = 0;            ///< Requests per second. 0 selects a closed loop.
+  double rate = 0;            ///< Requests per second, or 0 to send as fast as replies arrive.
 };
 
 /// Returns a label such as "32 x 8, 1 us of work, 50,000/s".

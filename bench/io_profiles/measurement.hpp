@@ -14,7 +14,7 @@
 
 namespace lockstep::bench {
 
-/// Values come from the timing phase unless noted. Shares are fractions of all CPUs.
+/// The results of one sample. `_per_1000` fields are per 1,000 requests. `_share` fields are fractions of all CPUs.
 struct Measurement {
   Regime regime = Regime::one_cpu;
   double requests_per_s = 0;
@@ -24,12 +24,12 @@ struct Measurement {
   double voluntary_per_1000 = 0;  ///< Server context switches.
   double involuntary_per_1000 = 0;
   double server_cpu_us = 0;  ///< Per request.
-  double res_per_1000 = 0;   ///< System-wide interrupts.
+  double res_per_1000 = 0;   ///< Rescheduling interrupts, system-wide.
   double cal_per_1000 = 0;
-  std::optional<double> ipis_per_1000;           ///< Counting phase.
-  std::optional<double> io_uring_ipis_per_1000;  ///< Counting phase.
-  std::optional<double> l1d_misses;              ///< Per request, counting phase.
-  double system_calls = 0;                       ///< Per request, counting phase.
+  std::optional<double> ipis_per_1000;           ///< Inter-processor interrupts.
+  std::optional<double> io_uring_ipis_per_1000;  ///< Inter-processor interrupts caused by io_uring.
+  std::optional<double> l1d_misses;              ///< Per request.
+  double system_calls = 0;                       ///< Per request.
   double foreign_share = 0;                      ///< CPU time used by other processes.
   double stolen_share = 0;
   Histogram latencies_ns;

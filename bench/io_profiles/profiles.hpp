@@ -15,20 +15,20 @@ enum class Profile {
   epoll_pool,   ///< Workers share one epoll descriptor (ONESHOT | ET).
   shared_ring,  ///< Workers share one io_uring, with a lock for each of its queues.
   own_ring,     ///< Each pinned worker has a SINGLE_ISSUER ring.
-  deferred,     ///< own_ring with DEFER_TASKRUN.
-  send_zc,      ///< deferred with SEND_ZC from registered buffers.
-  sqpoll,       ///< own_ring with one shared SQPOLL thread, which rules out DEFER_TASKRUN.
+  deferred,     ///< Like `own_ring`, plus DEFER_TASKRUN.
+  send_zc,      ///< Like `deferred`, plus zero-copy sends (SEND_ZC) from registered buffers.
+  sqpoll,       ///< Like `own_ring`, plus one shared SQPOLL thread. SQPOLL cannot use DEFER_TASKRUN.
 };
 inline constexpr std::array all_profiles{Profile::epoll_pool, Profile::shared_ring, Profile::own_ring,
                                          Profile::deferred,   Profile::send_zc,     Profile::sqpoll};
 
 [[nodiscard]] std::string_view profile_name(Profile profile);
 
-/// CPUs by role. All profiles use the same placement, so only their I/O differs.
+/// The CPU assigned to each thread. All I/O strategies use the same assignment, to keep the comparison fair.
 struct Placement {
   std::vector<int> workers;      ///< One thread per entry.
   std::optional<int> client;     ///< Empty if the client is not pinned.
-  std::optional<int> submitter;  ///< The SQPOLL thread. Empty if no CPU is left.
+  std::optional<int> submitter;  ///< CPU of the SQPOLL thread. Empty if no CPU is left.
 };
 
 /// Places workers on half of the CPUs (at least two workers). The client and SQPOLL each get a remaining CPU, if any.

@@ -82,7 +82,7 @@ std::string cell(std::optional<double> value, int decimals) {
   return value ? fmt::format("{:.{}f}", *value, decimals) : "n/a";
 }
 
-/// Returns the median throughput ratio to the first profile, pairing samples by round.
+/// Returns the median throughput of `samples` relative to `first`, comparing the i-th sample of each.
 std::optional<double> paired_ratio(const Samples& samples, const Samples& first) {
   std::vector<double> ratios;
   for (std::size_t i = 0; i < std::min(samples.rounds.size(), first.rounds.size()); ++i) {

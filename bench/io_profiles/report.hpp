@@ -15,7 +15,7 @@
 
 namespace lockstep::bench {
 
-/// The samples of one profile under one load, one per round.
+/// The repeated measurements of one I/O strategy under one load.
 struct Samples {
   Profile profile = Profile::epoll_pool;
   bool closed_loop = true;
@@ -27,11 +27,11 @@ struct LoadSamples {
   std::vector<Samples> profiles;
 };
 
-/// Tabulates throughput and latency, and throughput relative to the first profile.
+/// Tabulates throughput and latency for each I/O strategy, and its throughput relative to the first strategy.
 [[nodiscard]] Table speed_table(const LoadSamples& samples);
 /// Tabulates median interrupts, context switches, system calls and CPU time.
 [[nodiscard]] Table cost_table(const LoadSamples& samples);
-/// Describes the observed regimes and the CPU use of other processes.
+/// Describes the inter-core latency and the CPU use of other processes during the measurements.
 [[nodiscard]] std::string describe_conditions(const LoadSamples& samples);
 /// Merges the latencies of the retained samples.
 [[nodiscard]] Histogram latencies_of(const Samples& samples);

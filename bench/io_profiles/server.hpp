@@ -15,12 +15,12 @@
 
 namespace lockstep::bench {
 
-/// The first control message. It is sent as raw bytes, because both processes run the same binary.
+/// The server's configuration, sent by the parent process as raw bytes, because both run the same binary.
 struct ServerPlan {
   static constexpr std::uint32_t max_workers = 64;
   Profile profile = Profile::epoll_pool;
   std::uint32_t connections = 0;
-  std::uint64_t work_rounds = 0;  ///< Per message; see work().
+  std::uint64_t work_rounds = 0;  ///< Iterations of simulated work per request; see work().
   std::uint32_t workers = 0;
   std::array<int, max_workers> worker_cpus{};
   int submitter_cpu = -1;

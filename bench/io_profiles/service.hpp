@@ -54,7 +54,7 @@ class Service {
 
 [[nodiscard]] std::unique_ptr<Service> make_epoll_pool(ServiceState& state);
 [[nodiscard]] std::unique_ptr<Service> make_shared_ring(ServiceState& state);
-/// Implements the profiles own_ring, deferred, send_zc and sqpoll.
+/// Creates a service with one io_uring per worker, for Profile::own_ring, deferred, send_zc and sqpoll.
 [[nodiscard]] std::unique_ptr<Service> make_own_rings(ServiceState& state);
 
 /// Reports the errno value `error` and exits with status 1.

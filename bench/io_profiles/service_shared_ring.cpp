@@ -15,9 +15,9 @@ namespace {
 constexpr unsigned submissions = 1024;
 constexpr unsigned completions = 8192;
 
-/// One ring shared by all workers, with one lock for submissions and one for completions. A connection's only receive
-/// is linked after its previous send. Only one worker can therefore hold a connection, and request processing needs no
-/// lock.
+/// One io_uring shared by all workers, with one lock for submissions and one for completions. Request processing needs
+/// no lock, because only one worker handles a connection at a time: each connection has a single pending receive, which
+/// starts only after the previous send completes.
 class SharedRing final : public Service {
  public:
   explicit SharedRing(ServiceState& state) : state_(state) {

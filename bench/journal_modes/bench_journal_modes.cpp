@@ -43,7 +43,7 @@ struct Mode {
   std::vector<HotRun> runs = {};
 };
 
-/// Returns true if a CPU is left for SQPOLL after the hot thread and the writer.
+/// Returns true if the SQPOLL thread can have its own CPU. The appending thread and the writer each use one.
 bool has_sqpoll_cpu() {
   return allowed_cpus().size() > 2;
 }

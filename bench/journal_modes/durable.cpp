@@ -55,7 +55,7 @@ class FreshJournal {
             reactor_->disk(), or_exit(recover(reactor_->disk(), {.directory = directory})),
             {.segment_bytes = segment_bytes, .max_inflight = in_flight, .preallocated_segments = 1}, {}))) {
     constexpr std::int64_t quiet_ns = 20'000'000;
-    // Wait for a quiet period too, because the hard state is written after the new segment appears.
+    // Wait until the second segment exists and the writer is idle. It saves the hard state after creating a segment.
     for (std::int64_t busy_ns = now_ns(); now_ns() - busy_ns < quiet_ns || !writer_->can_append();)
       if (poll_or_wait(1'000'000) != 0 || segments_in(directory_) < 2) busy_ns = now_ns();
   }
@@ -69,7 +69,7 @@ class FreshJournal {
     if (writer_->failure()) fatal(writer_->failure()->message);
     return done;
   }
-  /// Polls once and sleeps if there was no work. Returns the work count.
+  /// Polls once and sleeps if idle. Returns the number of work items completed.
   int poll_or_wait(std::int64_t timeout_ns = -1) {
     const int done = poll_once();
     if (done == 0) reactor_->wait(timeout_ns);

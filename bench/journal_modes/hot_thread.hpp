@@ -44,8 +44,8 @@ struct Load {
 /// Appends to a RecordLog. Overrides `options.path`.
 [[nodiscard]] HotRun run_record_log(const Load& load, const std::string& directory, RecordLogOptions options);
 
-/// Appends to the journal with fsync durability. The hot thread checksums, timestamps and batches each report, as it
-/// would a client request.
+/// Appends to the journal with fsync durability. The calling thread checksums, timestamps and batches each report, as a
+/// node does for a client request.
 [[nodiscard]] HotRun run_journal(const Load& load, const std::string& directory);
 
 /// Appends all of the load's reports, and times each append.

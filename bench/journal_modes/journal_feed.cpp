@@ -40,7 +40,7 @@ class JournalThread {
 
   [[nodiscard]] BatchPool& pool() { return pool_; }
 
-  /// Waits until all sealed batches are durable.
+  /// Waits until all batches handed to the journal are durable.
   void finish() {
     while (pool_.committed().read() < pool_.sealed()) {
       if (agent_.failed()) fatal(agent_.failure().message);

@@ -54,7 +54,7 @@ class Nats final : public Protocol {
   }
 
  private:
-  std::string inbox_;  ///< A reply subject is this prefix followed by the slot.
+  std::string inbox_;  ///< Prefix of the NATS reply subjects. The request's slot number is appended.
   std::string_view value_;
   bool is_ready_ = false;
 };

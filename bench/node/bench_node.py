@@ -22,7 +22,7 @@ from plots import Plots
 from servers import EtcdServer, LockstepServer, NatsServer, RedisServer, fatal
 
 PIPELINES = (1, 16, 64)
-# The goals use pipeline 16. It comes first, so that a short run includes it.
+# Pipeline depth 16 comes first, so that even a short run measures it. The performance goals are defined for it.
 CASES = [(test, pipeline) for pipeline in (16, 1, 64) for test in ("set", "get")]
 
 NOTES = """\
@@ -38,7 +38,7 @@ def start_servers(build, work):
         os.mkdir(f"{work}/{name}")
         return f"{work}/{name}"
 
-    # Servers that a goal compares are measured consecutively.
+    # Ordered so that servers that are compared with each other are measured consecutively.
     makers = {
         "redis, no AOF": lambda at: RedisServer(at, "--appendonly", "no"),
         "lockstep, none": lambda at: LockstepServer(kv, at, "none"),

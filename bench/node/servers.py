@@ -252,7 +252,7 @@ class EtcdServer(PeerServer):
         return max(requests // 20, 2000)
 
     def check(self):
-        """Each put increments the revision."""
+        """Checks for lost writes using the etcd revision, which each put increments."""
         self.resume()
         body = json.dumps({"key": "AA==", "range_end": "AA==", "count_only": True}).encode()
         with socket.create_connection(("127.0.0.1", self.port), timeout=30) as connection:

@@ -68,7 +68,7 @@ void add_rows(Table& figures, const std::string& series, const std::string& unit
   }
 }
 
-/// Records and replays a new journal in each round, so that both see the same machine conditions.
+/// Alternates between recording a new journal and replaying it, so that both run under the same machine conditions.
 void measure_replay(double seconds, double journal_mib, const Results& results, Table& figures) {
   struct Shape {
     const char* name;

@@ -22,7 +22,7 @@ namespace {
 constexpr std::array<std::uint64_t, 4> state_mib{1, 16, 64, 256};
 constexpr std::array<std::uint64_t, 4> dirty_per_mille{1, 10, 100, 1000};
 
-/// Fully populated state, split into arenas of at most 16 MiB.
+/// Actor memory in which every page has been written, split into arenas of at most 16 MiB.
 class State {
  public:
   explicit State(std::uint64_t mib)
@@ -126,7 +126,7 @@ void measure_states(double seconds, const Results& results, Table& figures) {
   results.plot("checkpoint", plot);
 }
 
-/// Compares the cost per message with and without checkpoints.
+/// Compares the cost per message with and without checkpoints (periodic state hashes).
 void measure_share(double seconds, Table& figures) {
   constexpr double goal_percent = 2;
   struct Load {

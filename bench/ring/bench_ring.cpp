@@ -188,7 +188,7 @@ struct Section {
   Better better;
   std::vector<Case> cases;
   std::function<std::string(const Series&)> summary;
-  double share_of_time;  ///< The shares sum to 1.
+  double share_of_time;  ///< Fraction of the total run time spent on this section.
 };
 
 std::vector<Section> sections() {

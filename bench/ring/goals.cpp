@@ -41,11 +41,11 @@ std::string check_goal(const Series& series, const Goal& goal) {
   }
   const Regime seen = series.most_common();
   const auto ratio = ratio_in(seen);
-  return fmt::format("{}: no samples in regime C; {}\n", names,
+  return fmt::format("{}: no samples from cores that share a cache (C); {}\n", names,
                      ratio ? fmt::format("{:.2f}x in {}", *ratio, regime_name(seen)) : std::string("too few samples"));
 }
 
-/// Returns regime C if every case has samples in it, otherwise the most common regime.
+/// Selects the inter-core latency class to report: `close` if every case has samples in it, else the most common.
 Regime reported_regime(const Series& series) {
   const bool all_close =
       std::ranges::none_of(series.outcomes, [](const Outcome& outcome) { return outcome.in(Regime::close).empty(); });
@@ -70,9 +70,9 @@ std::string compare_round_trips(const Series& series) {
   constexpr double goal = 1.9;
   const Regime regime = reported_regime(series);
   const auto floor = series.round_trip_ns(regime);
-  if (!floor) return "round trip relative to the probe: too few samples\n";
+  if (!floor) return "round trip relative to bare atomic flags: too few samples\n";
   std::string text = fmt::format(
-      "round trip relative to the probe ({:.0f} ns in {}). An index-based ring transfers two cache lines each "
+      "round trip relative to bare atomic flags ({:.0f} ns in {}). An index-based ring moves two cache lines each "
       "way.\nPer-slot sequence numbers can reduce this to one, but rule out the batching that lockstep relies on.\n",
       *floor, regime_name(regime));
   for (const Outcome& outcome : series.outcomes) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares ring benchmark results with their goals, as ratios of medians. The goals are defined for regime C. Without
-/// samples in C, the most common regime is reported.
+/// Compares ring benchmark results with their goals, as ratios of medians. The goals assume two cores that share a
+/// cache (Regime::close). Without such samples, the most common inter-core latency class is reported.
 
 #include <string>
 

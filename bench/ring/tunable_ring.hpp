@@ -20,7 +20,7 @@ struct Optimizations {
   bool pad_sides = true;
   /// Uses acquire and release, which are free on x86. A sequentially consistent store is a full fence.
   bool acquire_release = true;
-  /// Publishes a position every 64 items, or when idle.
+  /// Each side updates its shared position only every 64 items or when idle, instead of after every item.
   bool lazy = true;
 };
 

@@ -90,7 +90,7 @@ class Bench {
         latencies.add(static_cast<std::uint64_t>(std::max<std::int64_t>(0, clock_.steady_ns() - plan_ns)));
       });
     }
-    while (snapshots_.reply().done < last_request) {  // Finish the snapshot within this round.
+    while (snapshots_.reply().done < last_request) {  // Wait for the last snapshot to finish.
       node_.send(0, clock_.steady_ns());
       poll_once();
     }

@@ -65,7 +65,7 @@ class LedgerNode {
   [[nodiscard]] Execution& execution() { return execution_; }
   [[nodiscard]] Sequencer& sequencer() { return sequencer_; }
 
-  /// Sends a deposit to a random cell. Returns false under backpressure. The reply echoes `request`.
+  /// Sends a deposit to a random account. Returns false under backpressure. The reply echoes `request`.
   bool send(std::uint64_t request, std::int64_t time_ns) {
     const std::uint64_t account = random();
     const auto payload = builder_.encode<bank::Deposit>(account, std::int64_t{1});

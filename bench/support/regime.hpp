@@ -14,7 +14,7 @@ enum class Regime {
   siblings,  ///< S: hardware threads of one core; round trip under 85 ns.
   close,     ///< C: cores that share a cache; 85 to 200 ns.
   far,       ///< F: distant cores or a busy machine; over 200 ns.
-  one_cpu,   ///< A single-threaded measurement; not probed.
+  one_cpu,   ///< Inter-core latency was not measured, as in single-threaded benchmarks.
 };
 inline constexpr std::array all_regimes{Regime::siblings, Regime::close, Regime::far, Regime::one_cpu};
 
@@ -26,8 +26,8 @@ struct Probe {
   Regime regime = Regime::far;
 };
 
-/// Measures the cache line round trip between the first two allowed CPUs, as the median of nine series of 200. Takes
-/// 0.1 to 1 ms on an idle machine.
+/// Measures the cache line round trip between the first two allowed CPUs. Returns the median of nine runs of 200 round
+/// trips each. Takes 0.1 to 1 ms on an idle machine.
 [[nodiscard]] Probe probe_regime();
 
 }  // namespace lockstep::bench

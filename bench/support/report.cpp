@@ -58,7 +58,7 @@ std::string describe_machine() {
 }
 
 std::string describe_regimes(const Series& series) {
-  std::string text = "regime (S: siblings, C: shared cache, F: far or busy), probes and median round trip:";
+  std::string text = "inter-core latency (S: same core, C: shared cache, F: far or busy), count x median round trip:";
   for (const Regime regime : all_regimes) {
     const auto& probes = series.round_trips_ns[static_cast<std::size_t>(regime)];
     if (probes.empty()) continue;

@@ -13,13 +13,13 @@ namespace lockstep::bench {
 /// Describes the CPUs, kernel, compiler and timer, and measures jitter for 0.2 s.
 [[nodiscard]] std::string describe_machine();
 
-/// Reports the probe count and the median round trip of each regime.
+/// Reports how often each inter-core latency class was observed, and its median round-trip time.
 [[nodiscard]] std::string describe_regimes(const Series& series);
 
-/// Returns one row per case, with the median, best value and sample count for each observed regime.
+/// Returns one row per benchmark case, with the median, best value and sample count per inter-core latency class.
 [[nodiscard]] Table table_of(const Series& series, Better better);
 
-/// Returns an empty CSV table. add_figures() appends one row per case and regime.
+/// Returns an empty CSV table. add_figures() appends one row per benchmark case and inter-core latency class.
 [[nodiscard]] Table figures_table();
 void add_figures(Table& figures, const Series& series, Better better, const std::string& series_name,
                  const std::string& unit);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs benchmark cases in interleaved rounds, so that changes in machine speed affect all cases equally. Samples are
-/// grouped by regime (regime.hpp). A sample is dropped if a thread was preempted or the regime changed.
+/// Samples benchmark cases in turn, so that changes in machine speed affect all cases equally. Samples are grouped by
+/// inter-core latency class (Regime). A sample is dropped if a thread was preempted or the class changed.
 
 #include <array>
 #include <functional>
@@ -35,30 +35,30 @@ struct Outcome {
   int dropped = 0;
 
   [[nodiscard]] const std::vector<double>& in(Regime regime) const { return samples[static_cast<std::size_t>(regime)]; }
-  /// Both return nullopt if the regime has no samples.
+  /// median() and best() return nullopt if there are no samples in the inter-core latency class `regime`.
   [[nodiscard]] std::optional<double> median(Regime regime) const;
   [[nodiscard]] std::optional<double> best(Regime regime, Better better) const;
 };
 
 struct Series {
   std::vector<Outcome> outcomes;                                       ///< In case order.
-  std::array<std::vector<double>, all_regimes.size()> round_trips_ns;  ///< Probe results by regime.
+  std::array<std::vector<double>, all_regimes.size()> round_trips_ns;  ///< Measured inter-core latencies.
   double seconds = 0;
 
   [[nodiscard]] const Outcome& of(std::string_view name) const;
-  /// Returns the median probe result, or nullopt if the regime was not observed.
+  /// Returns the median inter-core round trip in the latency class `regime`, or nullopt if it was not observed.
   [[nodiscard]] std::optional<double> round_trip_ns(Regime regime) const;
-  /// Returns the regime with the most samples.
+  /// Returns the inter-core latency class with the most samples.
   [[nodiscard]] Regime most_common() const;
 };
 
 /// Returns the upper median, or nullopt if there are no values.
 [[nodiscard]] std::optional<double> median_of(std::vector<double> values);
 
-/// Runs two-thread cases. Stops after `seconds`, even in the middle of a round.
+/// Samples two-thread cases for `seconds`, and measures inter-core latency before and after each sample.
 [[nodiscard]] Series run_probed_rounds(std::span<const Case> cases, double seconds);
 
-/// Runs cases without probing and stores their samples under Regime::one_cpu.
+/// Samples the cases for `seconds` without measuring inter-core latency. Stores the samples under Regime::one_cpu.
 [[nodiscard]] Series run_plain_rounds(std::span<const Case> cases, double seconds);
 
 }  // namespace lockstep::bench

@@ -27,7 +27,7 @@ struct TickCalibration {
   double overhead_ns = 0;        ///< Median time between back-to-back readings.
 };
 
-/// Spins for 100 ms.
+/// Measures the timestamp counter's frequency, resolution and overhead. Spins for 100 ms.
 [[nodiscard]] TickCalibration calibrate_ticks();
 
 }  // namespace lockstep::bench

@@ -17,7 +17,7 @@ using Coefficients = std::array<double, terms>;
 /// The augmented matrix of the normal equations.
 using Equations = std::array<std::array<double, terms + 1>, terms>;
 
-/// Returns the terms of N / X, whose coefficients are 1/gamma, alpha/gamma and beta/gamma.
+/// Returns the terms of the linear model for concurrency / rate. The coefficients are (1, alpha, beta) / gamma.
 Coefficients terms_of(double n) {
   return {1, n - 1, n * (n - 1)};
 }

@@ -18,7 +18,7 @@
 
 namespace lockstep::bench {
 
-/// Rate at a degree of concurrency: in-flight messages, executors, cores.
+/// The throughput measured at concurrency `n`, such as the number of in-flight messages or threads.
 struct UslPoint {
   double n = 1;
   double rate = 0;

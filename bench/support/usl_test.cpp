@@ -28,7 +28,7 @@ std::vector<UslPoint> measured(const UslFit& model, double noise) {
   return points;
 }
 
-TEST_CASE("the fit recovers the parameters from exact rates") {
+TEST_CASE("fitting the scalability model to noise-free rates recovers its parameters") {
   const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
   const auto fit = must(fit_usl(measured(model, 0)));
   CHECK(fit.gamma == doctest::Approx(model.gamma).epsilon(1e-6));
@@ -39,7 +39,7 @@ TEST_CASE("the fit recovers the parameters from exact rates") {
   CHECK(*fit.peak() == doctest::Approx(44.27).epsilon(1e-3));  // sqrt(0.98 / 0.0005)
 }
 
-TEST_CASE("the fit approximates the parameters under 2% noise") {
+TEST_CASE("fitting the scalability model to rates with 2% noise approximates its parameters") {
   const UslFit model{.gamma = 5e5, .alpha = 0.02, .beta = 0.0005};
   const auto fit = must(fit_usl(measured(model, 0.02)));
   CHECK(fit.gamma == doctest::Approx(model.gamma).epsilon(0.05));
@@ -55,7 +55,7 @@ TEST_CASE("a negative coefficient is fixed at 0 and the others are refitted") {
     CHECK(fit.beta >= 0);
     CHECK(fit.gamma > 0.9e6);
   }
-  SUBCASE("no coherence cost") {
+  SUBCASE("a negative beta becomes 0, so throughput has no peak") {
     const auto fit = must(fit_usl(measured({.gamma = 1e6, .alpha = 0.1, .beta = -1e-6}, 0)));
     CHECK(fit.beta == 0);
     CHECK(fit.alpha == doctest::Approx(0.1).epsilon(0.05));
@@ -63,7 +63,7 @@ TEST_CASE("a negative coefficient is fixed at 0 and the others are refitted") {
   }
 }
 
-TEST_CASE("the fit requires six distinct concurrency levels") {
+TEST_CASE("fitting the scalability model requires six distinct concurrency levels") {
   std::vector<UslPoint> points;
   for (int i = 0; i < 4; ++i) {
     for (const double n : {1.0, 2.0}) points.push_back({n, n});

@@ -157,7 +157,7 @@ TEST_CASE("a timed-out request can be collected later") {
   CHECK(reply->as<Bump>()->amount() == 7);
 }
 
-TEST_CASE("a lost session fails pending requests as unknown and is replaced") {
+TEST_CASE("if the node loses the session, pending requests report an unknown outcome and a new session opens") {
   auto node = std::make_unique<ServedFixture>();
   const std::uint16_t port = node->port();
   Client client = connected(*node);

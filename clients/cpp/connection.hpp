@@ -28,7 +28,7 @@ class Client::Connection {
   [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
   [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed);
   void abandon(std::uint64_t request);
-  /// Sends a goodbye without blocking and disconnects.
+  /// Asks the node to close the session, without blocking, and disconnects.
   void close_session();
 
   [[nodiscard]] std::size_t in_flight() const { return session_.pending().size() + arrived_.size(); }

@@ -37,7 +37,7 @@ class LeaderSearch {
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
     if (!std::exchange(searching_, true)) {
       if (redirects_ == 0) outage_since_ = now;
-      // A redirect from every node counts as a failed round.
+      // Once every node has replied not_leader, pause before trying them again.
       tried_ = redirects_ != 0 && redirects_ % options_.nodes == 0 ? options_.nodes : 0;
     }
     Instant start = now;
@@ -48,7 +48,7 @@ class LeaderSearch {
       if (!searching_) return std::nullopt;
     }
     if (tried_ == 0) round_end_ = std::min(deadline, start + options_.connect_timeout);
-    // Untried nodes share the rest of the round. Resuming a session requires a commit, so it may exceed the share.
+    // Split the remaining time among untried nodes. Resuming a session needs a commit, so it is allowed longer.
     const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
     const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
     return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
@@ -78,7 +78,7 @@ class LeaderSearch {
 
   SearchOptions options_;
   std::size_t node_ = 0;
-  std::size_t tried_ = 0;      ///< Attempts in this round.
+  std::size_t tried_ = 0;      ///< Nodes tried in the current pass over the node list.
   std::size_t redirects_ = 0;  ///< Redirects since the last reply.
   bool searching_ = false;
   bool has_connected_ = false;

@@ -59,7 +59,7 @@ class PendingRequests {
   [[nodiscard]] std::uint64_t next_number() const { return next_; }
   /// Returns the lowest pending number that is not a query, or next_number() if there is none.
   [[nodiscard]] std::uint64_t oldest_request() const { return oldest_request_; }
-  /// Returns the ack_distance of the next request, which is 0 if no request is pending.
+  /// Returns the distance from the oldest pending request number to the next number, or 0 if no request is pending.
   [[nodiscard]] std::uint64_t window_used() const { return next_ - oldest_request_; }
   /// Returns the pending numbers in ascending order.
   [[nodiscard]] std::vector<std::uint64_t> numbers() const {

@@ -45,7 +45,8 @@ ClientError Response::to_error() const {
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
   if (error.code == WireError::trapped) result.trap = static_cast<TrapKind>(error.detail);
   if (error.code == WireError::not_leader && error.detail != 0)
-    result.message += fmt::format("; the leader is node {}; give the client the addresses of all members", error.detail);
+    result.message +=
+        fmt::format("; the leader is node {}; give the client the addresses of all members", error.detail);
   return result;
 }
 
@@ -67,7 +68,7 @@ std::uint64_t Session::send(const wire::FrameHeader& header, std::span<const std
 std::optional<Response> Session::next_response() {
   while (expired_.empty()) {
     const auto frame = reader_.next();
-    // An attempt also fails if an error arrives together with hello_ok, so success is recorded after the last frame.
+    // Count the handshake as successful only after all buffered frames are read, since an error may follow hello_ok.
     if (!frame && is_established()) search_.on_handshake();
     if (!frame || state_ == State::failed) return std::nullopt;
     const wire::FrameHeader& header = frame->header;
@@ -180,7 +181,7 @@ void Session::on_connection_error(ClientError cause) {
   end_connection(State::disconnected, std::move(cause));
 }
 
-/// Selects the next node after a failed attempt. A node that completed the handshake is tried again first.
+/// Resets the connection. Moves to the next node if the handshake failed; otherwise the same node is retried first.
 void Session::end_connection(State next, ClientError cause) {
   if (search_.is_active()) search_.skip_node();
   state_ = next;

@@ -47,7 +47,7 @@ struct Response {
   wire::ErrorBody error = {};
   std::string_view text = {};  ///< Error message.
 
-  /// Converts a response other than a reply.
+  /// Converts an `error` or `expired` response to a ClientError.
   [[nodiscard]] ClientError to_error() const;
 };
 
@@ -59,7 +59,7 @@ class Session {
 
   explicit Session(const SearchOptions& options = {}) : search_(options) {}
 
-  // Requests.
+  // Sending requests and receiving responses.
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
   void prepare_request(Instant now);
@@ -77,22 +77,22 @@ class Session {
   /// Returns true if the driver should close() the session. Otherwise the next request could race with the expiry and
   /// have an unknown outcome.
   [[nodiscard]] bool is_idle(Instant now) const;
-  /// Queues a goodbye and forgets the session. The driver then writes output() and disconnects.
+  /// Queues a frame that closes the session and clears the session ID. The caller then writes output() and disconnects.
   void close();
 
-  // Connection.
+  // Connecting and failing over.
 
-  /// Returns the next connection to try, or nothing if the driver should give up.
+  /// Returns the next connection to try, or nothing if the caller should give up.
   [[nodiscard]] std::optional<ConnectAttempt> next_attempt(Instant now, Instant deadline);
   void on_connected();
   /// Reports a lost connection or a failed attempt.
   void on_disconnected(std::string reason);
-  /// Returns the time at which a driver that is waiting for a reply should fail_over().
+  /// Returns the time at which to call fail_over() if the node still has not replied.
   [[nodiscard]] Instant silence_deadline() const { return search_.silence_deadline(silent_since_); }
   /// Disconnects and selects the next node.
   void fail_over(std::string reason);
 
-  // Bytes.
+  // Buffers for the caller's socket reads and writes.
 
   [[nodiscard]] std::string_view output() const { return std::string_view(output_).substr(written_); }
   void on_written(std::size_t bytes, Instant now);

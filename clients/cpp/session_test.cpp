@@ -14,7 +14,7 @@ using wire::FrameKind;
 using wire::WireError;
 using State = Session::State;
 
-/// Plays the driver and the nodes of a three-node cluster.
+/// Drives a Session by hand and fakes the replies of a three-node cluster.
 struct Fixture {
   ConnectAttempt attempt() { return session.next_attempt(now, now + 10s).value(); }
   ConnectAttempt dial() {
@@ -90,7 +90,7 @@ TEST_CASE_FIXTURE(Fixture, "the first request opens a session without resending 
   CHECK(written() == "");
 }
 
-TEST_CASE_FIXTURE(Fixture, "the oldest pending request holds the window, and a query does not") {
+TEST_CASE_FIXTURE(Fixture, "the limit on requests in flight counts from the oldest pending request, ignoring queries") {
   open();
   send("q", FrameKind::query);
   for (const char* payload : {"a", "b", "c", "d"}) send(payload);
@@ -118,7 +118,7 @@ TEST_CASE_FIXTURE(Fixture, "a reconnect resumes the session and resends whole pe
   CHECK(written() == "48-0:48 50-2:50 ");
 }
 
-TEST_CASE_FIXTURE(Fixture, "expiry fails pending requests, ignores their late replies and resends only queries") {
+TEST_CASE_FIXTURE(Fixture, "session expiry fails pending requests, ignores their late replies and resends queries") {
   open();
   send("a");
   send("q", FrameKind::query);
@@ -143,7 +143,7 @@ TEST_CASE_FIXTURE(Fixture, "the first connection tries each node once within the
   CHECK_FALSE(session.next_attempt(now, Instant::max()).has_value());
 }
 
-TEST_CASE_FIXTURE(Fixture, "the pause between rounds grows with the outage") {
+TEST_CASE_FIXTURE(Fixture, "the reconnect backoff grows with the length of the outage") {
   open();
   session.on_disconnected("reset");
   const auto pause_at = [&](Instant::duration outage) {
@@ -163,7 +163,7 @@ TEST_CASE_FIXTURE(Fixture, "the pause between rounds grows with the outage") {
   CHECK_FALSE(session.next_attempt(now, now + 250ms).has_value());
 }
 
-TEST_CASE_FIXTURE(Fixture, "a query follows redirects and pauses after one from every node") {
+TEST_CASE_FIXTURE(Fixture, "a query tries the next node on not_leader and backs off after trying all nodes") {
   send("q", FrameKind::query);
   for (std::size_t node = 0; node < 3; ++node) {
     CHECK(dial().node == node);
@@ -174,7 +174,7 @@ TEST_CASE_FIXTURE(Fixture, "a query follows redirects and pauses after one from 
   CHECK((attempt().start_at == now + 5ms));
 }
 
-TEST_CASE_FIXTURE(Fixture, "the silence timeout starts at the first unanswered write") {
+TEST_CASE_FIXTURE(Fixture, "the failover timeout starts when the first unanswered request is sent") {
   open();
   for (int i = 0; i < 2; ++i) {
     send("a");
@@ -205,7 +205,7 @@ TEST_CASE_FIXTURE(Fixture, "protocol errors are not retried") {
   SUBCASE("wrong magic") {
     receive(FrameKind::hello_ok, 0, wire::HelloOk{.magic = 1});
   }
-  SUBCASE("short error") {
+  SUBCASE("truncated error frame") {
     receive(FrameKind::error, 0, 'x');
   }
   CHECK(session.state() == State::failed);

@@ -66,7 +66,7 @@ class EngineGroup {
     return done;
   }
 
-  /// Fires only the election timer of `id` until it wins, up to eight times.
+  /// Makes node `id` the leader by firing its election timer up to eight times. No other node's timer fires.
   void elect(NodeId id) { REQUIRE(campaign(id)); }
   bool campaign(NodeId id) {
     for (int i = 0; i < 8 && !leads(id); ++i) timeout(id);

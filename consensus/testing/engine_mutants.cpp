@@ -62,7 +62,7 @@ class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   }
 };
 
-/// Base for mutants that inflate the commit index. Hides the extra applied entries from the inner engine.
+/// Base for buggy engines that report too high a commit index. Caps applied() at the wrapped engine's commit index.
 class InflatesCommitIndex : public ForwardingEngine {
  protected:
   using ForwardingEngine::ForwardingEngine;

@@ -20,7 +20,7 @@ struct EngineMutant {
 };
 
 [[nodiscard]] std::span<const EngineMutant> engine_mutants();
-/// Returns the named mutant, which must exist.
+/// Returns the buggy engine wrapper called `name`, which must exist.
 [[nodiscard]] const EngineMutant& engine_mutant(std::string_view name);
 
 }  // namespace lockstep::consensus::testing

@@ -71,9 +71,9 @@ class ForwardingEngine : public Engine {
   virtual void before_start(StoredState& /*state*/) {}
   virtual void before_receive(Message& /*message*/) {}
   virtual void before_applied(Index& /*index*/) {}
-  /// Runs after each call, before the driver sees the Update. May call the inner engine.
+  /// Runs after each forwarded call, before the caller sees the Update. May call the wrapped engine.
   virtual void after(std::uint64_t /*now_ms*/, Update& /*update*/) {}
-  /// Adjusts the status reported to the driver.
+  /// Lets a subclass change the value that status() returns.
   virtual void adjust(Status& /*status*/) {}
 
   [[nodiscard]] Engine& inner() { return *inner_; }

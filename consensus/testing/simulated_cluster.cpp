@@ -187,7 +187,7 @@ void SimulatedCluster::operate() {
   process_update(*leading, {});
 }
 
-/// Makes one change toward all nodes being voters, to check that membership changes still work after faults stop.
+/// Adds or promotes one node that is not a voter, to check that membership changes still work after faults stop.
 void SimulatedCluster::restore_members() {
   Node* const leading = leader();
   if (leading == nullptr || !leading->engine->status().settled) return;

@@ -25,7 +25,7 @@ namespace lockstep::consensus::testing {
 struct SimulationOptions {
   std::uint64_t seed = 1;
   bool snapshots = false;
-  bool reorder = false;  ///< Also duplicates messages.
+  bool reorder = false;  ///< Reorder and duplicate messages.
   bool membership = false;
   bool lose_tail = false;
   RaftRules rules{};
@@ -89,7 +89,7 @@ class SimulatedCluster {
   void run_until(std::uint64_t until_us);
   void run_event(const Event& event);
 
-  // Engine driver (simulated_node.cpp).
+  // Methods that run one node's engine, disk and messaging (simulated_node.cpp).
   void boot();
   void start(Node& node);
   void crash(Node& node);
@@ -134,7 +134,7 @@ class SimulatedCluster {
   bool pre_vote_ = true;
 
   std::map<Term, NodeId> leader_of_;
-  std::map<Index, std::uint64_t> history_;  ///< First chain hash seen at each applied index.
+  std::map<Index, std::uint64_t> history_;  ///< Hash of the log up to each index, from the first node to apply it.
   Index acknowledged_index_ = 0;
   std::uint64_t next_batch_ = 1;
   std::string violation_;

@@ -27,7 +27,7 @@ class SimulatedDisk {
   [[nodiscard]] Term term_of(Index index) const;
   [[nodiscard]] bool busy() const { return !writes_.empty(); }
   [[nodiscard]] bool vote_in_flight() const;
-  /// Returns the detected violation, or an empty string.
+  /// Describes an invalid write, such as a second vote in one term. Returns an empty string if there was none.
   [[nodiscard]] const std::string& fault() const { return fault_; }
 
   void format(const StoredState& state);

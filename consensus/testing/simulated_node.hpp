@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Per-node driver state of a SimulatedCluster.
+/// The state of one node in a SimulatedCluster.
 
 #include "consensus/testing/simulated_cluster.hpp"
 

@@ -170,7 +170,7 @@ struct Database {
   }
 
  private:
-  static constexpr int sweep_keys = 256;  ///< Limit per Sweep, so that mass expiry cannot stall a batch.
+  static constexpr int sweep_keys = 256;  ///< Keys checked per Sweep, so that mass expiry cannot stall requests.
 
   static std::int64_t now_ns(const Context& cx) { return cx.now().time_since_epoch().count(); }
 

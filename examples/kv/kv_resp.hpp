@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Translates Redis commands to messages and replies to RESP. Runs on the perimeter thread.
+/// Translates Redis commands to actor messages, and actor replies to RESP. Runs on the client network thread.
 
 #include <lockstep/resp.hpp>
 

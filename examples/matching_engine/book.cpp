@@ -19,7 +19,7 @@ struct Book::Subject {
     return {order.key, order.side(), OrderKind::Limit, order.price(), order.remaining, order.executed};
   }
   [[nodiscard]] std::int64_t rank() const { return side == Side::Buy ? -price : price; }
-  /// Returns the worst rank on the opposite side that this order can match.
+  /// Returns the worst opposite-side price that this order accepts, as a rank (the price, negated for buy orders).
   [[nodiscard]] std::int64_t limit() const {
     return kind == OrderKind::Market ? std::numeric_limits<std::int64_t>::max() : -rank();
   }

@@ -15,7 +15,7 @@ struct BookMessage {
   enum class Kind : std::uint8_t { enter, cancel, reduce, halt, resume };
   Kind kind = Kind::enter;
   Entry entry = {};      ///< Cancel and reduce use only the key.
-  std::uint32_t by = 0;  ///< Quantity for reduce.
+  std::uint32_t by = 0;  ///< Quantity to subtract, for Kind::reduce.
 };
 
 inline void apply(const BookMessage& message, const MessageContext& context, Book& book, ReportList& reports) {

@@ -78,7 +78,7 @@ BookMessage adversarial_message(std::mt19937_64& random) {
   }
   Entry entry{key, static_cast<Side>(below(2)), static_cast<OrderKind>(below(2) == 0 ? 0 : below(4)),
               static_cast<std::int64_t>(95 + below(11)), static_cast<std::uint32_t>(1 + below(50))};
-  if (below(10) == 0) entry.quantity = 500;  // Crosses several levels.
+  if (below(10) == 0) entry.quantity = 500;  // Large enough to trade at several price levels.
   switch (below(100)) {
     case 0:
       entry.side = static_cast<Side>(2 + below(254));
@@ -138,7 +138,7 @@ BookMessage order(std::uint64_t number, Side side, std::int64_t price, std::uint
   return {BookMessage::Kind::enter, {{1, number}, side, kind, price, quantity}};
 }
 
-TEST_CASE("the book matches the model on adversarial input") {
+TEST_CASE("the order book agrees with the reference implementation on adversarial input") {
   for (std::uint64_t seed = 1; seed <= 40; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
@@ -153,13 +153,13 @@ TEST_CASE("the book matches the model on adversarial input") {
   }
 }
 
-/// An empty book and its model.
+/// An empty order book and its reference implementation.
 struct Empty {
   StandaloneArena arena{arena_bytes};
   BookAndModel both;
 };
 
-TEST_CASE_FIXTURE(Empty, "the book matches the model on a realistic order flow") {
+TEST_CASE_FIXTURE(Empty, "the order book agrees with the reference implementation on a realistic order flow") {
   const OrderFlow flow(3);
   for (std::uint64_t i = 0; i < 4'000; ++i) {
     CAPTURE(i);

@@ -33,7 +33,7 @@ inline constexpr std::uint32_t max_trades = 500;
 /// Fixed-capacity list of the reports for one message.
 class ReportList {
  public:
-  static constexpr std::size_t capacity = max_trades + 1;  ///< One report per trade, plus one for the remainder.
+  static constexpr std::size_t capacity = max_trades + 1;  ///< One per trade, plus one for unfilled quantity.
 
   void add(const ExecutionReport& report) {
     LOCKSTEP_ASSERT(size_ < capacity, "a message must produce at most max_trades + 1 reports");

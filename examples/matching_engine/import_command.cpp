@@ -26,9 +26,9 @@ struct Tally {
 struct Summary {
   Tally by_type[8];                   ///< Indexed by message type.
   std::uint64_t named = 0;            ///< Executions that matched only the order named in the file.
-  std::uint64_t others = 0;           ///< Executions that matched another order.
+  std::uint64_t others = 0;           ///< Executions that matched an order other than the one in the file.
   std::uint64_t none = 0;             ///< Executions that matched nothing.
-  std::uint64_t traded_at_entry = 0;  ///< New orders that traded on entry, unlike on the exchange.
+  std::uint64_t traded_at_entry = 0;  ///< New orders that traded immediately here but not on the real exchange.
 
   [[nodiscard]] Tally& of(Type type) { return by_type[static_cast<std::size_t>(type)]; }
   [[nodiscard]] const Tally& of(Type type) const { return by_type[static_cast<std::size_t>(type)]; }

@@ -145,7 +145,7 @@ TEST_CASE("exporting and importing a LOBSTER file reproduces the book") {
   }
 }
 
-TEST_CASE("hidden and cross trades are skipped and halts are translated") {
+TEST_CASE("import ignores hidden and auction trades and converts trading halts to halt or resume requests") {
   CHECK(!to_book(*parse_lobster("34200.1,5,0,100,1000,1"), 1));
   CHECK(!to_book(*parse_lobster("34200.1,6,-1,100,1000,1"), 1));
   CHECK(to_book(*parse_lobster("34200.1,7,0,0,-1,-1"), 1)->kind == BookMessage::Kind::halt);

@@ -24,9 +24,9 @@ void limit(Kit& kit, std::uint64_t number, Side side, std::int64_t price, std::u
   kit.send<NewOrder>(book, std::uint64_t{1}, number, side, OrderKind::Limit, price, quantity);
 }
 
-// After each test, the kit replays the input at different addresses on three executors and compares the results.
+// After each test, TestKit checks determinism by replaying the input on three executors at other memory addresses.
 
-TEST_CASE("the reply to an order reports its trades and its remainder") {
+TEST_CASE("the reply to an order reports its trades and its unfilled quantity") {
   Kit kit;
   limit(kit, 1, Side::Sell, 101, 30);
   limit(kit, 2, Side::Buy, 102, 50);

@@ -15,4 +15,4 @@ TEST_CASE("taking more than the stock is rejected") {
   kit.expect<shelf::Short>([](const shelf::Short& s) { CHECK(s.count() == 5); });
   kit.query<shelf::HowMany>(shelf, 42U);
   kit.expect<shelf::Stock>([](const shelf::Stock& s) { CHECK(s.count() == 5); });
-}  // The kit replays the test on three executors and compares the results.
+}  // TestKit's destructor replays the requests to check that the actor is deterministic.

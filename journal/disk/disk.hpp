@@ -53,7 +53,6 @@ class Disk {
   [[nodiscard]] virtual Result<std::size_t> read(FileId file, std::uint64_t offset, std::span<std::byte> into) = 0;
   /// Writes all of `bytes` or fails.
   [[nodiscard]] virtual Result<void> write(FileId file, std::uint64_t offset, std::span<const std::byte> bytes) = 0;
-  /// Calls fdatasync.
   [[nodiscard]] virtual Result<void> sync(FileId file) = 0;
   [[nodiscard]] virtual Result<void> sync_directory(const std::string& path) = 0;
   /// Allocates [0, bytes) and writes zeros to it, because an O_DIRECT write into an unwritten extent is not durable.

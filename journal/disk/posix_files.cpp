@@ -51,7 +51,6 @@ int flags_of(OpenMode mode) {
 
 constexpr mode_t file_permissions = 0640;
 
-/// Retries `attempt` on EINTR.
 template <class Attempt>
 auto retry_on_eintr(Attempt attempt) {
   auto result = attempt();

@@ -27,15 +27,15 @@ namespace lockstep {
 
 struct BatchHeader {
   std::uint64_t index = 0;         ///< Log index; contiguous from 1.
-  std::uint64_t first_seq = 0;     ///< Sequence number of the first record (for a tick, of the next record).
-  std::int64_t first_time_ns = 0;  ///< Timestamp of the first record or of the tick.
-  std::int64_t last_time_ns = 0;   ///< Timestamp of the last record or of the tick.
+  std::uint64_t first_seq = 0;     ///< Sequence number of the first record (if empty, of the next record).
+  std::int64_t first_time_ns = 0;  ///< Timestamp of the first record, or of the batch if it has no records.
+  std::int64_t last_time_ns = 0;   ///< Timestamp of the last record, or of the batch if it has no records.
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
   std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's binary schema (.bfbs).
   Digest payload_digest;        ///< XXH3-128 of the payload.
   Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
-  Digest chain;                 ///< Equals batch_chain(*this).
+  Digest chain;                 ///< Running hash of the journal up to this batch; see batch_chain().
   std::uint64_t zero[4] = {};
 };
 static_assert(sizeof(BatchHeader) == 128 && alignof(BatchHeader) == 8);
@@ -71,8 +71,8 @@ struct BatchContent {
 /// Returns the header of the batch that follows `after`.
 [[nodiscard]] BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content);
 
-/// A non-owning view of a batch. A view into a slab is valid until every cursor has passed it. A view from a reader is
-/// valid until the reader's next call.
+/// A non-owning view of a batch. A view into the sequencer's buffers is valid until every consumer has finished with
+/// the batch. A view from a journal reader is valid until the reader's next call.
 struct BatchView {
   const BatchHeader* header = nullptr;
   std::span<const std::byte> payload;
@@ -109,7 +109,7 @@ class RecordCursor {
 /// Returns the first defect, if any.
 [[nodiscard]] std::optional<const char*> batch_defect(const BatchView& batch);
 
-/// Returns true if the batch consists of a single skip record.
+/// Returns true if the batch's only record is an operator's instruction to skip a message.
 [[nodiscard]] bool is_skip(const BatchView& batch);
 
 }  // namespace lockstep

@@ -20,7 +20,7 @@ std::uint32_t sector_hash(std::span<const std::byte> sector) {
   return static_cast<std::uint32_t>(xxh3_64(sector));
 }
 
-/// Returns true if an aligned 512-byte piece of the sector is all zero, which indicates a torn write.
+/// Returns true if the sector has an aligned run of 512 zero bytes, which indicates a torn write.
 bool has_zero_piece(std::span<const std::byte> sector) {
   for (std::size_t at = 0; at + device_piece_bytes <= sector.size(); at += device_piece_bytes)
     if (all_zero(sector.subspan(at, device_piece_bytes))) return true;

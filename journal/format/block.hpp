@@ -29,8 +29,8 @@ void pad_for_journal(std::span<std::byte> buffer, std::size_t payload_bytes);
 [[nodiscard]] bool is_padded_for_journal(std::span<const std::byte> payload);
 
 /// Writes `header` into `block` and fills in the lengths, sector hashes, padding and checksum. The caller sets all
-/// other fields, including the payload digest. `block` must be 4096-aligned and hold block_header_bytes(). An INLINE
-/// payload is copied. A larger payload is only hashed and must already be padded.
+/// other fields, including the payload digest. `block` must be 4096-aligned and hold block_header_bytes(). A payload
+/// that fits in the header's sector is copied. A larger payload is only hashed and must already be padded.
 void build_block(BlockHeader header, std::span<const std::byte> payload, std::span<std::byte> block);
 
 /// Extracts the batch header from a BATCH block.
@@ -42,7 +42,7 @@ void build_block(BlockHeader header, std::span<const std::byte> payload, std::sp
 enum class BlockVerdict {
   valid,
   incomplete,   ///< Validation needs `wanted_bytes` from the start of the block.
-  old_content,  ///< Not fully written: each bad sector has a zero 512-byte piece, or the block is another segment's.
+  old_content,  ///< Not fully written: each bad sector has 512 aligned zeros, or the block is from another segment.
   garbage,      ///< Corrupt.
   newer,        ///< Intact, but the version or type is unsupported.
 };
@@ -71,7 +71,7 @@ struct BlockExamination {
 
 [[nodiscard]] bool all_zero(std::span<const std::byte> bytes);
 
-/// A parsed SEAL payload. parse_seal() returns nullopt if the lengths are inconsistent.
+/// The parsed payload of a SEAL block, which ends a segment. parse_seal() returns nullopt for inconsistent lengths.
 struct SealView {
   const SealSummary* summary = nullptr;
   std::span<const SealEntry> entries;

@@ -55,7 +55,7 @@ Result<void> require_journal(Disk& disk, const std::string& directory) {
   if (files->is_incomplete())
     return fail(ErrorCode::corrupt,
                 fmt::format("{} has segments or snapshots but no {}; remove the directory if an interrupted restore or "
-                            "cut left it, otherwise {}",
+                            "`journal cut` left it, otherwise {}",
                             directory, hard_state_name, restore_advice));
   return fail(ErrorCode::usage, fmt::format("{} contains no journal ({} is missing); specify a node's data directory",
                                             directory, hard_state_name));

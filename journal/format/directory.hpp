@@ -21,7 +21,7 @@ namespace lockstep {
 
 struct JournalFiles {
   std::vector<std::uint64_t> segments;  ///< Segment ids, ascending.
-  std::vector<std::string> temporary;   ///< Temporary files from an interrupted startup or segment roll.
+  std::vector<std::string> temporary;   ///< Temporary files left by an interrupted startup or segment creation.
   bool has_hard_state = false;
   bool has_snapshots = false;
 
@@ -48,7 +48,7 @@ class NewDirectoryGuard {
 
  private:
   Disk& disk_;
-  std::vector<std::string> missing_;  ///< Deepest first.
+  std::vector<std::string> missing_;  ///< Directories that did not exist at construction, deepest first.
   bool was_empty_ = false;
 };
 /// Empties a directory after a failed initialization (best effort). Removes the hard state first, so that a crash

@@ -90,10 +90,10 @@ struct SegmentHeader {
   std::uint64_t prev_nonce = 0;     ///< Nonce of the previous segment; 0 for the first.
   std::uint64_t segment_bytes = 0;  ///< File size at creation.
   std::uint32_t block_bytes = disk_block_bytes;
-  std::uint32_t max_inflight = 0;  ///< K: block n is submitted only after block n - K is durable.
+  std::uint32_t max_inflight = 0;  ///< Block n is submitted only after block n - max_inflight is durable.
   std::uint32_t max_batch_bytes = 0;
   std::uint32_t max_record_bytes = 0;
-  std::uint64_t incarnation = 0;  ///< HardState::incarnation at creation.
+  std::uint64_t incarnation = 0;  ///< The node's startup count when it created the segment.
   std::int64_t created_ns = 0;    ///< Informational only.
   std::uint8_t build_id[32] = {};
   std::uint8_t zero[disk_block_bytes - 152] = {};
@@ -136,7 +136,7 @@ inline constexpr std::uint32_t block_flag_inline = 1;
 /// Fields shared with BatchHeader are identical on all replicas. The others describe how this node stored the block. In
 /// non-BATCH blocks, the shared fields hold the current position: last index, next seq, timestamp and chain hash.
 struct BlockHeader {
-  Digest checksum;  ///< XXH3-128 of bytes [16, header_bytes), which include an INLINE payload and its padding.
+  Digest checksum;  ///< XXH3-128 of bytes [16, header_bytes), including any payload and padding stored there.
   std::uint64_t magic = block_magic;
   std::uint16_t version = journal_version;
   BlockType type = BlockType::batch;
@@ -158,8 +158,8 @@ struct BlockHeader {
   std::int64_t first_time_ns = 0;
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
-  std::uint64_t durable_block = 0;  ///< All blocks up to this number were durable at submission.
-  std::uint64_t commit_index = 0;   ///< Commit index at submission; 0 on a standalone node.
+  std::uint64_t durable_block = 0;  ///< All blocks up to this number were durable before this one was written.
+  std::uint64_t commit_index = 0;   ///< Commit index when the block was written; 0 on a standalone node.
   Digest payload_digest;
   Digest prev_chain;
   Digest chain;
@@ -184,8 +184,8 @@ static_assert(offsetof(BlockHeader, prev_block) == 208 && offsetof(BlockHeader, 
 
 inline constexpr std::size_t inline_payload_bytes = disk_block_bytes - sizeof(BlockHeader);
 
-/// Start of a SEAL payload. A sparse index of `entry_count` ascending entries follows, at most one per 1/128 of the
-/// segment, so that a reader can seek close to any batch.
+/// Summarizes a segment in its final (SEAL) block. A sparse index of `entry_count` ascending entries follows, at most
+/// one per 1/128 of the segment, so that a reader can seek close to any batch.
 struct SealSummary {
   std::uint64_t batches = 0;
   std::uint64_t first_index = 0;  ///< Equals last_index + 1 if the segment has no batches.
@@ -206,7 +206,7 @@ static_assert(offsetof(SealSummary, entry_count) == 56);
 static_assert(sizeof(SealEntry) == 16 && offsetof(SealEntry, sector) == 8);
 inline constexpr std::size_t max_seal_entries = 128;
 static_assert(sizeof(SealSummary) + max_seal_entries * sizeof(SealEntry) <= inline_payload_bytes,
-              "a SEAL must fit in the one sector that the writer reserves for it");
+              "a segment's final (SEAL) block must fit in the one sector that the writer reserves for it");
 inline constexpr std::uint64_t seal_block_bytes = disk_block_bytes;
 
 /// Payload of a TRUNCATE block: the position after truncation. The block header holds the position before it.
@@ -234,7 +234,7 @@ static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chai
 static_assert(block_total_bytes(3840) == 4096 && block_total_bytes(3841) == 8192);
 static_assert(block_header_bytes(batch_bytes_limit) == 12288);
 
-/// The remedy for lost data. A member restored from a backup would forget its later votes and acknowledgements.
+/// Advice for data loss errors. A cluster member must not use a backup: it would forget votes and acknowledgements.
 inline constexpr const char* restore_advice = "restore a standalone node from a backup, or replace a cluster member";
 
 }  // namespace lockstep

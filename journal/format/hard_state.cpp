@@ -31,7 +31,7 @@ Result<void> write_copies(Disk& disk, FileId file, const HardState& state, Align
   return {};
 }
 
-/// Returns the copy that differs from `value` because of an interrupted store or corruption, if any.
+/// Returns which of the two on-disk copies, if any, differs from `value` after an interrupted write or corruption.
 std::optional<std::uint16_t> find_lagging_copy(Disk& disk, FileId file, HardState value, AlignedBuffer& sector) {
   for (std::uint16_t copy = 0; copy < 2; ++copy) {
     value.copy = copy;
@@ -89,7 +89,7 @@ Result<HardState> load_hard_state(Disk& disk, const std::string& directory) {
     return std::unexpected(exists ? file.error() : exists.error());
   }
   auto state = read_hard_state(disk, *file, path);
-  // A concurrent store can make the copies appear inconsistent, so retry once.
+  // A concurrent update can make the two on-disk copies appear inconsistent, so retry once.
   if (!state && state.error().code == ErrorCode::corrupt) state = read_hard_state(disk, *file, path);
   disk.close(*file);
   return state;
@@ -124,7 +124,7 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
 }
 
 Result<void> HardStateFile::store(HardState next) {
-  // Repair the stale copy first. The other copy may be the only valid one, and they may differ by at most one store.
+  // Repair the stale copy first, so that a crash cannot leave both copies invalid or more than one update apart.
   if (lagging_copy_) LOCKSTEP_TRY(write_copy(*disk_, file_.id(), value_, *lagging_copy_, sector_));
   lagging_copy_.reset();
   next.sequence = value_.sequence + 1;

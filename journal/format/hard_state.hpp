@@ -33,7 +33,7 @@ inline constexpr std::uint64_t hard_state_magic = magic("LKSTHARD");
 inline constexpr std::uint64_t hard_state_second_copy = 65536;
 inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + disk_block_bytes;
 
-/// The journal contains a skip record (journal/repair/skips.hpp).
+/// The journal contains an operator's instruction to skip a message (journal/repair/skips.hpp).
 inline constexpr std::uint32_t hard_state_has_skips = 1;
 /// The journal may contain TRUNCATE blocks, so readers must look ahead for them.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;
@@ -47,19 +47,19 @@ enum class RecoveryState : std::uint8_t {
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
-/// Recovery target of a joining member, which cannot know what an earlier member with the same id acknowledged.
+/// The recovery_target_index of a joining member. It cannot know what an earlier member with its id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 struct HardState {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096), computed with copy = 0.
   std::uint64_t magic = hard_state_magic;
   std::uint16_t version = journal_version;
-  std::uint16_t copy = 0;   ///< 0 or 1.
+  std::uint16_t copy = 0;   ///< Which of the two on-disk copies this is: 0 or 1.
   std::uint32_t flags = 0;  ///< The hard_state_has_* bits.
   ClusterId cluster_id;
   std::uint64_t replica_id = 0;
-  std::uint64_t sequence = 0;  ///< Incremented by each store.
-  Digest parent;               ///< Checksum of the previous store.
+  std::uint64_t sequence = 0;  ///< Incremented by each update.
+  Digest parent;               ///< Checksum of the previously stored value.
   std::uint64_t term = 0;
   std::uint64_t voted_for = 0;          ///< Replica id + 1; 0 means no vote.
   std::uint64_t incarnation = 0;        ///< Number of startups on this directory.

@@ -46,7 +46,7 @@ void rewrite(MemoryDisk& disk, const std::function<void(HardState&)>& change, bo
   if (second_copy_too) disk.overwrite(path, hard_state_second_copy, std::as_bytes(std::span(&state, 1)));
 }
 
-TEST_CASE("a store persists the value and increments the sequence") {
+TEST_CASE("storing the hard state persists the value and increments its sequence number") {
   MemoryDisk disk = new_disk();
   store_term(disk, 7);
   const auto file = must(HardStateFile::open(disk, "data"));
@@ -85,7 +85,7 @@ TEST_CASE("T42: an acknowledged value survives a power cut at any step plus one 
   CHECK(states == 500);
 }
 
-TEST_CASE("T42: the hard state opens after repeated interrupted stores") {
+TEST_CASE("T42: the hard state opens after repeated power cuts during updates") {
   for (std::uint64_t seed = 0; seed < 200; ++seed) {
     std::mt19937_64 random(seed);
     MemoryDisk disk = new_disk();
@@ -166,7 +166,7 @@ TEST_CASE("a newer version, unknown flags and nonzero reserved bytes are rejecte
   }
 }
 
-TEST_CASE("a failed store leaves the in-memory value unchanged") {
+TEST_CASE("a failed hard state write leaves the in-memory value unchanged") {
   MemoryDisk disk = new_disk();
   auto file = must(HardStateFile::open(disk, "data"));
   disk.fail_at(2, MemoryDisk::Fault::error, EIO);

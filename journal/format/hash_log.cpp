@@ -177,7 +177,8 @@ Result<void> HashLog::append(HashEntry entry) {
                               entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
                               before.effects.short_hex(), entry.effects.short_hex()));
     }
-    // The batch falls between two entries (changed checkpoint interval or torn log). Drop it to keep the log sorted.
+    // The batch precedes the last entry (the checkpoint interval changed or entries were lost). Do not append it,
+    // because the log must stay sorted.
     return {};
   }
   entry.checksum = checksum_of(entry);
@@ -280,7 +281,7 @@ Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string
   HashLogHeader header;
   static_cast<void>(read_past_errors(disk, file.id(), 0, std::as_writable_bytes(std::span(&header, 1))));
   restore(header);
-  // Use the entries even if the header is corrupt. Ignore them only if it shows another owner or version.
+  // Use the entries even if the header is corrupt, unless it names another cluster, replica or format version.
   const auto checked = check_header(header, path);
   const bool is_foreign =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;

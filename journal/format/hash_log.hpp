@@ -31,9 +31,9 @@ inline constexpr std::uint64_t hash_log_magic = magic("LKSTHASH");
 inline constexpr const char* hash_log_name = "hashlog";
 
 enum class HashKind : std::uint32_t {
-  checkpoint = 1,  ///< At a multiple of the checkpoint interval.
-  closing = 2,     ///< At the last batch executed before a clean shutdown.
-  resumed = 3,     ///< At the snapshot loaded on startup. Earlier checkpoints may be missing.
+  checkpoint = 1,  ///< Written at each multiple of the checkpoint interval.
+  closing = 2,     ///< Written for the last batch executed before a clean shutdown.
+  resumed = 3,     ///< Written for the snapshot loaded on startup. Earlier checkpoints may be missing.
 };
 
 /// The local journal was durable up to the entry's batch before the entry was written. Older versions and nodes with
@@ -63,7 +63,7 @@ struct HashEntry {
   std::uint64_t last_seq = 0;
   std::int64_t time_ns = 0;  ///< Last timestamp of the batch.
   Digest state_root;
-  Digest effects;  ///< Running hash of all effects emitted so far.
+  Digest effects;  ///< Running hash of all actor outputs so far.
   Digest chain;    ///< Chain hash of the batch.
   std::uint8_t zero[32] = {};
 };
@@ -77,8 +77,8 @@ static_assert(offsetof(HashEntry, chain) == 80 && offsetof(HashEntry, zero) == 9
 class HashLog {
  public:
   /// Opens or creates the hash log for a recovered journal that ends at `last_index`. Truncates later entries and a
-  /// torn tail, and reinitializes an empty file. Fails if the log has another owner, a newer version or a corrupt
-  /// header.
+  /// torn tail, and reinitializes an empty file. Fails if the log belongs to another cluster or replica, or has a newer
+  /// version or a corrupt header.
   [[nodiscard]] static Result<HashLog> open(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
                                             std::uint64_t replica_id, std::uint64_t last_index);
 
@@ -122,8 +122,8 @@ struct HashLogContent {
 /// Reads the whole log. Fails with ErrorCode::incomplete if a crash during creation left the file empty.
 [[nodiscard]] Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory);
 [[nodiscard]] Result<bool> has_hash_log(Disk& disk, const std::string& directory);
-/// Returns the entries of a directory's hash log, or none if it is missing or empty. Fails if the log has another owner
-/// or is corrupt before `last_index`, so that a partial result is never mistaken for a complete one.
+/// Returns the entries of a directory's hash log, or none if it is missing or empty. Fails if the log belongs to
+/// another node. Also fails, instead of returning a partial result, if the log is corrupt before `last_index`.
 [[nodiscard]] Result<std::vector<HashEntry>> recorded_entries(Disk& disk, const std::string& directory,
                                                               const ClusterId& cluster_id, std::uint64_t replica_id,
                                                               std::uint64_t last_index);
@@ -133,7 +133,7 @@ struct HashLogContent {
 /// Fails with ErrorCode::incompatible if the log belongs to another cluster or replica.
 [[nodiscard]] Result<void> check_owner(const HashLogHeader& header, const std::string& path,
                                        const ClusterId& cluster_id, std::uint64_t replica_id);
-/// Returns the last entry flagged durable, skipping corruption. Returns nullopt for a missing or foreign log.
+/// Returns the last valid entry with the durable flag. Returns nullopt if the log is missing or from another node.
 [[nodiscard]] Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
                                                                  const ClusterId& cluster_id, std::uint64_t replica_id);
 /// Describes the log's corrupt tail in one line. Returns an empty string if there is none.

@@ -54,7 +54,7 @@ TEST_CASE("entries can be looked up by batch index after reopening") {
   CHECK(content.find(121) == nullptr);
 }
 
-TEST_CASE("a recomputed entry is compared instead of appended") {
+TEST_CASE("appending hashes for an already recorded batch compares them with the stored entry") {
   MemoryDisk disk = new_disk();
   auto log = open_log(disk);
   for (std::uint64_t n = 1; n <= 5; ++n) REQUIRE(log->append(entry_at(n)));
@@ -122,7 +122,7 @@ TEST_CASE("a partially created log is recreated") {
   }
 }
 
-TEST_CASE("open rejects a foreign log, a newer version and a corrupt header") {
+TEST_CASE("open rejects a hash log with another cluster id, a newer version or a corrupt header") {
   MemoryDisk disk = new_disk();
   REQUIRE(open_log(disk));
   check_error(HashLog::open(disk, "data", ClusterId{9, 9}, 0, 10), ErrorCode::incompatible);
@@ -178,7 +178,7 @@ TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is
   check_error(open_log(disk), ErrorCode::corrupt, "batch 7");
 }
 
-TEST_CASE("last_durable_root skips corruption, foreign logs and entries without the durable flag") {
+TEST_CASE("the search for the last durable entry ignores corrupt entries, unflagged entries and other nodes' logs") {
   MemoryDisk disk = new_disk();
   CHECK_FALSE(last_durable_root(disk, "data", cluster, 0).value());
   {
@@ -202,7 +202,7 @@ TEST_CASE("last_durable_root skips corruption, foreign logs and entries without 
   CHECK(check_hash_log(disk, "data", cluster, 0).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("an unreadable sector counts as corrupt: other durable entries are found and open truncates there") {
+TEST_CASE("an unreadable sector does not hide durable entries elsewhere, and open truncates the log at that sector") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);
@@ -237,7 +237,7 @@ TEST_CASE("check_hash_log predicts whether open succeeds") {
   CHECK(check_hash_log(disk, "data", cluster, 0));  // The bit flip is corrected, as in open().
 }
 
-TEST_CASE("open reports entries truncated past the end of the journal") {
+TEST_CASE("open reports when it drops entries for batches that are past the end of the journal") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);

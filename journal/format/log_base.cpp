@@ -22,10 +22,10 @@ Result<std::optional<LogBase>> log_base_of(const HardState& state) {
   if (state.config_bytes == 0) return std::nullopt;
   LogBaseHead head;
   if (state.config_bytes < sizeof head || state.config_bytes > sizeof state.config)
-    return fail(ErrorCode::corrupt, "the log base in the hard state has an invalid length");
+    return fail(ErrorCode::corrupt, "the log compaction point in the hard state has an invalid length");
   std::memcpy(&head, state.config, sizeof head);
   if (head.index == 0 || head.term == 0 || state.config_index == 0 || state.config_index > head.index)
-    return fail(ErrorCode::corrupt, "the log base in the hard state has an invalid index or term");
+    return fail(ErrorCode::corrupt, "the log compaction point in the hard state has an invalid index or term");
   const auto members = std::as_bytes(std::span(state.config)).subspan(sizeof head, state.config_bytes - sizeof head);
   return LogBase{head.index, head.term, state.config_index, {members.begin(), members.end()}};
 }

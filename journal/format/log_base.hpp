@@ -38,7 +38,7 @@ inline constexpr std::size_t log_base_members_bytes = sizeof(HardState::config) 
 
 /// Encodes `base` into `state`. `base.members` must not exceed log_base_members_bytes.
 void put_log_base(const LogBase& base, HardState& state);
-/// Decodes the log base. Returns nullopt if the log starts at batch 1, and ErrorCode::corrupt if it is invalid.
+/// Decodes the Raft log's compaction point. Returns nullopt if there is none, and ErrorCode::corrupt if it is invalid.
 [[nodiscard]] Result<std::optional<LogBase>> log_base_of(const HardState& state);
 
 }  // namespace lockstep

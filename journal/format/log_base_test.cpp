@@ -7,7 +7,7 @@
 
 namespace lockstep::log_base_test {
 
-TEST_CASE("a log base round-trips through the hard state") {
+TEST_CASE("the Raft log's compaction point (index, term, membership) round-trips through the hard state") {
   HardState state;
   CHECK_FALSE(log_base_of(state).value());
   const LogBase base{70, 3, 12, {std::byte{1}, std::byte{2}, std::byte{3}}};
@@ -28,7 +28,7 @@ TEST_CASE("a log base round-trips through the hard state") {
   CHECK(state.config[17] == 0);
 }
 
-TEST_CASE("an invalid log base is rejected") {
+TEST_CASE("a stored log compaction point with an invalid length, index or term is rejected") {
   const auto decode_modified = [](auto modify) {
     HardState state;
     put_log_base({70, 3, 12, std::vector<std::byte>(5)}, state);

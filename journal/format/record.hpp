@@ -30,9 +30,9 @@ enum class RecordKind : std::uint8_t {
   genesis = 2,        ///< The configuration that the state depends on; always record 1.
   session_open = 3,   ///< A client session starts.
   session_close = 4,  ///< A client session ends or expires.
-  skip = 5,           ///< An operator's instruction to skip a sequence number.
+  skip = 5,           ///< An operator's instruction not to execute the message with a given sequence number.
   barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
-  membership = 7,     ///< The new cluster membership; alone in its batch or after genesis.
+  membership = 7,     ///< The new cluster membership. It is alone in its batch or follows the genesis record.
 };
 
 struct RecordHeader {
@@ -45,8 +45,8 @@ struct RecordHeader {
   std::uint64_t key = 0;           ///< Identifies the actor within its type.
   std::uint64_t session = 0;       ///< Client session; 0 for the node itself.
   std::uint64_t request = 0;       ///< Request number within the session.
-  std::uint32_t ack_distance = 0;  ///< Equals request - ack_below. The client no longer needs older replies.
-  std::uint32_t check = 0;         ///< See record_check().
+  std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
+  std::uint32_t check = 0;         ///< Checksum; see record_check().
   std::uint64_t seq = 0;           ///< Contiguous from 1 across the whole journal.
   std::int64_t timestamp_ns = 0;   ///< Unix time assigned by the sequencer; never decreases.
 };

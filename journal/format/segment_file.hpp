@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Creates segment files and builds SEAL payloads. The file operations block and must stay off the write path.
+/// Creates segment files and builds the summary that ends each one. File operations block: avoid them when appending.
 
 #include <string>
 
@@ -20,7 +20,7 @@ namespace lockstep {
 /// an earlier copy.
 [[nodiscard]] Result<void> keep_bad_copy(Disk& disk, const std::string& directory, std::uint64_t segment_id);
 
-/// Accumulates the SEAL payload as batches are appended to a segment.
+/// Builds the summary and batch index for a segment's final (SEAL) block as batches are appended.
 class SealBuilder {
  public:
   void start(const SegmentHeader& segment, const JournalPosition& before);
@@ -28,7 +28,7 @@ class SealBuilder {
   /// Records a truncation to `position`.
   void rewind_to(const JournalPosition& position);
   [[nodiscard]] std::uint64_t batches() const { return summary_.batches; }
-  /// Returns the SEAL payload, valid until the next call.
+  /// Returns the encoded segment summary, valid until the next call.
   [[nodiscard]] std::span<const std::byte> payload();
 
  private:

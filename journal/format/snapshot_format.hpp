@@ -50,15 +50,15 @@ struct SnapshotHeader {
   std::uint64_t seq = 0;          ///< Last included sequence number.
   std::int64_t time_ns = 0;       ///< Last included timestamp.
   Digest chain;                   ///< Chain hash of batch `index`.
-  Digest root;                    ///< State root.
-  Digest effects;                 ///< Hash of all effects emitted up to `index`.
-  std::uint64_t image_bytes = 0;  ///< Total size of the images, each padded to 4096.
+  Digest root;                    ///< Root hash of the whole actor state.
+  Digest effects;                 ///< Hash of all actor outputs up to `index`.
+  std::uint64_t image_bytes = 0;  ///< Total size of the arena memory images, each padded to 4096.
   std::uint64_t table_bytes = 0;  ///< Excludes padding.
   std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
   std::uint32_t shard_count = 0;
   std::uint32_t genesis_bytes = 0;
-  std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< Payload of the genesis record.
+  std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< Payload of record 1, the initial configuration.
   std::uint8_t zero[disk_block_bytes - 2216] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
@@ -73,9 +73,9 @@ static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotH
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
 static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, zero) == 2216);
 
-/// The table holds one SnapshotShard per shard, then one SnapshotArena per arena, in image order.
+/// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, in file order.
 struct SnapshotShard {
-  Digest effects;  ///< Running hash of the shard's effects.
+  Digest effects;  ///< Running hash of the outputs of the shard's actors.
   std::uint64_t arenas = 0;
   std::uint64_t zero = 0;
 };
@@ -87,7 +87,7 @@ struct SnapshotArena {
   std::uint64_t actor_key = 0;
   std::uint64_t image_bytes = 0;  ///< Excludes padding; never 0.
   std::uint64_t zero1 = 0;
-  Digest digest;  ///< Digest of the image's pages.
+  Digest digest;  ///< Hash of the arena's memory pages.
 };
 static_assert(sizeof(SnapshotArena) == 48 && offsetof(SnapshotArena, actor_key) == 8);
 static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotArena, digest) == 32);

@@ -12,7 +12,7 @@ namespace lockstep {
 struct StoredBatch {
   BatchView batch;
   std::uint64_t term = 0;    ///< Raft term; 0 on a standalone node.
-  bool is_committed = true;  ///< True if the source knows that the batch is committed.
+  bool is_committed = true;  ///< True if the batch is known to be committed.
 };
 
 }  // namespace lockstep

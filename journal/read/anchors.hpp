@@ -21,7 +21,7 @@
 namespace lockstep {
 
 struct Anchor {
-  std::uint64_t index = 0;  ///< 0 if there is no anchor.
+  std::uint64_t index = 0;  ///< Index of the durable batch; 0 if the source records none.
   Digest chain;
   std::string_view source;
   std::optional<Digest> observed_chain = std::nullopt;  ///< The chain hash found in the journal at `index`.
@@ -35,7 +35,7 @@ struct Anchor {
 
 /// The information from outside the segments that a journal is validated against.
 struct DurabilityEvidence {
-  HardState state;  ///< Its durable index is raised to that of the hash log, if higher.
+  HardState state;  ///< A copy whose durable_index also covers the hash log's last durable entry.
   std::array<Anchor, 3> anchors;
   std::string_view durable_source = "the hard state";  ///< Source of known_durable(state), for messages.
 };
@@ -48,11 +48,11 @@ struct DurabilityEvidence {
 /// Returns the highest batch known to be durable: the maximum of the durable index and the snapshot index.
 [[nodiscard]] std::uint64_t known_durable(const HardState& state);
 
-/// Records the journal's chain hash in each anchor at `position`.
+/// Saves the chain hash of `position` in each element of `anchors` with the same batch index, for later comparison.
 void observe_position(std::span<Anchor> anchors, const JournalPosition& position);
 
-/// Reports anchors that conflict with a journal spanning `first_index` to `last`, and any gap between the snapshot and
-/// `first_index`. Call observe_position() for every position first.
+/// Checks that a journal spanning `first_index` to `last` agrees with the batches recorded as durable (`anchors`) and
+/// leaves no gap after the snapshot. Returns the violations. Call observe_position() for every position first.
 [[nodiscard]] std::vector<Finding> anchor_conflicts(std::span<const Anchor> anchors, const HardState& state,
                                                     std::uint64_t first_index, const JournalPosition& last,
                                                     const std::string& directory);

@@ -51,7 +51,7 @@ class BlockStream {
   struct Remainder {
     bool blank = true;                  ///< All bytes are zero.
     std::uint32_t highest_block = 0;    ///< Highest block number in a valid header; 0 if none.
-    std::uint64_t highest_durable = 0;  ///< Highest durable_block in a valid header.
+    std::uint64_t highest_durable = 0;  ///< Highest block number that any valid header records as durable.
     std::uint64_t highest_index = 0;
   };
   [[nodiscard]] Remainder scan_after();

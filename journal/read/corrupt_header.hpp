@@ -14,11 +14,11 @@
 
 namespace lockstep {
 
-/// Restores a header after a single bit flip or any corruption of its constant fields. `stated` is the `prev_block`
-/// checksum of block 1. Returns nullopt if neither checksum confirms the result.
+/// Restores a header after a single bit flip or any corruption of its constant fields. `stated` is the copy of the
+/// header's checksum in block 1. Returns nullopt if the result matches neither `stated` nor the header's own checksum.
 [[nodiscard]] std::optional<SegmentHeader> restored_segment_header(const SegmentHeader& corrupt, const Digest& stated);
 
-/// Derives a substitute header for segment `id`. Requires a recoverable nonce unless `generate_nonce` is set.
+/// Builds a replacement header for segment `id`. Returns nullopt if its nonce is lost, unless `generate_nonce` is set.
 [[nodiscard]] std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::string& directory,
                                                                   std::uint64_t id, const HardState& state,
                                                                   bool generate_nonce = false);

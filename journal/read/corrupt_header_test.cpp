@@ -22,7 +22,7 @@ std::string segment_path(std::uint64_t id) {
   return directory + "/" + segment_name(id);
 }
 
-/// A 40-batch journal left by a killed process: sealed segments, one unsealed and two preallocated.
+/// A 40-batch journal left by a killed process: several finished segments, one active and two preallocated.
 struct CrashedJournal {
   CrashedJournal() {
     run_writer(1, 40);
@@ -85,7 +85,7 @@ TEST_CASE("a header is restored after any single bit flip, but not after several
   CHECK(std::memcmp(&restored, &header, sizeof header) == 0);
 }
 
-TEST_CASE("recovery reports and tolerates a corrupt preallocated segment after an unsealed segment") {
+TEST_CASE("recovery reports and tolerates a corrupt preallocated segment that follows the active segment") {
   for (std::uint64_t nth = 1; nth <= small_journal.preallocated_segments; ++nth) {
     const auto start_after = [&](const auto& corruption) {
       CrashedJournal journal;
@@ -130,9 +130,9 @@ TEST_CASE("recovery reports and tolerates a corrupt preallocated segment after a
   }
 }
 
-TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents prove it") {
+TEST_CASE("a corrupt segment that follows a finished segment counts as unused only if its contents prove it") {
   const auto sealed = [](CrashedJournal& journal) {
-    journal.run_writer(2, 0);  // Seals the last segment and preallocates new ones.
+    journal.run_writer(2, 0);  // Finishes the last segment and preallocates new ones.
     return journal.last_used + 1;
   };
   SUBCASE("a flipped header bit is tolerated") {
@@ -141,7 +141,7 @@ TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents 
     journal.disk.flip_bit(segment_path(id), 70 * 8);
     journal.check_recovers_all();
   }
-  SUBCASE("a lost header requires --accept-tail") {
+  SUBCASE("a zeroed header blocks recovery until repair runs with --accept-tail") {
     CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.zero_header(id);
@@ -156,7 +156,7 @@ TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents 
     CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
     journal.check_recovers_all();
   }
-  SUBCASE("a lost header makes a cluster member assume that a full segment was acknowledged") {
+  SUBCASE("a zeroed header makes a cluster member assume that it lost a full segment of acknowledged batches") {
     CrashedJournal journal;
     journal.zero_header(sealed(journal));
     const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
@@ -164,7 +164,7 @@ TEST_CASE("a corrupt segment after a SEAL counts as unused only if its contents 
     CHECK(recovered.hard_state.value().recovery_target_index >=
           40 + small_journal.segment_bytes / disk_block_bytes - 2);
   }
-  SUBCASE("invalid block data requires --accept-tail") {
+  SUBCASE("invalid block data prevents recovery until repair runs with --accept-tail") {
     CrashedJournal journal;
     const std::uint64_t id = sealed(journal);
     journal.disk.overwrite(segment_path(id), 4096, std::vector<std::byte>(4096, std::byte{0xa7}));
@@ -229,7 +229,7 @@ TEST_CASE("recovery, inspection and repair reject a used or preallocated segment
   }
 }
 
-TEST_CASE("repair reports a gap if the last segment has lost all its blocks") {
+TEST_CASE("repair reports missing batches if the last segment has lost all its blocks") {
   CrashedJournal journal;
   {
     auto hard_state = HardStateFile::open(journal.disk, directory);
@@ -312,7 +312,7 @@ TEST_CASE("repair rebuilds lost headers from the blocks, even in two adjacent se
   }
 }
 
-TEST_CASE("repairing a lost header does not truncate an ambiguous tail without --accept-tail") {
+TEST_CASE("repairing a lost header does not discard possibly acknowledged data without --accept-tail") {
   CrashedJournal journal;
   const std::string file = segment_path(journal.last_used);
   const auto bytes = journal.content(file);

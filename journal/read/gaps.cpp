@@ -24,7 +24,7 @@ class GapSearch {
   Result<void> check_origin(const std::vector<std::uint64_t>& ids);
   Result<void> search(std::uint64_t id, bool last);
   Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
-  /// Advances over a valid block and closes any open gap. Returns false if the block is out of sequence.
+  /// Advances over a valid block, which ends any current range of missing batches. Returns false if out of sequence.
   bool take(std::uint64_t id, const BlockExamination& block);
   [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
   void note_committed(std::uint64_t id, const BlockHeader& header);
@@ -38,8 +38,8 @@ class GapSearch {
   std::array<Anchor, 3> anchors_;
   BlockStream segment_;
   std::optional<JournalPosition> position_;  ///< Unset before the first block of a pruned journal.
-  bool sealed_ = true;                       ///< The last scanned segment is sealed; initially true.
-  bool is_end_ambiguous_ = false;            ///< The last segment has an ambiguous tail, which alone is not a gap.
+  bool sealed_ = true;                       ///< The last scanned segment has its final (SEAL) block; initially true.
+  bool is_end_ambiguous_ = false;            ///< The journal ends in invalid data that may have been acknowledged.
   struct Place {
     std::uint64_t segment_id = 0;
     JournalPosition position;
@@ -65,10 +65,10 @@ void GapSearch::close_gap(const JournalPosition& start) {
   open_->last_index = start.index;
   open_->chain = start.chain;
   gaps_.push_back(*std::exchange(open_, std::nullopt));
-  uncommitted_.clear();  // The gap may hide a TRUNCATE of these batches.
+  uncommitted_.clear();  // One of the lost blocks may have truncated these batches.
 }
 
-/// Advances committed_ to the block's commit index. Later blocks never truncate those batches.
+/// Advances committed_ to the commit index recorded in the block. Committed batches are never truncated.
 void GapSearch::note_committed(std::uint64_t id, const BlockHeader& header) {
   const bool is_batch = header.type == BlockType::batch;
   const std::uint64_t kept = position_->index - (is_batch ? 1 : 0);
@@ -100,8 +100,8 @@ bool GapSearch::take(std::uint64_t id, const BlockExamination& block) {
   return true;
 }
 
-/// Opens a gap after the last committed batch if the uncommitted suffix conflicts with an anchor. This happens when a
-/// new leader replaced the suffix and the TRUNCATE block was lost.
+/// Reports the uncommitted batches as missing if their chain hash contradicts the snapshot, hard state or hash log.
+/// This happens when a new leader replaced those batches and the TRUNCATE block was lost.
 void GapSearch::check_uncommitted_suffix() {
   const auto conflicts_with_suffix = [&](const Anchor& anchor) {
     return anchor.is_contradicted() && anchor.index > committed_.position.index;
@@ -192,7 +192,7 @@ Result<std::vector<Gap>> GapSearch::run() {
   const std::uint64_t last_used = used == 0 ? hard_state_.oldest_segment_id - 1 : ids[used - 1];
   for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
     LOCKSTEP_TRY(search(id, id == last_used));
-  // A missing segment that follows a sealed one may have held batches.
+  // If the last used segment was finished, the writer may have put batches in the next one, so it must exist.
   const std::uint64_t next = last_used + 1;
   const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
   if (is_next_missing && sealed_) {

@@ -2,8 +2,8 @@
 #pragma once
 
 /// Finds the ranges of batches missing from a corrupt journal, so that they can be fetched from a peer. An empty range
-/// marks corrupt metadata that can be rebuilt locally: a SEAL, MARK, schema or segment header. Concurrent writes may be
-/// misreported as gaps. Read-only, blocking and single-threaded.
+/// means that only metadata (a non-batch block or segment header) is corrupt and can be rebuilt locally. Concurrent
+/// writes may be misreported as gaps. Read-only, blocking and single-threaded.
 
 #include <optional>
 #include <string>
@@ -34,15 +34,16 @@ struct Gap {
   std::uint64_t committed_segment_id = 0;
   std::string cause;
   Header header = Header::valid;
-  /// The gap is a tail that may have been acknowledged. It is reported because repairing another gap rewrites the
-  /// segment and would silently drop the tail.
+  /// The journal ends in invalid data that may have been acknowledged. It is reported as a gap because repairing an
+  /// earlier gap rewrites the segment and would silently drop that data.
   bool is_uncertain = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }
 };
 
-/// Returns the gaps in order. A torn tail, or an ambiguous tail without other gaps, is left to recovery. An uncommitted
-/// suffix that conflicts with an anchor (journal/read/anchors.hpp) is reported if there is no other gap.
+/// Returns the ranges of missing batches in order. An invalid tail that is not known to have been durable is left to
+/// recovery (but see Gap::is_uncertain). If there is no other gap, uncommitted batches count as missing if they
+/// contradict the snapshot, hard state or hash log.
 [[nodiscard]] Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

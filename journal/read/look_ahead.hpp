@@ -26,7 +26,7 @@ class LookAhead {
 
   /// Returns true if batch `index`, stored at `batch`, was truncated. Calls must be in ascending journal order.
   [[nodiscard]] bool is_truncated(BlockLocation batch, std::uint64_t index);
-  /// Returns any corruption that could hide a TRUNCATE of the batch last queried.
+  /// Returns an error if a later block is corrupt and might have truncated the batch last passed to is_truncated().
   [[nodiscard]] const std::optional<Error>& corruption_ahead() const { return corruption_ahead_; }
 
  private:

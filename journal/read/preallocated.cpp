@@ -13,7 +13,7 @@
 namespace lockstep {
 namespace {
 
-/// Returns true if the segment ends in a clean or torn tail without a SEAL, so that no SEAL was ever durable.
+/// Returns true if the writer certainly never finished the segment: it ends in zeros or a torn write, not a SEAL block.
 bool is_provably_unsealed(BlockStream& segment, const HardState& state) {
   JournalPosition position;
   for (bool first = true;; first = false) {
@@ -42,7 +42,7 @@ Finding check_preallocated_segment(const PreallocationDefect& flaw, const HardSt
   } else if (finding.tail == TailClass::torn) {
     finding.evidence += "; the segment was preallocated and never used, and startup recreates it";
   } else if (finding.tail == TailClass::ambiguous) {
-    finding.evidence += "; the previous segment is sealed, so this one may have been used";
+    finding.evidence += "; the previous segment is finished, so this one may have been used";
   }
   return finding;
 }
@@ -93,7 +93,7 @@ std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect
   std::ranges::sort(defects, {}, &PreallocationDefect::segment_id);
   std::vector<Finding> findings;
   for (const PreallocationDefect& flaw : defects) {
-    // An intact preallocated segment is unsealed, so no segment after it was used.
+    // Segments are used in order, so a segment that follows an intact, unused one was never used either.
     const bool after_blank = flaw.segment_id - end.segment_id - 1 > findings.size();
     const bool never_used = end.unsealed || after_blank || flaw.segment_id > state.newest_segment_id;
     findings.push_back(check_preallocated_segment(flaw, state, end.position, never_used));

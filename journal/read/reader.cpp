@@ -45,8 +45,8 @@ Result<void> JournalReader::find_start() {
     return fail(ErrorCode::corrupt, fmt::format("{}/{} is missing; the hard state lists it as the oldest segment",
                                                 directory_, segment_name(start)));
   position_known_ = start == 1;
-  // Binary search for the last segment that starts at or before from_index_. The batch preceding a segment may have
-  // been truncated later, so with TRUNCATE blocks the batch before from_index_ must also be read.
+  // Binary search for the last segment that starts at or before from_index_. If the journal has truncations, start one
+  // batch earlier, because the start position recorded in a segment may refer to a batch that was later replaced.
   const std::uint64_t passed = (hard_state_.flags & hard_state_has_truncates) != 0 ? 1 : 0;
   std::size_t low = 0;
   for (std::size_t high = ids.size(); from_index_ > 1 && high - low > 1;) {

@@ -29,7 +29,7 @@ class JournalReader {
                                                   std::uint64_t from_index = 1);
   /// Opens like open(), but only finds the segment. Call pass() to seek within it incrementally.
   [[nodiscard]] static Result<JournalReader> begin(Disk& disk, const std::string& directory, std::uint64_t from_index);
-  /// Seeks about `bytes` towards `from_index`. Returns true when the seek is complete.
+  /// Reads roughly `bytes` bytes towards the batch requested in begin(). Returns true when the seek is complete.
   [[nodiscard]] Result<bool> pass(std::uint64_t bytes);
 
   /// Returns the next batch, or nullopt at the end. The view is valid until the next call.
@@ -50,10 +50,10 @@ class JournalReader {
   [[nodiscard]] std::uint64_t commit_index() const { return commit_index_; }
   /// Returns the binary schema with this id, or an empty span if its SCHEMA block has not been read.
   [[nodiscard]] std::span<const std::byte> schema(std::uint64_t schema_id) const;
-  /// Describes a torn or ambiguous tail after next() has returned nullopt.
+  /// Describes any invalid data at the end of the journal. Call it after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   [[nodiscard]] const HardState& hard_state() const { return hard_state_; }
-  /// Returns any later corruption that could hide a TRUNCATE of the last batch returned.
+  /// Returns an error if a later block is corrupt and might have truncated the last batch returned.
   [[nodiscard]] std::optional<Error> corruption_ahead() const {
     return ahead_ ? ahead_->corruption_ahead() : std::nullopt;
   }
@@ -88,8 +88,8 @@ class JournalReader {
   std::uint64_t from_index_;
   BlockStream segment_;
   std::uint64_t segment_id_ = 0;
-  bool sealed_ = true;                    ///< The open segment's SEAL has been read, or none is open.
-  std::uint64_t classified_offset_ = 0;   ///< Offset of the last classified tail; avoids rescanning it.
+  bool sealed_ = true;                    ///< The open segment's final block has been read, or no segment is open.
+  std::uint64_t classified_offset_ = 0;   ///< Offset of the invalid block last examined; avoids rescanning from it.
   bool begins_journal_ = false;           ///< The open or next segment is the oldest of a pruned journal.
   std::uint64_t reported_header_id_ = 0;  ///< Segment whose corrupt header was already reported.
   std::optional<Error> pending_error_;    ///< Corruption found while seeking; next() returns it.

@@ -83,7 +83,7 @@ TEST_CASE_FIXTURE(EmptyDisk, "a reader can start at any batch") {
   }
 }
 
-TEST_CASE_FIXTURE(EmptyDisk, "a torn tail ends reading with a finding, and earlier corruption is an error") {
+TEST_CASE_FIXTURE(EmptyDisk, "a reader stops at a torn tail and reports it, but fails on earlier corruption") {
   auto run = must(JournalRun::start(disk, directory, history));
   for (int i = 0; i < 4; ++i) {
     REQUIRE(run->write_batch({5000}));

@@ -11,11 +11,11 @@ namespace {
 std::optional<std::string_view> seal_defect(const SegmentScan& scan, std::span<const std::byte> payload,
                                             bool from_middle) {
   const auto seal = parse_seal(payload);
-  if (!seal) return "inconsistent SEAL lengths";
+  if (!seal) return "inconsistent lengths in the segment summary (SEAL block)";
   const SealSummary& summary = *seal->summary;
   if ((summary.batches != scan.batches && !from_middle) || summary.last_index != scan.position.index ||
       summary.last_seq != scan.position.seq || summary.last_chain != scan.position.chain)
-    return "the SEAL does not match the segment's contents";
+    return "the segment summary (SEAL block) does not match the segment's contents";
   return std::nullopt;
 }
 

@@ -19,7 +19,7 @@ namespace lockstep {
 struct ScanContext {
   /// End position of the previous segment. If unset, it is taken from the first block, which must then exist.
   std::optional<JournalPosition> before;
-  std::uint64_t durable_index = 0;  ///< See known_durable().
+  std::uint64_t durable_index = 0;  ///< Highest batch known to be durable.
   std::string_view durable_source = "the hard state";
   bool begins_journal = false;  ///< Oldest segment of a pruned journal; it must hold a durable block.
   bool later_segment_has_blocks = false;
@@ -37,13 +37,13 @@ struct SegmentScan {
   std::uint64_t first_index = 0;  ///< 0 if there are no batches.
   bool sealed = false;
   bool blank = false;            ///< Only zeros follow the segment header.
-  bool has_skips = false;        ///< The segment contains a skip record.
+  bool has_skips = false;        ///< The segment contains an operator's instruction to skip a message.
   std::uint64_t end_offset = 0;  ///< Offset after the last valid block.
   std::uint32_t next_block_no = 1;
   Digest last_checksum;  ///< Checksum of the last valid block, or of the segment header.
   JournalPosition before;
   JournalPosition position;
-  SealBuilder seal;  ///< The SEAL to write at end_offset.
+  SealBuilder seal;  ///< Summary for the block that would finish the segment at end_offset.
   std::vector<std::uint64_t> schema_ids;
   TailClass tail = TailClass::clean;
   std::optional<Finding> finding;  ///< Set if the tail is not clean.

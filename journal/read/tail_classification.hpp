@@ -2,8 +2,8 @@
 #pragma once
 
 /// Classifies the tail of a journal. Ending the journal at the first invalid block is safe only if nothing from that
-/// block onwards was acknowledged. The evidence comes from two writer invariants: block n is submitted only after block
-/// n - K is durable, and each block records which blocks were durable at its submission. All functions are pure.
+/// block onwards was acknowledged. Two writer invariants provide evidence: block n is written only after block n -
+/// max_inflight is durable, and each block records which blocks were already durable. All functions are pure.
 
 #include <cstdint>
 #include <string>
@@ -12,7 +12,7 @@
 namespace lockstep {
 
 enum class TailClass {
-  clean,      ///< Ends with a SEAL, or only zeros follow the last valid block.
+  clean,      ///< The segment is finished, or only zeros follow the last valid block.
   torn,       ///< A crash interrupted unacknowledged writes. Safe to truncate.
   ambiguous,  ///< Invalid data that may have been acknowledged. An operator must decide.
   corrupt,    ///< Invalid data that was once durable. Repair needs another copy.
@@ -22,11 +22,11 @@ enum class TailClass {
 /// Evidence about a segment's first invalid block and the data after it.
 struct TailEvidence {
   std::uint64_t bad_block = 0;        ///< Number of the first invalid block.
-  std::uint64_t max_inflight = 0;     ///< K: the writer's limit on in-flight blocks.
-  std::uint64_t highest_durable = 0;  ///< Highest durable_block recorded in the segment.
+  std::uint64_t max_inflight = 0;     ///< The writer's limit on in-flight blocks.
+  std::uint64_t highest_durable = 0;  ///< Highest block number that any block header records as durable.
   std::uint64_t highest_block = 0;    ///< Highest block number with a valid header.
   bool later_segment_has_blocks = false;
-  bool hard_state_covers = false;  ///< The durable index covers the batch expected at bad_block.
+  bool hard_state_covers = false;  ///< The batch expected at bad_block is recorded elsewhere as durable.
   bool garbage = false;            ///< A sector is corrupt rather than unwritten.
   bool short_file = false;         ///< The file is shorter than its allocated size.
   bool data_follows = false;       ///< There are nonzero bytes at or after bad_block.

@@ -8,7 +8,7 @@ namespace lockstep::tail_classification_test {
 // Block 5 is the first invalid block, and up to four blocks can be in flight.
 constexpr TailEvidence unacknowledged{.bad_block = 5, .max_inflight = 4, .highest_durable = 4, .highest_block = 8};
 
-TEST_CASE("without evidence of durability a tail is clean, torn or ambiguous") {
+TEST_CASE("a journal's tail is never classified as corrupt without evidence that it was durable") {
   TailEvidence row = unacknowledged;
   CHECK(classify_tail(row) == TailClass::clean);
   row.data_follows = true;
@@ -38,7 +38,7 @@ TEST_CASE("any evidence that the invalid block was durable makes the tail corrup
   }
 }
 
-TEST_CASE("a finding names file, offset, block, batch, class and evidence in one line") {
+TEST_CASE("a journal problem is described in one line with file, offset, block, batch, severity and evidence") {
   const Finding finding{"seg-1.jnl", 8192, 2, 17, TailClass::torn, "part of the block header was never written"};
   CHECK(describe(finding) ==
         "seg-1.jnl: offset 8192, block 2, batch 17: torn: part of the block header was never written");

@@ -24,7 +24,7 @@ class UncommittedPositions {
 
  private:
   std::deque<JournalPosition> positions_;  // Ascending. The first is committed or starts the journal.
-  bool begins_open_ = false;  ///< The first position may be uncommitted, so a TRUNCATE may target a pruned batch.
+  bool begins_open_ = false;  ///< Some pruned batches may be uncommitted, so truncating to before positions_ is valid.
 };
 
 }  // namespace lockstep

@@ -54,19 +54,19 @@ class Inspection {
   InspectDepth depth_;
   JournalInfo info_;
   std::vector<std::uint64_t> ids_;
-  std::size_t used_ = 0;  ///< Entries of ids_ up to the last segment with blocks.
+  std::size_t used_ = 0;  ///< Number of segments in ids_, excluding unused ones at the end.
   std::optional<JournalPosition> before_;
   bool intact_ = true;
-  bool unsealed_ = false;  ///< The last used segment has no SEAL.
+  bool unsealed_ = false;  ///< The last used segment lacks its closing SEAL block.
   std::vector<PreallocationDefect> defects_;
   bool has_skips_ = false;
   DurabilityEvidence known_;
   std::vector<Finding> hash_log_findings_;
-  std::uint64_t recorded_index_ = 0;  ///< Last batch with a state root in the hash log.
+  std::uint64_t recorded_index_ = 0;  ///< Last batch with a state hash in the hash log.
   UncommittedPositions uncommitted_;
 };
 
-/// Must run before the segment scan. Otherwise a running node could record roots for batches that the scan did not see.
+/// Must run before the segment scan. Otherwise a running node could log state hashes for batches that the scan missed.
 Result<void> Inspection::scan_hash_log() {
   known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, directory_, info_.hard_state));
   if (!LOCKSTEP_TRY(has_hash_log(disk_, directory_))) return {};
@@ -88,14 +88,14 @@ Result<void> Inspection::scan_hash_log() {
   return {};
 }
 
-/// Reports roots beyond the journal end as torn. Roots marked durable have already been reported as corruption.
+/// Reports state hashes past the journal end as a torn tail. Any marked durable were already reported as corruption.
 void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
     hash_log_findings_.push_back(
         {directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
-         fmt::format("hash log has roots up to batch {}, but the journal ends at batch {}; the extra roots are not "
-                     "marked durable, so the next startup removes them",
+         fmt::format("hash log has state roots up to batch {}, but the journal ends at batch {}; the extra hashes "
+                     "are not marked durable, so the next startup removes them",
                      recorded_index_, info_.last.index)});
   std::ranges::copy(hash_log_findings_, std::back_inserter(info_.findings));
 }
@@ -211,7 +211,7 @@ void Inspection::check_flags() {
   if (!has_skips_ || (info_.hard_state.flags & hard_state_has_skips) != 0) return;
   info_.findings.push_back(
       {fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
-       "hard state is stale: the journal has a skip record, but the skip flag is not set; the next startup sets it"});
+       "hard state is stale: it does not record that a message was skipped; the next startup corrects this"});
 }
 
 /// Checks that the state can be rebuilt, either from a snapshot or from the first batch.

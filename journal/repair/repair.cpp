@@ -131,7 +131,7 @@ Result<void> GapFiller::collect_valid_blocks() {
   } while (segment.resume_after());
   const auto after_gap = kept_.begin() + static_cast<std::ptrdiff_t>(find_gap());
   if (after_gap != kept_.begin()) before_ = position_before(kept_.front().header);
-  // An open-ended gap has no chain hash to link later blocks to, so drop them.
+  // If the chain hash at the end of the gap is unknown, later blocks cannot be verified, so drop them.
   if (!gap_.chain)
     kept_.erase(after_gap, kept_.end());
   else
@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of kept blocks before the gap. The gap starts where continuity breaks at `gap_.before`. An index
-/// alone is not enough, because indexes repeat after a TRUNCATE. An open-ended gap starts at `gap_.before` even if the
-/// next block is contiguous.
+/// Returns the number of valid blocks before the gap. Batch indexes repeat after a truncation, so this looks for a
+/// block that ends at `gap_.before` and is not continued by the next block. If the chain hash at the end of the gap is
+/// unknown, the first block that ends at `gap_.before` is used.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -246,8 +246,8 @@ std::string describe_repair(const Gap& gap) {
                            name, gap.cause);
 }
 
-/// Returns true if `gap` can be repaired without other data. Rebuilding seals a segment after its last valid block, so
-/// it must not hide missing batches, or drop an ambiguous tail without `accept_tail`.
+/// Returns true if `gap` can be repaired without another copy of the data. A rebuilt segment ends at its last valid
+/// block. That must not hide missing batches, nor drop possibly acknowledged ones unless `accept_tail` is set.
 bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
   if (gap.lacks_batches()) return false;
   if (gap.header == Gap::Header::restored) return true;
@@ -326,7 +326,7 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
   }
   if (!report.left.empty() || !accept_tail) return report;
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, directory, InspectDepth::blocks));
-  // Only an ambiguous tail needs truncating here. The next startup handles everything else.
+  // Truncate here only if the corrupt tail may have been acknowledged. The next startup handles all other cases.
   if (std::ranges::find(info.findings, TailClass::ambiguous, &Finding::tail) == info.findings.end()) return report;
   std::vector<Finding> findings;
   const auto recovered =

@@ -265,10 +265,10 @@ TEST_CASE("T66: a segment repair is atomic under power cuts and can be rerun") {
 
 TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair is idempotent") {
   JournalFixture journal;
-  SUBCASE("a SEAL") {
+  SUBCASE("corrupt end-of-segment block (SEAL)") {
     journal.flip(1, journal.block(1, BlockType::seal).first + 300);
   }
-  SUBCASE("a MARK") {
+  SUBCASE("corrupt durability marker block (MARK)") {
     journal.flip(1, journal.block(1, BlockType::mark).first + 3000);
   }
   check_error(recover(journal.disk, {.directory = directory}), ErrorCode::corrupt);
@@ -306,7 +306,7 @@ struct AmbiguousTailFixture {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("T44: a member truncates an ambiguous tail and stays recovering across restarts until end_recovering") {
+TEST_CASE("T44: a member that drops possibly acknowledged batches stays in the recovering state across restarts") {
   AmbiguousTailFixture journal;
   for (int run_number = 0; run_number < 3; ++run_number) {
     const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
@@ -339,7 +339,7 @@ TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted
   store(RecoveryState::recovering);
   auto recovered = must(journal.start_as_member());
   CHECK(recovered.position.index == 60);
-  // After end_recovering(), startup verifies the durable chain hash again.
+  // After end_recovering(), startup again checks the journal against the chain hash in the hard state.
   auto writer = must(JournalWriter::open(journal.disk, std::move(recovered), small_journal, {}));
   writer->end_recovering();
   for (std::int64_t i = 0; i < 20; ++i) writer->poll(i * 1000);
@@ -348,7 +348,7 @@ TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
-TEST_CASE("a member with an ambiguous tail stays recovering after an earlier gap is filled") {
+TEST_CASE("a member whose last batch is corrupt stays in the recovering state after an earlier gap is filled") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -381,7 +381,7 @@ TEST_CASE("a member with an ambiguous tail stays recovering after an earlier gap
   CHECK(again.hard_state.value().recovery_target_index >= 12);
 }
 
-TEST_CASE("a power cut never leaves an ambiguous tail truncated without the recovering state") {
+TEST_CASE("a member that drops possibly acknowledged batches remembers the loss, even after a power cut") {
   int cut_logs = 0;
   for (std::uint64_t step = 1; step < 40; ++step) {
     for (std::uint64_t seed = 1; seed <= 4; ++seed) {
@@ -399,7 +399,7 @@ TEST_CASE("a power cut never leaves an ambiguous tail truncated without the reco
   CHECK(cut_logs > 0);
 }
 
-TEST_CASE("accept_tail changes nothing if the tail is not ambiguous") {
+TEST_CASE("a repair with accept_tail leaves an intact journal unchanged") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   bool closed = false;
@@ -418,7 +418,7 @@ TEST_CASE("accept_tail changes nothing if the tail is not ambiguous") {
   CHECK(left.has_files_of(before));
 }
 
-TEST_CASE("a standalone node with an ambiguous tail starts only after a repair with accept_tail") {
+TEST_CASE("a standalone node whose last batch is corrupt starts only after a repair with accept_tail") {
   AmbiguousTailFixture journal;
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
   CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());

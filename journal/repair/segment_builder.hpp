@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SegmentBuilder writes a complete, sealed segment file for a repair or a slice. The caller publishes the file only
-/// after finish(), so each block can mark all earlier blocks as durable. The file is not padded to the segment size.
-/// Single-threaded and blocking.
+/// SegmentBuilder writes a complete segment file when a journal is repaired or partly copied. The caller publishes the
+/// file only after finish(), so each block can declare all earlier blocks durable. The file is not padded to the
+/// segment size. Single-threaded and blocking.
 
 #include <span>
 #include <string>

@@ -18,11 +18,11 @@ bool holds(const BatchHeader& batch, std::uint64_t seq) {
   return batch.first_seq <= seq && seq < batch.first_seq + batch.record_count;
 }
 
-/// Journal facts needed to validate and append a skip record.
+/// Information read from the journal to decide whether a message can be skipped and to record the decision.
 struct SkipContext {
-  std::uint64_t batch = 0;  ///< Batch that contains the sequence number, or 0.
+  std::uint64_t batch = 0;  ///< Index of the batch that contains the message, or 0.
   std::uint64_t snapshot_index = 0;
-  bool skipped = false;  ///< The message already has a skip record.
+  bool skipped = false;  ///< The message is already marked as skipped.
   std::vector<std::byte> schema;
 };
 
@@ -53,7 +53,7 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint
                 fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
                             directory, seq));
   if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is already skipped", directory, seq));
-  // Check the snapshot as well as the hash log, because a power cut can lose the hash log's tail.
+  // The snapshot also proves that a message was executed, even if a power cut lost the end of the hash log.
   if (found.batch <= found.snapshot_index)
     return fail(ErrorCode::usage,
                 fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}",
@@ -72,7 +72,7 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint
                     describe_torn(roots, directory), seq));
   if (!roots.entries.empty() && roots.entries.back().last_seq >= seq)
     return fail(ErrorCode::usage,
-                fmt::format("{}: seq {} was executed and cannot be skipped: a state root is recorded at seq {}",
+                fmt::format("{}: seq {} was executed and cannot be skipped: a state hash is recorded at seq {}",
                             directory, seq, roots.entries.back().last_seq));
   if (poison_seq != seq)
     return fail(
@@ -118,7 +118,7 @@ Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std:
   auto recovered =
       LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
 
-  // Store the flag first. A flag without a skip only costs a scan, but a skip without the flag would be missed.
+  // Set the flag before appending the record, because replay looks for skipped messages only if the flag is set.
   HardState flagged = recovered.hard_state.value();
   flagged.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(recovered.hard_state.store(flagged));

@@ -19,18 +19,18 @@
 
 namespace lockstep {
 
-/// Returns the skipped sequence numbers in ascending order. `force_scan` ignores the hard state flag. Use it if
-/// recover() has not run, because a hard state restored from a backup may predate the skips.
+/// Returns the sequence numbers of skipped messages, ascending. `force_scan` scans even if hard_state_has_skips is
+/// unset. Use it if recover() has not run, because a hard state restored from a backup may lack that flag.
 [[nodiscard]] Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory,
                                                             bool force_scan = false);
 
-/// Durably appends a skip record for `seq` to a stopped node's journal and returns the record's own sequence number.
-/// Its timestamp is the later of `now_ns` and the last timestamp.
+/// Marks message `seq` as skipped by durably appending a record to a stopped node's journal. Returns that record's
+/// sequence number. Its timestamp is the later of `now_ns` and the last timestamp.
 ///
-/// `seq` must equal `poison_seq`, the message before which the node halts (runtime/executor/crash_markers.hpp).
-/// Skipping any other message could change results that clients have seen. Also rejects a `seq` that is not in the
-/// journal, or that a state root or snapshot covers. A rejection changes nothing. Otherwise normal recovery runs first
-/// and reports to `findings`.
+/// `seq` must equal `poison_seq`, the message that repeatedly crashed the node (runtime/executor/crash_markers.hpp).
+/// Skipping any other message could change results that clients have seen. Also rejects a message that is not in the
+/// journal, or that a state hash or snapshot shows was executed. A rejection changes nothing. Otherwise normal recovery
+/// runs first and reports to `findings`.
 [[nodiscard]] Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std::uint64_t seq,
                                                 std::optional<std::uint64_t> poison_seq, std::int64_t now_ns,
                                                 const JournalOptions& options = {},

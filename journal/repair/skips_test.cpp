@@ -26,7 +26,7 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   return history;
 }
 
-TEST_CASE("skip records are appended to the journal and read back") {
+TEST_CASE("skipped messages are recorded in the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   CHECK(read_skips(disk, "/j").value().empty());
@@ -41,7 +41,7 @@ TEST_CASE("skip records are appended to the journal and read back") {
   CHECK(last->header->last_time_ns == history.back().last_time_ns + 5);
 }
 
-TEST_CASE("a skip is rejected on a cluster member's journal") {
+TEST_CASE("skipping a message is rejected on a cluster member's journal") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
@@ -49,7 +49,7 @@ TEST_CASE("a skip is rejected on a cluster member's journal") {
   CHECK(disk.has_files_of(before));
 }
 
-TEST_CASE("inspection reports a missing skip flag, and recovery sets it") {
+TEST_CASE("if the hard state lacks the flag for skipped messages, inspection reports it and recovery sets it") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   const auto bytes = disk.bytes("/j/hardstate");
@@ -107,14 +107,14 @@ TEST_CASE("an executed message cannot be skipped") {
   CHECK(append_skip(disk, "/j", 13, 13, 0, small_journal));
 }
 
-TEST_CASE("a skip is rejected if the hash log is missing") {
+TEST_CASE("skipping a message is rejected if the state hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
   check_error(append_skip(disk, "/j", 9, 9, 0, small_journal), ErrorCode::incomplete, "start the node once");
 }
 
-TEST_CASE("a skip is rejected until a torn hash log has been truncated") {
+TEST_CASE("skipping a message is rejected until the torn tail of the state hash log is truncated") {
   MemoryDisk disk;
   write_ten_batches(disk);
   const std::vector<std::byte> corruption(sizeof(HashEntry), std::byte{0x33});
@@ -142,7 +142,7 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 
-TEST_CASE("read_skips finds any skip record that survives a power cut during append_skip") {
+TEST_CASE("after a power cut while skipping a message, read_skips agrees with the journal's contents") {
   for (std::uint64_t step = 1;; ++step) {
     MemoryDisk disk(step);
     const auto history = write_ten_batches(disk);

@@ -18,7 +18,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t slice_segment_bytes = 64 << 20;
-/// A slice has no terms or vote, so it must not carry a cluster member's id.
+/// The copied journal has no Raft terms or vote, so it must not carry a cluster member's id.
 constexpr std::uint64_t standalone_replica_id = 0;
 
 class SliceWriter {
@@ -48,7 +48,7 @@ class SliceWriter {
   std::uint64_t schema_id_ = 0;  ///< Schema of the current segment.
   std::unique_ptr<SegmentBuilder> segment_;
   JournalPosition position_;
-  bool has_skips_ = false;  ///< Tracked here because the source's hard state flag may be stale.
+  bool has_skips_ = false;  ///< A message was skipped. The source's hard state flag for this may be stale.
   Slice slice_;
 };
 
@@ -164,7 +164,7 @@ Result<void> SliceWriter::write_batches() {
   return end_segment();
 }
 
-/// Copies the recorded state roots so that a replay of the slice can be verified.
+/// Copies the recorded state hashes so that a replay of the copied batches can be verified.
 Result<void> SliceWriter::copy_roots() {
   const HardState& state = reader_->hard_state();
   const auto recorded =

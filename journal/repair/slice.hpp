@@ -29,11 +29,11 @@ struct Slice {
   JournalPosition last;
   std::optional<std::uint64_t> snapshot;  ///< Batch index of the copied snapshot.
   std::uint64_t segments = 0;
-  std::uint64_t skips_left_out = 0;  ///< Skip records after the slice that refer to messages inside it.
+  std::uint64_t skips_left_out = 0;  ///< Copied messages that are marked as skipped only after the copied range.
 };
 
-/// Creates a slice. Fails with ErrorCode::usage if the range is empty, or needs a snapshot and `with_snapshot` is
-/// false.
+/// Copies a range of a journal into a new data directory. Fails with ErrorCode::usage if the range is empty, or if it
+/// needs a snapshot and `with_snapshot` is false.
 [[nodiscard]] Result<Slice> cut_slice(Disk& disk, const SliceRequest& request);
 
 }  // namespace lockstep

@@ -14,7 +14,7 @@
 
 namespace lockstep::slice_test {
 
-/// A journal of 40 batches with a state root for every tenth batch.
+/// A journal of 40 batches with a state hash recorded for every tenth batch.
 struct Source {
   Source() {
     const std::string schema(700, 's');
@@ -34,7 +34,7 @@ struct Source {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("a slice from the first batch is a valid, appendable journal with the same chain") {
+TEST_CASE("a copy of a journal prefix is a valid, appendable journal with the same chain hashes") {
   Source source;
   const auto slice = must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 1, .last_seq = 50}));
   CHECK(slice.last.index == 17);  // Batch 17 contains seq 50.
@@ -52,7 +52,7 @@ TEST_CASE("a slice from the first batch is a valid, appendable journal with the 
   CHECK(read_and_compare(source.disk, "out", source.history).value() == 18);
 }
 
-TEST_CASE("a slice of a member's journal is standalone") {
+TEST_CASE("a range copied from a cluster member's journal opens only as a standalone node") {
   MemoryDisk disk;
   BatchMaker maker(1);
   const OwnedBatch batch = maker.make({100});
@@ -70,14 +70,14 @@ TEST_CASE("a slice of a member's journal is standalone") {
   CHECK(recover(disk, {.directory = "out", .replica_id = 0, .create = false, .seed = 1}));
 }
 
-TEST_CASE("a slice that starts after seq 1 requires a snapshot") {
+TEST_CASE("copying a journal range that starts after seq 1 requires a snapshot") {
   Source source;
   check_error(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50}), ErrorCode::usage,
               "--with-snapshot");
   CHECK_FALSE(source.disk.open("out/hardstate", OpenMode::read));
 }
 
-TEST_CASE("with_snapshot falls back to the first batch if there is no snapshot") {
+TEST_CASE("copying a journal range starts at the first batch if a snapshot is requested but none exists") {
   Source source;
   const auto slice =
       must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50, .with_snapshot = true}));
@@ -85,7 +85,7 @@ TEST_CASE("with_snapshot falls back to the first batch if there is no snapshot")
   CHECK_FALSE(slice.snapshot);
 }
 
-TEST_CASE("slicing rejects a non-empty destination or an empty range and leaves no files") {
+TEST_CASE("copying a journal range rejects a non-empty destination or an empty range and leaves no files") {
   Source source;
   CHECK_FALSE(cut_slice(source.disk, {.from = "in", .to = "in"}));
   CHECK(read_and_compare(source.disk, "in", source.history).value() == 40);
@@ -95,7 +95,7 @@ TEST_CASE("slicing rejects a non-empty destination or an empty range and leaves 
   CHECK_FALSE(source.disk.list("out"));
 }
 
-TEST_CASE("slicing fails on a corrupt hash log header but accepts a missing hash log") {
+TEST_CASE("copying a journal range fails on a corrupt hash log header but accepts a missing hash log") {
   Source source;
   source.disk.overwrite("in/" + std::string(hash_log_name), 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
   const SliceRequest request{.from = "in", .to = "out", .first_seq = 1, .last_seq = 50};
@@ -105,7 +105,7 @@ TEST_CASE("slicing fails on a corrupt hash log header but accepts a missing hash
   CHECK(cut_slice(source.disk, request));
 }
 
-TEST_CASE("slicing rejects a hash log from another cluster") {
+TEST_CASE("copying a journal range rejects a hash log from another cluster") {
   Source source;
   MemoryDisk other;
   REQUIRE(other.make_directory("in"));
@@ -117,7 +117,7 @@ TEST_CASE("slicing rejects a hash log from another cluster") {
   CHECK_FALSE(source.disk.list("out"));
 }
 
-TEST_CASE("a slice must end within the valid prefix of a corrupt hash log") {
+TEST_CASE("if the hash log is corrupt, a journal can be copied only up to the last valid state hash") {
   Source source;
   const std::string path = "in/" + std::string(hash_log_name);
   source.disk.overwrite(path, sizeof(HashLogHeader) + 2 * sizeof(HashEntry) + 50, std::vector(1, std::byte{0xff}));

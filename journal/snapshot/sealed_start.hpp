@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A journal that starts from a snapshot begins with an empty, sealed segment that records the snapshot's position.
+/// A journal that starts from a snapshot begins with a segment that holds no batches, only the snapshot's position.
 
 #include <string>
 

@@ -32,7 +32,7 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   return page;
 }
 
-/// Applies a committed install, or resumes it after a crash.
+/// Replaces the journal with a fetched snapshot once the `install` file is durable. Can be rerun after a crash.
 class Install {
  public:
   Install(Disk& disk, const std::string& directory, const InstallPage& page)
@@ -65,7 +65,7 @@ Result<void> Install::apply() {
   return clean_up();
 }
 
-/// Durably renames the fetched snapshot to its final name and checks it against the install record.
+/// Durably renames the fetched snapshot to its final name and checks it against the hashes in the `install` file.
 Result<SnapshotHeader> Install::publish_snapshot() {
   const auto names = LOCKSTEP_TRY(disk_.list(directory_));
   const std::string named = path(snapshot_name(page_.index));
@@ -135,7 +135,7 @@ Result<void> commit_install(Disk& disk, const std::string& directory, const Clus
   LOCKSTEP_TRY(disk.write(file.id(), 0, bytes.span()));
   LOCKSTEP_TRY(disk.sync(file.id()));
   file.close();
-  // The directory entry of install.snp must be durable before that of the install record.
+  // Make the snapshot's directory entry durable before creating the `install` file that refers to it.
   LOCKSTEP_TRY(disk.sync_directory(directory));
   LOCKSTEP_TRY(disk.rename(temporary, directory + "/" + install_name));
   return disk.sync_directory(directory);

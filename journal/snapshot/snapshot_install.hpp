@@ -40,7 +40,7 @@ struct InstallPage {
   std::uint64_t index = 0;         ///< Last batch in the snapshot.
   Digest chain;                    ///< Chain hash at `index`.
   Digest digest;                   ///< Digest of the snapshot file.
-  std::uint64_t config_index = 0;  ///< The config fields hold the new log base, encoded as in HardState.
+  std::uint64_t config_index = 0;  ///< The config fields hold the snapshot's index, term and membership (LogBase).
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
@@ -55,12 +55,12 @@ static_assert(offsetof(InstallPage, config_bytes) == 96 && offsetof(InstallPage,
 static_assert(offsetof(InstallPage, zero2) == 2152);
 static_assert(sizeof(InstallPage::config) == sizeof(HardState::config));
 
-/// Durably writes the install record. install.snp must be verified, durable and match `digest`. `base` must refer to
-/// the snapshot's last batch.
+/// Commits to installing a fetched snapshot by durably writing the `install` file. install.snp must be verified,
+/// durable and match `digest`. `base` must refer to the snapshot's last batch.
 [[nodiscard]] Result<void> commit_install(Disk& disk, const std::string& directory, const ClusterId& cluster,
                                           const Digest& chain, const Digest& digest, const LogBase& base);
 
-/// Applies a committed install, or returns false if there is none. Removes the files of an uncommitted install.
+/// Installs the fetched snapshot if commit_install() completed. Otherwise removes leftover files and returns false.
 [[nodiscard]] Result<bool> apply_pending_install(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

@@ -45,7 +45,7 @@ struct Member {
   Digest digest;
 };
 
-/// Applies any pending install, runs recovery and returns the last batch index.
+/// Completes any pending snapshot installation, runs recovery and returns the last batch index.
 std::uint64_t start(MemoryDisk& disk) {
   disk.watch_lock(directory);
   const auto installed = must(apply_pending_install(disk, directory));
@@ -80,7 +80,7 @@ TEST_CASE("a member resumes from an installed snapshot and keeps its vote") {
   CHECK(again.position == far);
 }
 
-TEST_CASE("startup discards an uncommitted install and keeps the journal") {
+TEST_CASE("startup discards a fetched snapshot and keeps the journal if commit_install was not called") {
   Member member;
   CHECK(start(member.disk) == 60);
   const auto names = member.disk.list(directory);
@@ -88,7 +88,7 @@ TEST_CASE("startup discards an uncommitted install and keeps the journal") {
   CHECK_FALSE(apply_pending_install(member.disk, directory).value());
 }
 
-TEST_CASE("an install is atomic under a crash at any step") {
+TEST_CASE("installing a snapshot is atomic under a crash at any step") {
   Member whole;
   const std::uint64_t before = whole.disk.operations();
   REQUIRE(whole.commit());
@@ -121,7 +121,7 @@ TEST_CASE("an install is atomic under a crash at any step") {
   CHECK(installed > 0);
 }
 
-TEST_CASE("the install record matches its golden file and a corrupt record is rejected") {
+TEST_CASE("the file that commits a snapshot installation matches its golden file and is rejected if corrupt") {
   Member member;
   REQUIRE(commit_install(member.disk, directory, {1, 2}, {3, 4}, {5, 6}, base));
   const std::string path = directory + "/" + install_name;

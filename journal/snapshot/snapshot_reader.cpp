@@ -85,7 +85,7 @@ Result<void> SnapshotReader::read_table() {
   LOCKSTEP_TRY(read_at(disk_block_bytes + header_.image_bytes, table.span()));
   if (xxh3_128(table.span().first(header_.table_bytes)) != footer_.table_digest ||
       !all_zero(table.span().subspan(header_.table_bytes)))
-    return corrupt("the table is corrupt");
+    return corrupt("the table of contents is corrupt");
   shards_.resize(header_.shard_count);
   arenas_.resize(header_.arena_count);
   std::memcpy(shards_.data(), table.data(), shards_.size() * sizeof(SnapshotShard));
@@ -95,17 +95,17 @@ Result<void> SnapshotReader::read_table() {
   std::uint64_t images = 0;
   for (const SnapshotShard& shard : shards_) {
     if (shard.arenas == 0 || shard.arenas > arenas_.size() - arenas || shard.zero != 0)
-      return corrupt("invalid shard entry in the table");
+      return corrupt("invalid shard entry in the table of contents");
     arenas += shard.arenas;
   }
   for (const SnapshotArena& arena : arenas_) {
     if (arena.image_bytes == 0 || arena.image_bytes > header_.image_bytes - images || arena.zero0 != 0 ||
         arena.zero1 != 0)
-      return corrupt("invalid arena entry in the table");
+      return corrupt("invalid arena entry in the table of contents");
     images += round_up_to_block(arena.image_bytes);
   }
   if (arenas != arenas_.size() || images != header_.image_bytes)
-    return corrupt("the table totals do not match the header");
+    return corrupt("the totals in the table of contents do not match the header");
   return {};
 }
 
@@ -126,7 +126,7 @@ Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   std::uint64_t left = round_up_to_block(into.size());
   while (left > 0) {
     const auto bytes = LOCKSTEP_TRY(next(left));
-    if (bytes.empty()) return corrupt("read past the last image");
+    if (bytes.empty()) return corrupt("read past the last arena");
     for (std::size_t at = 0; at < bytes.size(); at += disk_block_bytes) {
       const auto page = bytes.subspan(at, std::min(disk_block_bytes, into.size()));
       if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
@@ -163,7 +163,7 @@ Result<bool> SnapshotVerifier::step() {
 
 Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
   const std::uint64_t in_image = std::min<std::uint64_t>(pages.size(), state_.left_bytes());
-  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("nonzero padding after image {}", arena_));
+  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("nonzero padding after arena {}", arena_));
   state_.add_pages(pages);
   read_ += pages.size();
   return {};
@@ -171,7 +171,7 @@ Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
 
 Result<void> SnapshotVerifier::end_arena() {
   if (state_.end_arena() != reader_.arenas()[arena_].digest)
-    return corrupt(fmt::format("digest mismatch in image {}", arena_));
+    return corrupt(fmt::format("digest mismatch in arena {}", arena_));
   ++arena_;
   if (--arenas_left_ == 0) {
     state_.end_shard();
@@ -184,7 +184,7 @@ Result<void> SnapshotVerifier::end_shards() {
   std::vector<Digest> effects;
   for (const SnapshotShard& shard : reader_.shards()) effects.push_back(shard.effects);
   if (state_root(xxh3_128(reader_.genesis()), state_.shards()) != reader_.header().root)
-    return corrupt("the images do not match the state root");
+    return corrupt("the saved actor memory does not match the state hash in the header");
   if (effects_root(effects) != reader_.header().effects) return corrupt("the shards do not match the effects hash");
   return {};
 }

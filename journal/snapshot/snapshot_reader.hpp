@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Reads snapshots. SnapshotReader::open() validates the size, header, footer and table, but not the images.
-/// SnapshotVerifier checks the images against the state root. Verify first, then restore in a second pass.
+/// Reads snapshots. SnapshotReader::open() validates the size, header, footer and table of contents. SnapshotVerifier
+/// checks the saved actor memory against the header's state hash. Verify first, then restore in a second pass.
 ///
 /// Invalid files fail with ErrorCode::corrupt and newer versions with ErrorCode::incompatible. Read-only and
 /// single-threaded; takes no lock.
@@ -33,11 +33,11 @@ class SnapshotReader {
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
 
-  /// Returns up to `max_bytes` of image data, including padding. The span is empty at the end and valid until the next
-  /// call.
+  /// Returns up to `max_bytes` of saved arena memory, including padding. The span is empty at the end and valid until
+  /// the next call.
   [[nodiscard]] Result<std::span<const std::byte>> next(std::uint64_t max_bytes);
-  /// Reads the next image, of `into.size()` bytes, and skips its padding. `into` must be zeroed: zero pages are not
-  /// copied, so they use no physical memory.
+  /// Reads the next arena's memory, of `into.size()` bytes, and skips its padding. `into` must be zeroed: zero pages
+  /// are not copied, so they use no physical memory.
   [[nodiscard]] Result<void> read_image(std::span<std::byte> into);
 
  private:
@@ -57,7 +57,7 @@ class SnapshotReader {
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
   AlignedBuffer buffer_;
-  std::uint64_t buffered_until_ = 0;     // Image bytes read from the file.
+  std::uint64_t buffered_until_ = 0;     // Bytes of arena memory read from the file.
   std::span<const std::byte> buffered_;  // Bytes read but not yet returned.
 };
 

@@ -22,7 +22,7 @@ Result<void> check_empty(Disk& disk, const std::string& directory) {
   return fail(
       ErrorCode::usage,
       fmt::format("{} is not empty ({}, …); specify a new or empty directory{}", directory, names.front(),
-                  interrupted ? "; this one was left by an interrupted restore or cut and can be removed" : ""));
+                  interrupted ? "; it was left by an interrupted restore or `journal cut` and can be removed" : ""));
 }
 
 HardState state_of(const SnapshotHeader& header, const Digest& digest) {
@@ -76,8 +76,8 @@ Result<HardState> copy_journal(Disk& disk, const std::string& from, const std::s
   return state;
 }
 
-/// Creates the hash log from the snapshot's hashes and the source's later entries. Fails if the source recorded
-/// different hashes for the snapshot's batch.
+/// Creates the hash log from the snapshot's hashes and any later entries in the source directory's hash log. Fails if
+/// that log has different hashes for the snapshot's batch.
 Result<void> make_hash_log(Disk& disk, const SnapshotRestore& restore, const SnapshotHeader& header,
                            const HardState& state) {
   auto log = LOCKSTEP_TRY(HashLog::open(disk, restore.directory, state.cluster_id, state.replica_id, UINT64_MAX));

@@ -113,7 +113,7 @@ TEST_CASE("a directory restored with a journal resumes at the end of that journa
   }
 }
 
-TEST_CASE("the restored hash log holds the snapshot's hashes and the source's later entries") {
+TEST_CASE("the restored hash log holds the snapshot's hashes and the later entries of the original hash log") {
   Source from(20);
   const HardState state = load_hard_state(from.disk, source).value();
   const SnapshotHeader header = SnapshotReader::open(from.disk, from.request(false).snapshot)->header();
@@ -131,8 +131,8 @@ TEST_CASE("the restored hash log holds the snapshot's hashes and the source's la
     auto log = must(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
     REQUIRE(log.append(entry(10, HashKind::checkpoint)));
     HashEntry same = entry(20, HashKind::checkpoint);
-    SUBCASE("the source's root matches the snapshot") {}
-    SUBCASE("a conflicting root for the snapshot's batch is rejected") {
+    SUBCASE("the state hash in the original hash log matches the snapshot") {}
+    SUBCASE("restore fails if the original hash log has a different state hash for the snapshot's batch") {
       at_snapshot.low ^= 1;
     }
     same.state_root = at_snapshot;
@@ -322,7 +322,7 @@ TEST_CASE("T32: startup never accepts a partial restore after a power cut or err
       const bool done = restore_directory(from.disk, from.request(with_journal)).has_value();
       for (std::uint64_t seed = 1; seed <= 8; ++seed) {
         MemoryDisk after = from.disk.after_power_cut(seed);
-        // List first: as in `serve`, recovery creates a journal in an empty directory.
+        // List the files before recovery, which would create a new journal if the directory is empty.
         const auto left = list_journal(after, target);
         auto recovered = recover(after, {.directory = target, .seed = 3});
         CHECK((recovered || !done));

@@ -91,7 +91,7 @@ TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
   CHECK(reader.next(1)->empty());
 }
 
-TEST_CASE("snapshots support images larger than the write buffer and arenas spanning several hash tree nodes") {
+TEST_CASE("a snapshot can hold an arena larger than the write buffer, and more arenas than one hash tree node covers") {
   std::vector<std::vector<std::uint64_t>> lengths{{512, (3U << 20U) + 100}, {}};
   for (std::uint64_t i = 0; i < 70; ++i) lengths[1].push_back(512 + i * 16);
   MemoryDisk disk = empty_directory();
@@ -151,7 +151,7 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }
 
-TEST_CASE("a snapshot that does not match the checkpoint's state root is not published") {
+TEST_CASE("a snapshot whose contents do not match the expected state hash fails and leaves no file") {
   MemoryDisk disk = empty_directory();
   ExampleSnapshot snapshot(somewhere, cluster, small_state);
   snapshot.header.root.high ^= 1;
@@ -228,7 +228,7 @@ TEST_CASE("startup chooses the newest snapshot") {
   CHECK(chosen.skip_reasons.empty());
 }
 
-TEST_CASE("a cluster member ignores a snapshot that no quorum has confirmed") {
+TEST_CASE("a cluster member ignores a snapshot whose state hash no quorum has confirmed") {
   Directory data(20, 1);
   data.snapshot(5);
   data.snapshot(12);
@@ -260,7 +260,7 @@ TEST_CASE("T48: startup falls back from corrupt snapshots to older ones, then to
   CHECK(none.skip_reasons.size() == 3);
 }
 
-TEST_CASE("T49: a snapshot that is foreign, diverged or ahead of the journal is rejected") {
+TEST_CASE("T49: a snapshot is rejected if it is from another cluster, conflicts with the journal or is ahead of it") {
   Directory foreign(20);
   foreign.cluster_id.low ^= 1;
   foreign.snapshot(5);

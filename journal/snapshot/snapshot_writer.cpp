@@ -45,7 +45,7 @@ void SnapshotWriter::begin_shard(const Digest& effects) {
 void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes) {
   end_arena();
   LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0,
-                  "a snapshot arena must belong to a shard and have a non-empty image");
+                  "an arena in a snapshot must belong to a shard and must not be empty");
   ++shards_.back().arenas;
   arenas_.push_back({actor_type, 0, actor_key, image_bytes, 0, {}});
   state_.begin_arena(image_bytes);

@@ -32,11 +32,11 @@ class SnapshotWriter {
   void begin_shard(const Digest& effects);
   /// `image_bytes` must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
-  /// Appends whole pages to the current arena. Bytes past the end of the image must be zero.
+  /// Appends whole pages to the current arena. Bytes past the size given to begin_arena() must be zero.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
 
-  /// Writes the table, footer and header, then syncs. The caller sets the cluster id, position, root, effects and
-  /// genesis in `header`. Fails with ErrorCode::diverged if the written data does not match the root or effects.
+  /// Writes the table, footer and header, then syncs. The caller sets the cluster id, position, `root`, `effects` and
+  /// `genesis` in `header`. Fails with ErrorCode::diverged if the written data does not hash to `root` and `effects`.
   [[nodiscard]] Result<void> seal(SnapshotHeader header);
   /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();

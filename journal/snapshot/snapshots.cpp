@@ -69,8 +69,8 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// Makes unconfirmed snapshots the last resort on a cluster member. The hard state records a snapshot only after a
-/// quorum has computed the same state. A newer snapshot may hold diverged state, which could spread to peers.
+/// Makes a cluster member prefer snapshots whose state a quorum has confirmed. Snapshots newer than the one in the hard
+/// state are unconfirmed. They may hold diverged state, which could spread to peers.
 void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
                           std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);

@@ -28,7 +28,7 @@ namespace lockstep {
                                                   std::uint64_t previous_index);
 
 struct SnapshotChoice {
-  std::optional<SnapshotReader> snapshot;  ///< Verified and unread. If unset, replay from batch 1.
+  std::optional<SnapshotReader> snapshot;  ///< Verified and positioned at its start. If unset, replay from batch 1.
   std::vector<std::string> skip_reasons;   ///< The reason for each skipped snapshot.
 };
 /// Returns the ascending ids of the segments needed to replay from `snapshot`. Fails if the journal starts too late,

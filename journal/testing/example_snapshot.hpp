@@ -15,12 +15,12 @@ struct ExampleSnapshot {
   struct Arena {
     std::uint64_t actor_key = 0;
     std::uint64_t image_bytes = 0;
-    std::vector<std::byte> pages;  ///< The image, zero-padded to whole pages.
+    std::vector<std::byte> pages;  ///< The arena's contents, zero-padded to whole pages.
   };
   std::vector<std::vector<Arena>> shards;
   SnapshotHeader header;
 
-  /// `lengths` holds the arena image sizes for each shard.
+  /// `lengths[s][a]` is the size in bytes of arena a in shard s.
   ExampleSnapshot(const JournalPosition& at, const ClusterId& cluster,
                   const std::vector<std::vector<std::uint64_t>>& lengths, std::uint64_t seed = 1) {
     std::mt19937_64 random(seed);

@@ -45,17 +45,17 @@ class MemoryDisk final : public Disk {
   /// Stalls submitted calls on files whose path contains `part`. An empty string ends the stall.
   void hold_files(std::string part) { held_ = std::move(part); }
 
-  /// Starts checking that `directory` is locked during each write to, or name change of, a path that contains `part`.
+  /// Starts checking that `directory` is locked whenever a file with `part` in its path is written, linked or unlinked.
   void watch_lock(std::string directory, std::string part = "") { watch_ = {std::move(directory), std::move(part)}; }
-  /// Returns true if there were such changes since watch_lock(), and the lock was held during all of them.
+  /// Returns true if files selected by watch_lock() have changed, and the directory was locked during every change.
   [[nodiscard]] bool lock_was_held() const { return watch_.locked_changes > 0 && watch_.unlocked_changes == 0; }
 
   /// Returns a random disk state that a power cut could leave now, without locks or open files.
   [[nodiscard]] MemoryDisk after_power_cut(std::uint64_t seed) const;
-  /// Returns the number of pieces that a power cut could independently keep or lose. Directory changes are numbered
-  /// first, then each file's changes, with writes split into `piece_bytes`.
+  /// Counts the unsynced changes that a power cut could independently keep or lose. Each `piece_bytes` of a write
+  /// counts as one. Directory changes are numbered first, then each file's changes.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes = device_piece_bytes) const;
-  /// Returns the disk state after a power cut that keeps the pieces selected by `survives`.
+  /// Returns the disk state after a power cut that keeps only the unsynced changes selected by `survives`.
   [[nodiscard]] MemoryDisk after_power_cut(const Survival& survives,
                                            std::size_t piece_bytes = device_piece_bytes) const;
   /// Returns a copy with all visible content durable and no open files. Simulates a killed process.
@@ -122,9 +122,9 @@ class MemoryDisk final : public Disk {
     FilePointer file;
     std::string path;
     std::uint64_t offset = 0;
-    std::uint64_t change = 0;            ///< Write only: MemoryFile change number.
-    std::vector<iovec> pieces;           ///< Write only: the caller's buffers.
-    std::vector<std::uint64_t> covered;  ///< Sync only: changes to make durable.
+    std::uint64_t change = 0;            ///< For a write: the id returned by MemoryFile::begin_write().
+    std::vector<iovec> pieces;           ///< For a write: the caller's buffers.
+    std::vector<std::uint64_t> covered;  ///< For a sync: ids of the changes to make durable.
     std::function<Result<void>(Disk&)> work;
   };
 

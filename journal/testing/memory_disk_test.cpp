@@ -39,7 +39,7 @@ struct Fixture {
   AlignedBuffer ones, twos;
 };
 
-TEST_CASE("a power cut can keep any subset of an unsynced write's pieces") {
+TEST_CASE("a power cut can keep any subset of the 512-byte parts of an unsynced write") {
   Fixture fixture;
   fixture.submit(0, fixture.ones, 1);
   REQUIRE(fixture.disk.unsynced_pieces() == pieces_per_sector);
@@ -134,7 +134,7 @@ TEST_CASE("a short write reports its length, and a failed write is partly applie
   CHECK(written < static_cast<std::ptrdiff_t>(sector_bytes));
 }
 
-TEST_CASE("a full disk fails after a partial fill, and removing a file frees space") {
+TEST_CASE("zero-filling beyond the free space uses it up and fails, and removing the file frees it") {
   Fixture fixture;
   fixture.disk.set_free_bytes(3 * sector_bytes);
   const FileId large = fixture.disk.open("d/large", OpenMode::create_direct).value();

@@ -19,7 +19,7 @@ namespace lockstep {
 
 inline constexpr std::size_t device_piece_bytes = 512;
 
-/// Returns true if unsynced piece n survives the power cut.
+/// Returns true if the nth unsynced change (such as 512 bytes of a write) survives the power cut.
 using Survival = std::function<bool(std::size_t)>;
 
 /// A copy-on-write byte buffer.
@@ -48,30 +48,30 @@ class MemoryFile {
 
   void write(std::uint64_t offset, std::span<const std::byte> bytes, bool buffered);
   void resize(std::uint64_t bytes);
-  /// Fills a new file with zeros. Counts as one piece, since partial outcomes would differ only in file size.
+  /// Fills a new file with zeros. A power cut keeps all or none of it; partial results would differ only in size.
   void zero_fill(std::uint64_t bytes);
 
-  /// Starts a write that reads cannot see yet but that may survive a power cut. Returns its change number.
+  /// Starts a write that reads cannot see yet but that may survive a power cut. Returns a number that identifies it.
   std::uint64_t begin_write(std::uint64_t offset, std::vector<std::byte> bytes);
   /// Returns the data of an in-flight write.
   [[nodiscard]] std::span<const std::byte> in_flight(std::uint64_t number) const;
   /// Completes an in-flight write, applying its first `bytes` bytes.
   void finish_write(std::uint64_t number, std::size_t bytes);
-  /// Fails an in-flight write, applying a random subset of its pieces.
+  /// Fails an in-flight write, applying a random subset of its 512-byte parts.
   void fail_write(std::uint64_t number, std::mt19937_64& random);
   /// Discards a lost or misdirected in-flight write and returns its data.
   std::vector<std::byte> discard_write(std::uint64_t number);
-  /// Simulates a failed blocking write by applying a random subset of its pieces.
+  /// Simulates a failed blocking write by applying a random subset of its 512-byte parts.
   void write_some(std::uint64_t offset, std::span<const std::byte> bytes, bool buffered, std::mt19937_64& random);
 
-  /// Returns the numbers of the completed changes, which a sync would cover.
+  /// Returns the ids of the completed but unsynced changes, which a sync would make durable.
   [[nodiscard]] std::vector<std::uint64_t> settled() const;
   void make_durable(const std::vector<std::uint64_t>& numbers);
   void fail_sync(const std::vector<std::uint64_t>& numbers, std::mt19937_64& random);
 
-  /// Returns the number of unsynced pieces, with writes split into `piece_bytes`.
+  /// Counts the unsynced changes. Each `piece_bytes` of a write counts as one.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes) const;
-  /// Returns the content after a power cut. Piece n is kept if `survives(first + n)` is true.
+  /// Returns the content after a power cut. The nth unsynced change is kept if `survives(first + n)` is true.
   [[nodiscard]] SharedBytes content_after_power_cut(const Survival& survives, std::size_t first,
                                                     std::size_t piece_bytes) const;
 
@@ -102,7 +102,7 @@ class MemoryFile {
   std::uint64_t next_number_ = 1;
 };
 
-/// Returns a Survival that keeps each piece with probability 1/2.
+/// Returns a predicate that lets each unsynced change survive a power cut with probability 1/2.
 [[nodiscard]] Survival draw_survivors(std::mt19937_64& random);
 
 }  // namespace lockstep

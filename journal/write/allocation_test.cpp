@@ -73,7 +73,7 @@ TEST_CASE("appending and polling allocate nothing within a segment") {
   for (const OwnedBatch& batch : batches) {
     while (!writer->can_append()) writer->poll(now_ns += 1000);
     writer->append(batch.view());
-    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Idle long enough for a MARK block.
+    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Idle until a durability marker is due.
     writer->poll(now_ns += 1000);
   }
   while (writer->durable_index() < batches.size()) writer->poll(now_ns += 1000);

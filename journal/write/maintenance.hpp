@@ -29,10 +29,10 @@ struct SnapshotMark {
   Digest chain;                      ///< Journal chain hash at `index`.
   Digest digest;                     ///< Digest of the newest snapshot file.
   std::uint64_t previous_index = 0;  ///< Index of the previous snapshot, or 0.
-  LogBase base = {};                 ///< Cluster only: Raft metadata for the prunable prefix.
+  LogBase base = {};                 ///< Cluster only: Raft metadata for the batches that may be pruned.
 };
 
-/// A retained segment.
+/// The starting point of a segment that has not been pruned.
 struct SegmentStart {
   std::uint64_t segment_id = 0;
   std::uint64_t first_index = 0;  ///< Index of its first batch, even if not yet written.
@@ -49,7 +49,7 @@ class JournalMaintenance {
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
-  /// Requests that `mark` be stored once the journal is durable up to `mark.index`.
+  /// Requests that the snapshots be recorded in the hard state once the journal is durable up to `mark.index`.
   void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests that hard_state_has_truncates be stored together with the current durable index.
@@ -58,7 +58,7 @@ class JournalMaintenance {
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
 
-  /// Returns the hard state updated with the arguments and the due requests.
+  /// Returns the next hard state: the current one, plus the arguments and all pending changes that are ready.
   [[nodiscard]] HardState next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
                                      const Digest& durable_chain) const;
   [[nodiscard]] Result<void> store(const HardState& next) { return hard_state_.store(next); }
@@ -89,7 +89,7 @@ class JournalMaintenance {
   std::optional<Vote> pending_vote_;
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;
-  HardState next_;              ///< Stored by run().
+  HardState next_;              ///< The hard state that run() writes to disk.
   std::optional<Error> fatal_;  ///< Set by run(). Read only after it completes.
 };
 

@@ -19,7 +19,7 @@ std::vector<std::uint64_t> segments_of(MemoryDisk& disk) {
   return list_journal(disk, directory)->segments;
 }
 
-/// Returns the SnapshotMark for snapshots at batches `newest` and `previous`.
+/// Describes snapshots taken at batches `newest` and `previous`, for store_snapshots().
 SnapshotMark snapshots_at(const std::vector<BatchHeader>& history, std::uint64_t newest, std::uint64_t previous) {
   SnapshotMark mark;
   mark.index = newest;
@@ -103,7 +103,7 @@ TEST_CASE("a reader can open at any retained batch but not at a pruned one") {
               "begins at batch " + std::to_string(first));
 }
 
-TEST_CASE("pruning keeps the batches after the previous snapshot and the last durable batch") {
+TEST_CASE("pruning keeps the last durable batch and all batches after the second-newest snapshot") {
   Live live;
   live.run->writer().prune(UINT64_MAX);
   live.run_background_work();

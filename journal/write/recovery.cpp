@@ -255,7 +255,7 @@ Result<void> Recovery::verify() {
   return evaluate_findings();
 }
 
-/// Saves a *.bad copy of each segment whose ambiguous content is about to be discarded.
+/// Saves a *.bad copy of each segment from which possibly acknowledged data is about to be discarded.
 Result<void> Recovery::keep_bad_copies() const {
   for (const Finding& finding : findings_) {
     if (finding.tail != TailClass::ambiguous) continue;
@@ -266,9 +266,9 @@ Result<void> Recovery::keep_bad_copies() const {
   return {};
 }
 
-/// Removes the previous process's unused preallocated segments. This must precede seal_last(): after a SEAL, a corrupt
-/// preallocated segment is indistinguishable from a used one. To leave no gap after a crash, the hard state is updated
-/// first and the files are then removed durably, highest id first.
+/// Removes the previous process's unused preallocated segments. Must run before seal_last(): once the last segment is
+/// closed, a corrupt preallocated segment looks like a used one. The hard state is updated first, and the files are
+/// then removed durably, highest id first, so that a crash leaves no gap in the segment ids.
 Result<void> Recovery::drop_preallocated() {
   HardState next = hard_state_.value();
   ++next.incarnation;
@@ -300,12 +300,12 @@ Result<void> Recovery::seal_last() {
   AlignedBuffer block(seal_block_bytes);
   build_block(header, payload, block.span());
   if (last_.tail != TailClass::clean) {
-    // Write zeros first. A SEAL torn over an old block would look corrupt; over zeros it looks torn.
+    // Zero the space for the closing SEAL block first. A torn write over old data would look like corruption.
     const AlignedBuffer zeros(seal_block_bytes);
     LOCKSTEP_TRY(disk_.write(file.id(), last_.end_offset, zeros.span()));
     LOCKSTEP_TRY(disk_.sync(file.id()));
   }
-  // Make the SEAL durable before truncating the file. The truncated range is never written again.
+  // Make the closing SEAL block durable before truncating the file. The truncated range is never written again.
   LOCKSTEP_TRY(disk_.write(file.id(), last_.end_offset, block.span()));
   LOCKSTEP_TRY(disk_.sync(file.id()));
   LOCKSTEP_TRY(disk_.truncate(file.id(), last_.end_offset + seal_block_bytes));
@@ -330,14 +330,14 @@ Result<void> Recovery::record_gaps() {
   return hard_state_.store(next);
 }
 
-/// Marks a member with an ambiguous tail as recovering. Must precede truncation, or a crash could hide the loss.
+/// Records that this member may have lost acknowledged batches. Must precede truncation, or a crash could hide that.
 Result<void> Recovery::begin_recovering() {
   const auto is_ambiguous = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
   next.recovery_state = RecoveryState::recovering;
-  // Bound the loss: max_inflight batches for a tail, or the maximum capacity for each whole segment.
+  // A corrupt tail loses at most max_inflight batches. Otherwise assume that each affected segment was full.
   const bool tail_only = ambiguous == 1 && last_.tail == TailClass::ambiguous;
   const std::uint64_t max_lost =
       tail_only ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);

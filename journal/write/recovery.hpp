@@ -31,10 +31,10 @@ struct RecoveryOptions {
   std::optional<ClusterId> cluster_id = std::nullopt;
   std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected id. A new journal defaults to 0.
   bool create = true;                                      ///< Create a missing journal instead of failing.
-  bool accept_tail = false;                                ///< Truncate an ambiguous tail, keeping a *.bad copy.
-  /// Tolerate corruption, because peers hold copies. An ambiguous tail is truncated (a copy is kept), and the member is
-  /// recovering until JournalWriter::end_recovering(). Corrupt acknowledged data is left in place and reported in
-  /// Recovered::gaps. The member is then repairing until a later recovery finds the gaps filled.
+  bool accept_tail = false;                                ///< Drop a corrupt tail even if possibly acknowledged.
+  /// Tolerate corruption, because peers hold copies. A corrupt tail that may have been acknowledged is backed up and
+  /// truncated; the state is then `recovering` until JournalWriter::end_recovering(). Corrupt acknowledged data is left
+  /// in place and reported in Recovered::gaps; the state is then `repairing` until a recovery finds the gaps filled.
   bool cluster = false;
   bool joins = false;  ///< A new member is joining a running cluster and starts as recovering.
   /// Called after successful verification and before any change. An error aborts recovery.
@@ -51,7 +51,7 @@ struct Recovered {
   std::uint64_t last_segment_id = 0;  ///< 0 if there are no segments.
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
-  std::vector<SegmentStart> segments;  ///< Used segments only.
+  std::vector<SegmentStart> segments;  ///< Excludes preallocated segments that are still empty.
   std::vector<Gap> gaps;               ///< If not empty, call fill_gap() and recover again before opening a writer.
   std::uint64_t seed = 0;              ///< Seed for the writer's segment nonces.
 };

@@ -131,7 +131,7 @@ TEST_CASE("T11, T18, T19: a bit flip in acknowledged data fails recovery, identi
     Journal journal(12);
     const std::uint64_t id = 1 + random() % 2;
     const auto blocks = journal.blocks(id);
-    // Exclude the final MARK, because no later block proves that it was durable.
+    // Do not corrupt the journal's last block, because no later block proves that it was durable.
     const std::uint64_t end = id == 1 ? blocks.back() + disk_block_bytes : blocks.back();
     const std::uint64_t at = random() % end;
     const std::byte flipped = journal.disk.bytes(segment_path(id))[at] ^ static_cast<std::byte>(1 << random() % 8);
@@ -148,7 +148,7 @@ TEST_CASE("T11, T18, T19: a bit flip in acknowledged data fails recovery, identi
   }
 }
 
-TEST_CASE("a zeroed last batch is a torn tail without a MARK, and corruption with one") {
+TEST_CASE("a zeroed last batch is corruption if a later block records it as durable, otherwise a torn tail") {
   Journal unmarked(5, 1, false);
   unmarked.zero(1, unmarked.blocks(1).back(), disk_block_bytes);
   CHECK_FALSE(unmarked.rejection());
@@ -376,7 +376,7 @@ TEST_CASE("T63: a locked directory cannot be recovered again, by the same proces
   CHECK(WEXITSTATUS(status) == 0);
 }
 
-TEST_CASE("a journal that ends cleanly before a durable state root is corrupt") {
+TEST_CASE("a journal is corrupt if it ends before a batch that the hash log records as durable") {
   Journal journal(6);
   journal.record_root(2, hash_entry_durable);
   journal.record_root(6, hash_entry_durable);
@@ -401,7 +401,7 @@ TEST_CASE("a journal that ends cleanly before a durable state root is corrupt") 
   CHECK(member.hard_state.value().recovery_target_index >= 6);
 }
 
-TEST_CASE("a sealed journal that ends before a durable state root recovers only without the hash log") {
+TEST_CASE("if the hash log records a lost batch as durable, recovery fails until the hash log is moved away") {
   Journal journal(6);
   journal.record_root(2, 0);
   journal.lose_from(3);
@@ -412,7 +412,7 @@ TEST_CASE("a sealed journal that ends before a durable state root recovers only 
   CHECK(journal.start());
 }
 
-TEST_CASE("a non-durable state root beyond the journal end is reported but is not corruption") {
+TEST_CASE("a state hash past the journal end is reported, but is not corruption unless marked durable") {
   Journal journal(6);
   journal.record_root(6, 0);
   journal.lose_from(3);
@@ -423,7 +423,7 @@ TEST_CASE("a non-durable state root beyond the journal end is reported but is no
   CHECK(journal.start());
 }
 
-TEST_CASE("recovery fails if a durable state root has a different chain hash") {
+TEST_CASE("recovery fails if the hash log and the journal disagree on the chain hash of a durable batch") {
   Journal journal(20);
   std::swap(journal.history[11], journal.history[12]);
   journal.record_root(12, hash_entry_durable);

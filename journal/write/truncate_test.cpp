@@ -134,7 +134,7 @@ TEST_CASE("a reader skips truncated batches from any starting index") {
   }
 }
 
-TEST_CASE("a reader opens at the correct position when a TRUNCATE reaches into an earlier segment") {
+TEST_CASE("a reader opens at the correct position when a truncation reaches into an earlier segment") {
   Member member(10);
   member.start(2);
   SUBCASE("the TRUNCATE is the first block of its segment") {}
@@ -178,7 +178,7 @@ TEST_CASE("truncate_to rejects a target below the commit index or beyond the las
   member.check_history(member.disk);
 }
 
-TEST_CASE("a TRUNCATE below the recorded commit index is corruption") {
+TEST_CASE("recovery reports a truncation below the recorded commit index as corruption") {
   Member member(10);
   member.writer->set_commit_index(9);
   member.append(1);
@@ -193,7 +193,7 @@ TEST_CASE("a TRUNCATE below the recorded commit index is corruption") {
   CHECK(must_fail(recover(member.disk, {.directory = directory})).message.contains("discards committed batches"));
 }
 
-TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable state root") {
+TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable hash log entry") {
   for (const std::uint64_t root_index : {11U, 5U}) {
     CAPTURE(root_index);
     Member member(10);
@@ -251,9 +251,9 @@ TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
   CHECK(was_last);
 }
 
-TEST_CASE("blocks written before a pending TRUNCATE do not mark the old suffix as committed") {
-  // The new leader's batches may commit before the TRUNCATE is written. A SEAL (segment full) or a MARK (slow hard
-  // state store) can be written in between.
+TEST_CASE("blocks written while a truncation is pending do not mark the old suffix as committed") {
+  // The new leader's batches may commit before the TRUNCATE block is written. Meanwhile, the writer may close a full
+  // segment (SEAL block) or, if storing the hard state is slow, write a durability marker (MARK block).
   int sealed_first = 0;
   int marked_first = 0;
   for (int batches = 1; batches <= 32; ++batches) {
@@ -277,7 +277,7 @@ TEST_CASE("blocks written before a pending TRUNCATE do not mark the old suffix a
   CHECK(marked_first > 0);
 }
 
-TEST_CASE("a TRUNCATE may refer to a pruned batch") {
+TEST_CASE("a journal stays valid after the target batch of an earlier truncation is pruned") {
   int reached_back = 0;
   for (int batches = 4; batches <= 32; ++batches) {
     CAPTURE(batches);
@@ -350,12 +350,12 @@ TEST_CASE("blocks record the Raft term and the commit index") {
     REQUIRE(member.settle());
     member.writer->set_commit_index(member.history.size() - 1);
   }
-  member.poll(1100);  // Long enough for a MARK to be written.
+  member.poll(1100);  // Idle until the writer appends a durability marker (MARK block).
   auto reader = must(JournalReader::open(member.disk, directory));
   std::vector<std::uint64_t> terms;
   while (const auto batch = reader.next().value()) terms.push_back(reader.term());
   CHECK(terms == std::vector<std::uint64_t>{3, 3, 5});
-  CHECK(reader.commit_index() == 2);  // Recorded in the final MARK.
+  CHECK(reader.commit_index() == 2);  // Read from the marker block that follows the last batch.
 }
 
 TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches") {
@@ -385,7 +385,7 @@ TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches
   }
 }
 
-TEST_CASE("a gap in truncated batches or at the TRUNCATE block reports the last committed position") {
+TEST_CASE("corruption in truncated batches or in the TRUNCATE block is repaired from the last committed batch") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(5);

@@ -189,12 +189,12 @@ void JournalWriter::submit_batch(const BatchView& batch, std::uint64_t term) {
   if (const auto defect = continuity_defect(position_, header)) {
     failure_ = Error{
         ErrorCode::corrupt,
-        fmt::format("batch {} does not follow batch {}: {}; it changed in memory after sealing and was not written",
+        fmt::format("batch {} does not follow batch {}: {}; it changed in memory after hashing and was not written",
                     logical.index, position_.index, *defect)};
     return;
   }
   if (logical.payload_bytes != batch.payload.size() || xxh3_128(batch.payload) != logical.payload_digest) {
-    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after sealing (payload digest "
+    failure_ = Error{ErrorCode::corrupt, fmt::format("batch {} changed in memory after hashing (payload digest "
                                                      "mismatch) and was not written; check this host's memory",
                                                      logical.index)};
     return;
@@ -213,7 +213,7 @@ void JournalWriter::submit(BlockHeader& header, std::span<const std::byte> paylo
   header.nonce = segment_.header.nonce;
   header.file_offset = offset_;
   header.block_no = static_cast<std::uint32_t>(submitted_ - segment_base_);
-  // Batches awaiting truncation are uncommitted, even if their replacements have already committed.
+  // Cap the recorded commit index at the truncation point, so that batches about to be removed never appear committed.
   const std::uint64_t kept_index = truncate_target_ ? truncate_target_->index : position_.index;
   header.commit_index = std::min(commit_index_, kept_index);
   header.durable_block = durable_ > segment_base_ ? durable_ - segment_base_ : 0;

@@ -55,7 +55,7 @@ class JournalWriter {
   JournalWriter& operator=(const JournalWriter&) = delete;
   ~JournalWriter();
 
-  /// Returns true if there is a free slot and enough disk space for one append().
+  /// Returns true if the limit on in-flight blocks and the free disk space allow one more append().
   [[nodiscard]] bool can_append() const;
   /// Appends the next batch. It must follow the previous batch, match schema_id(), and use a 4096-aligned buffer padded
   /// by pad_for_journal(). Header and payload must stay valid and unchanged until durable_index() reaches the batch. A
@@ -105,13 +105,13 @@ class JournalWriter {
   /// Returns the index of the first retained batch, which may not be written yet.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
-  /// Blocks until all batches are durable and followed by a MARK or SEAL, then stores the hard state. No appends may
+  /// Waits until all batches are durable and a final block records that, then stores the hard state. No appends may
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
   /// runs while waiting, for disks whose reactor must be polled.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
 
  private:
-  /// An in-flight block and the journal position it completes.
+  /// An in-flight block and the journal position after it.
   struct Slot {
     AlignedBuffer block;
     iovec pieces[2] = {};
@@ -128,7 +128,7 @@ class JournalWriter {
   };
   enum class Stage {
     open,          ///< segment_ accepts blocks.
-    seal_pending,  ///< Waiting for a free slot to write the SEAL.
+    seal_pending,  ///< The segment is full. Its closing SEAL block is not yet submitted.
     between,       ///< No open segment. The next one opens once all blocks are durable.
   };
 
@@ -184,23 +184,23 @@ class JournalWriter {
   std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool tail_marked_ = true;  ///< The last block is a MARK or SEAL, or nothing was written.
+  bool tail_marked_ = true;  ///< No durability marker is needed: the last block, if any, is a MARK or SEAL.
 
   // Counts of blocks submitted, contiguously written and durable. Block n uses slot (n - 1) % max_inflight.
   std::uint64_t submitted_ = 0;
   std::uint64_t written_ = 0;
   std::uint64_t durable_ = 0;
   std::vector<Slot> slots_;
-  std::size_t outstanding_ = 0;  ///< Submitted calls awaiting completion.
+  std::size_t outstanding_ = 0;  ///< Disk operations awaiting completion.
   bool sync_running_ = false;
   std::uint64_t sync_covers_ = 0;
 
   JournalPosition position_;
-  std::optional<BatchView> held_;  ///< Appended, but waiting for a segment or a slot.
+  std::optional<BatchView> held_;  ///< Appended batch that waits for a new segment or a free write slot.
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::optional<JournalPosition> truncate_target_;  ///< Set until the TRUNCATE block is submitted.
-  std::uint64_t truncate_block_ = 0;                ///< Value of submitted_ for the last TRUNCATE.
+  std::uint64_t truncate_block_ = 0;                ///< Ordinal of the last TRUNCATE among submitted blocks.
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
@@ -211,7 +211,7 @@ class JournalWriter {
   SegmentHeader newest_header_;               ///< Header of the newest segment.
   bool background_running_ = false;           ///< Tasks run one at a time, since each stores the hard state.
   Segment preallocation_result_;              ///< Set by the background task. Read after it completes.
-  HardState preallocation_state_;             ///< Stored by the background task.
+  HardState preallocation_state_;             ///< The hard state that the preallocation task writes.
   std::optional<Error> preallocation_error_;  ///< Set by the background task.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
 

@@ -21,7 +21,7 @@ constexpr std::uint32_t length_for(std::uint32_t payload_bytes) {
   return payload_bytes - static_cast<std::uint32_t>(sizeof(RecordHeader));
 }
 
-/// Largest payload in a 64 KiB segment, after the segment header, block header and SEAL.
+/// Largest payload that fits in a 64 KiB segment with the segment header, block header and closing SEAL block.
 constexpr std::uint32_t filling_payload = min_segment_bytes - 3 * disk_block_bytes;
 static_assert(block_total_bytes(filling_payload) == min_segment_bytes - 2 * disk_block_bytes);
 constexpr JournalOptions large_batches{
@@ -102,7 +102,7 @@ TEST_CASE("T41: written batches become durable together after one sync") {
   CHECK(run.run->writer().counters().syncs == 1);
 }
 
-TEST_CASE("one MARK is written 1 ms after the last batch becomes durable") {
+TEST_CASE("one durability marker (MARK block) is written 1 ms after the last batch becomes durable") {
   Run run;
   REQUIRE(run.run->append_durable(1));
   for (int i = 0; i < 5; ++i) run.run->poll();
@@ -116,7 +116,7 @@ TEST_CASE("one MARK is written 1 ms after the last batch becomes durable") {
   CHECK(run.run->writer().deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("a closed journal ends with a MARK, or with a SEAL if the segment is full") {
+TEST_CASE("close() writes a durability marker, or an end-of-segment block if the segment is full") {
   Run run;
   REQUIRE(run.run->append_random());
   REQUIRE(run.run->writer().close());
@@ -184,7 +184,7 @@ TEST_CASE("close waits for in-flight writes even after a failure") {
   CHECK(run.run->writer().durable_index() == 0);
 }
 
-TEST_CASE("a batch whose payload changed after it was sealed is not stored") {
+TEST_CASE("a batch whose payload changed after its digest was computed is not stored") {
   Run run;
   OwnedBatch batch = run.run->maker().make({500});
   batch.buffer.data()[100] ^= std::byte{1};

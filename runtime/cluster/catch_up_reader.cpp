@@ -25,7 +25,7 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
     return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not available", parts_.directory, index));
   };
   const std::uint64_t end = parts_.sequencer.end().index;
-  // The slab may have been reused by the open batch or by a batch that was later truncated.
+  // Check the index: a newer batch, either still being filled or since truncated, may have reused the buffer.
   if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {
     const BatchView found = parts_.pool.view(index);
     return matches(found) ? Result<BatchView>(found) : missing();
@@ -39,7 +39,7 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
   }
   if (!reader->second.pass(seek_step_bytes).value_or(true)) {
     seeking_.insert(serving_);
-    return missing();  // The engine retries.
+    return missing();  // The Raft engine will retry the request.
   }
   const auto found = reader->second.next();
   if (!found) parts_.repair.note_read_error(found.error());

@@ -29,19 +29,19 @@ class CatchUpReader final : private BatchSource {
 
   explicit CatchUpReader(const Parts& parts) : parts_(parts) {}
 
-  /// Returns the source for one message to `peer`. It is valid until the next call.
+  /// Returns the source of the batches for one message to `peer`. It is valid until the next call.
   [[nodiscard]] BatchSource& source_for(consensus::NodeId peer) {
     serving_ = peer;
     return *this;
   }
-  /// Advances seeking readers in bounded steps, so that a slow disk does not delay votes and commits.
+  /// Moves each journal reader a bounded step toward its peer's next batch, so that a slow disk does not stall Raft.
   int advance();
 
  private:
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
 
   Parts parts_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< For peers whose next batch has left the pool.
+  std::map<consensus::NodeId, JournalReader> readers_;  ///< For peers whose next batch is only on disk.
   std::set<consensus::NodeId> seeking_;                 ///< Peers whose reader is still seeking.
   consensus::NodeId serving_ = 0;                       ///< Recipient of the message being encoded.
 };

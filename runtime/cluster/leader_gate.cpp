@@ -9,7 +9,7 @@ namespace lockstep::cluster {
 
 void LeaderGate::update() {
   const consensus::Status& status = parts_.engine.status();
-  // A sole voter becomes leader even if it is fenced or log-only.
+  // The leader role is not enough to accept writes: a sole voter is elected even if it has diverged or is log-only.
   const bool may_sequence = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
                             !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
                             !parts_.state.has_ended();
@@ -55,7 +55,7 @@ int LeaderGate::poll_read_index(const Now& now) {
                           });
 }
 
-/// Confirms a ReadIndex round only if this node is in exactly the leader's term.
+/// Answers the leader's ReadIndex leadership check, but only if this node is in the same term as the leader.
 void LeaderGate::on_term_question(consensus::NodeId peer, const TermBody& question) {
   if (parts_.state.is_working() && parts_.engine.status().term == question.term)
     parts_.peers.send(peer, PeerFrameKind::term_reply, object_bytes(question));

@@ -130,8 +130,8 @@ int LogAppender::run_actions() {
   return done;
 }
 
-/// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's barrier may get
-/// no slab until the new leader learns where this log ends.
+/// Lets votes and replies overtake a blocked append, to avoid deadlock. For example, a deposed leader's no-op entry may
+/// wait for a batch buffer that is freed only after the new leader receives this node's reply.
 int LogAppender::send_ahead() {
   if (!std::holds_alternative<AppendAction>(actions_.front())) return 0;
   int sent = 0;
@@ -162,7 +162,7 @@ bool LogAppender::run(AppendAction& action) {
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
     if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
-    // Record the latest commit index, so that the journal's uncommitted suffix still fits in the pool after a restart.
+    // Store the latest commit index with the batch: on restart, all batches after that index must fit in memory.
     parts_.writer.set_commit_index(committed_here());
     parts_.writer.append(parts_.pool.view(index), action.append.entries[action.placed].term);
   }
@@ -192,7 +192,7 @@ bool LogAppender::truncate_conflicts(AppendAction& action) {
   return true;
 }
 
-/// Places the entry's batch in its slab. Returns false if that is not yet possible.
+/// Puts the entry's batch into its buffer in the batch pool. Returns false if the caller must retry later.
 bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   const consensus::Index index = action.append.first_index + entry;
   if (index <= parts_.sequencer.end().index) return true;
@@ -201,7 +201,7 @@ bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
   } else {
     LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier,
                     "an entry without a batch must be a barrier");
-    // Include the term, so that different leaders' barriers at the same index have different chain hashes.
+    // Include the term, so that different leaders' no-op entries at the same index have different chain hashes.
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;
   }
@@ -231,25 +231,25 @@ bool LogAppender::place_peer_batch(const BatchView& batch) {
   return true;
 }
 
-/// Never completes: the replicator stops, and the remaining actions are dropped.
+/// Starts a snapshot install. Always returns false, because the install stops the replicator and drops later actions.
 bool LogAppender::run(const InstallAction& action) {
   parts_.snapshots.install(action.snapshot);
   return false;
 }
 
-/// Sends a message with at least the commit index recovered at startup. A restarted engine knows no commit index until
-/// it commits in its own term, and a follower that lags by more than its pool needs one to free slabs.
+/// Sends a Raft message. Raises an append request's commit index to the one recovered at startup. A restarted leader
+/// would otherwise send none until it commits in its term, but a lagging follower needs it to free batch buffers.
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      cancel_hint();  // Entries go to all peers; an empty request may go to only one.
+      cancel_hint();  // Entries go to all peers, so no separate commit index broadcast is needed.
   }
   parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
   return true;
 }
 
-/// Returns the last index at which the pool matches the engine's log. The two differ while a truncation is queued.
+/// Returns the last index at which the local batches match the Raft log. They differ while a truncation is queued.
 consensus::Index LogAppender::agreed_end() const {
   consensus::Index end = parts_.sequencer.end().index;
   for (const Action& each : actions_)

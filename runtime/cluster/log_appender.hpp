@@ -51,19 +51,19 @@ class LogAppender {
     consensus::Ticket newest = 0;
   };
 
-  /// The batches after `committed`, up to the sequencer's end, must be in slabs.
+  /// All batches after `committed`, up to the sequencer's last batch, must already be loaded into the batch pool.
   LogAppender(const Parts& parts, const JournalPosition& committed);
 
   /// Writes the first batch of a new cluster. Returns true once all of `stored` is durable.
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
-  /// Returns the batches sealed since the last call. The caller must submit them to the engine.
+  /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft.
   [[nodiscard]] std::vector<consensus::Descriptor> take_sealed();
   /// Records that the engine already has an entry for the sequencer's last batch.
   void adopt_last_batch();
   /// Returns the appends that became durable since the last call. The caller must report them to the engine.
   [[nodiscard]] DurableAppends take_durable();
 
-  /// Drops the entries that do not fit in the pool. The leader resends them.
+  /// Removes the entries of `request` for which no batch buffer is free. The leader resends them.
   void fit(consensus::AppendRequest& request, std::vector<BatchView>& batches) const;
   /// Moves the actions in `update` to the queue. `batches` came from the leader and start at index `first_batch`.
   void queue(consensus::Update& update, const std::vector<BatchView>& batches = {}, consensus::Index first_batch = 0);
@@ -74,22 +74,22 @@ class LogAppender {
 
   /// Returns the last committed index whose batch is in the pool or the journal.
   [[nodiscard]] consensus::Index committed_here() const;
-  /// Discards the positions before `index`, which can no longer be truncation targets.
+  /// Forgets the saved journal positions before `index`, because committed batches are never truncated.
   void note_committed(consensus::Index index);
 
-  /// Sets the time to send the commit index on its own. An append request that carries the index cancels this.
+  /// Schedules a broadcast of the commit index. It is cancelled if new entries carry the index to the peers first.
   void schedule_hint(std::int64_t due_ns) { hint_due_ns_ = due_ns; }
   void cancel_hint() { hint_due_ns_ = INT64_MAX; }
   [[nodiscard]] std::int64_t hint_due_ns() const { return hint_due_ns_; }
 
  private:
-  /// A pending append. Each entry was sealed locally, arrived in a message, or is a barrier that has yet to be sealed.
+  /// A pending append. Each entry is a local batch, a batch from the leader, or a no-op whose batch is not built yet.
   struct AppendAction {
     consensus::Append append;
     std::size_t placed = 0;               ///< Entries submitted to the journal.
     bool conflicts_truncated = false;     ///< Any required truncation has been requested.
-    std::vector<BatchView> batches = {};  ///< One per entry; empty if sealed locally.
-    std::vector<std::byte> kept = {};     ///< Backs `batches` after the message is released.
+    std::vector<BatchView> batches = {};  ///< The batches from the leader; empty for local entries.
+    std::vector<std::byte> kept = {};     ///< Holds the bytes of `batches` once the receive buffer is reused.
   };
   struct VoteAction {
     consensus::HardVote vote;
@@ -123,7 +123,7 @@ class LogAppender {
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
-  consensus::Index submitted_ = 0;           ///< Last sealed batch known to the engine.
+  consensus::Index submitted_ = 0;           ///< Last batch that has an entry in the Raft engine.
   /// The journal position after each batch, starting at the last committed one.
   std::deque<JournalPosition> uncommitted_;
   std::int64_t hint_due_ns_ = INT64_MAX;

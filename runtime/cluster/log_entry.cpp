@@ -26,7 +26,7 @@ Result<consensus::Entry> entry_of(consensus::Term term, const BatchView& batch) 
   std::optional<RecordView> record = records.next();
   if (record && record->header->kind == RecordKind::genesis) record = records.next();
   if (!record) return consensus::batch_entry(term, descriptor_of(*batch.header));
-  // A batch of several barrier records only pads the journal to a checkpoint. It is an ordinary entry.
+  // A single barrier record is a new leader's no-op entry. Several barrier records are padding, not a Raft no-op.
   if (record->header->kind == RecordKind::barrier && batch.header->record_count == 1)
     return consensus::barrier_entry(term);
   if (record->header->kind != RecordKind::membership) return consensus::batch_entry(term, descriptor_of(*batch.header));
@@ -52,7 +52,7 @@ Result<consensus::Membership> decode_membership(std::span<const std::byte> paylo
   static_assert(static_cast<int>(consensus::MemberRole::learner) == static_cast<int>(control::MemberRole::learner));
   static_assert(static_cast<int>(consensus::MemberRole::voter) == static_cast<int>(control::MemberRole::voter));
   static_assert(static_cast<int>(consensus::MemberRole::spare) == static_cast<int>(control::MemberRole::spare));
-  // Record payloads are 16-byte aligned in frames and slabs, so they can be verified in place.
+  // Record payloads are always 16-byte aligned, so they can be verified without copying.
   if (!verify<control::Membership>(payload))
     return fail(ErrorCode::corrupt, "membership record is not a valid lockstep.control.Membership");
   consensus::Membership membership;

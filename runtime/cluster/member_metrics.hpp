@@ -20,7 +20,7 @@ struct ReplicatorCounters {
 struct MemberFacts {
   consensus::NodeId self = 0;
   consensus::Status status;
-  bool accepts_requests = false;  ///< The member accepts requests.
+  bool accepts_requests = false;  ///< The member is the leader and serves clients.
   bool is_fenced = false;         ///< The member diverged from the majority.
   MembershipView members;
   std::uint64_t leaders_total = 0;

@@ -37,8 +37,8 @@ class ReadIndex {
 
   ReadIndex(consensus::NodeId self, ReadRounds& rounds) : self_(self), rounds_(rounds) {}
 
-  /// Starts and completes rounds, once per poll iteration. `executed` is the last batch finished by all executors.
-  /// Returns the amount of work done.
+  /// Confirms leadership for waiting queries and then releases them. Call once per poll iteration. `executed` is the
+  /// last batch finished by all executors. Returns the amount of work done.
   int work(std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members,
            consensus::Index executed, const Ask& ask);
   /// Records a voter's confirmation of the term.
@@ -53,10 +53,10 @@ class ReadIndex {
 
   consensus::NodeId self_;
   ReadRounds& rounds_;
-  bool is_open_ = false;  ///< Round rounds_.begun is in progress.
+  bool is_open_ = false;  ///< A leadership check is in progress.
   consensus::Term term_ = 0;
-  consensus::Index index_ = 0;                   ///< Commit index at the start of the round.
-  std::vector<consensus::NodeId> confirmed_by_;  ///< Voters that confirmed this round.
+  consensus::Index index_ = 0;                   ///< Commit index when the leadership check began.
+  std::vector<consensus::NodeId> confirmed_by_;  ///< Voters that answered the current leadership check.
   std::int64_t retry_at_ns_ = INT64_MAX;         ///< Next retry for unconfirmed voters.
 };
 

@@ -24,7 +24,7 @@ struct Fixture {
       last = question;
     });
   }
-  /// Submits a query and returns the round it waits for.
+  /// Submits a query and returns the number of the ReadIndex round (leadership check) that it waits for.
   std::uint64_t query() { return rounds.join(); }
   [[nodiscard]] bool passes(std::uint64_t round) const { return round <= rounds.passed; }
 
@@ -38,7 +38,7 @@ struct Fixture {
   TermBody last;
 };
 
-TEST_CASE("a query starts a round and is released when a quorum confirms the term") {
+TEST_CASE("a query starts a leadership check and is released when a quorum confirms the term") {
   Fixture fixture(5);
   CHECK(fixture.poll_once() == 0);
   CHECK(fixture.asked.empty());
@@ -58,7 +58,7 @@ TEST_CASE("a query starts a round and is released when a quorum confirms the ter
   CHECK(fixture.read_index.deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("queries that arrive during a round share the next round") {
+TEST_CASE("queries that arrive during a leadership check all wait for the next check") {
   Fixture fixture(3);
   const std::uint64_t first = fixture.query();
   fixture.poll_once();
@@ -71,7 +71,7 @@ TEST_CASE("queries that arrive during a round share the next round") {
   CHECK_FALSE(fixture.passes(second));
   fixture.poll_once();
   CHECK(fixture.last.round == question.round + 1);
-  fixture.read_index.take_reply(3, question);  // A late reply to the previous round.
+  fixture.read_index.take_reply(3, question);  // A late reply to the previous leadership check.
   fixture.poll_once();
   CHECK_FALSE(fixture.passes(second));
   fixture.read_index.take_reply(3, fixture.last);
@@ -79,7 +79,7 @@ TEST_CASE("queries that arrive during a round share the next round") {
   CHECK(fixture.passes(third));
 }
 
-TEST_CASE("a query waits only for execution up to its round's commit index") {
+TEST_CASE("a query waits for its read index to be executed, but not for later commits") {
   Fixture fixture(3);
   fixture.executed = 9;
   const std::uint64_t query = fixture.query();
@@ -88,7 +88,7 @@ TEST_CASE("a query waits only for execution up to its round's commit index") {
   fixture.read_index.take_reply(2, fixture.last);
   CHECK(fixture.poll_once() == 0);
   CHECK_FALSE(fixture.passes(query));
-  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // The executors wake the thread.
+  CHECK(fixture.read_index.deadline_ns() == INT64_MAX);  // No timer is needed: executors wake this thread.
   fixture.executed = 10;
   fixture.poll_once();
   CHECK(fixture.passes(query));
@@ -119,7 +119,7 @@ TEST_CASE("no query is released in a stale term or before the leader applies an 
   CHECK_FALSE(fixture.passes(query));
   fixture.read_index.take_reply(3, fixture.last);
   fixture.poll_once();
-  CHECK(fixture.passes(query));  // The later round also covers the query.
+  CHECK(fixture.passes(query));  // The leadership check in the new term releases the old query.
 }
 
 TEST_CASE("retries go only to voters that have not replied") {

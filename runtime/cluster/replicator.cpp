@@ -59,7 +59,7 @@ int Replicator::do_work(const Now& now) {
   return done;
 }
 
-/// Polls the journal writer and reports sealed and durable batches to the engine.
+/// Polls the journal writer, submits new batches to the Raft engine and reports those that became durable.
 int Replicator::work_on_log(const Now& now) {
   if (state_.has_ended()) return 0;
   int done = parts_.writer.poll(now.steady_ns);
@@ -157,7 +157,7 @@ void Replicator::accept(const Result<void>& done) {
 }
 
 int Replicator::run_actions() {
-  gate_.update();  // A deposed leader must stop sequencing before it places the new leader's batches.
+  gate_.update();  // A deposed leader must stop creating batches before it stores those of the new leader.
   return appender_.run_actions();
 }
 
@@ -184,7 +184,7 @@ int Replicator::publish_commit(const Now& now) {
   return moved;
 }
 
-/// Releases the slabs of durable batches. Skipped during truncation, when the durable index refers to the old suffix.
+/// Lets durable batches' buffers be reused. Does nothing during a truncation, when the durable index is out of date.
 int Replicator::release_slabs() {
   const std::uint64_t durable = parts_.writer.durable_index();
   if (parts_.writer.truncating() || durable <= parts_.pool.written().read()) return 0;
@@ -208,15 +208,15 @@ int Replicator::keep_snapshots() {
   return kept.value_or(0) + run_actions();
 }
 
-/// Compacts the engine's in-memory log on a log-only member by reporting a placeholder snapshot. The member never
-/// leads, so it never sends that snapshot. The journal keeps every entry, and a leader resends no entry older than its
-/// pool.
+/// Bounds the Raft engine's in-memory log on a log-only member, which takes no snapshots, by reporting an empty one.
+/// This is safe because the member never leads and so never sends that snapshot. Its journal keeps every entry, and a
+/// leader resends only entries that are recent enough to be in its batch pool.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
   const consensus::Index applied = parts_.engine.status().applied_index;
   if (applied < compacted_index_ + remembered) return 0;
   auto mark = parts_.engine.mark(applied);
-  if (!mark) return 0;  // Not durable yet.
+  if (!mark) return 0;  // The entry at `applied` is not durable yet.
   compacted_index_ = applied;
   accept(parts_.engine.snapshot_taken(state_.now_ms(), {std::move(*mark), {}}, remembered, update_));
   return 1 + run_actions();
@@ -236,8 +236,8 @@ int Replicator::fetch_snapshot() {
   return done + 1 + run_actions();
 }
 
-/// The engine assigns the next log index to the membership entry. The open batch is therefore sealed first, and the
-/// sequencer is paused until the membership batch is sealed.
+/// Appends a membership entry. Its Raft index must equal its batch index, so the batch being filled is submitted first,
+/// and the sequencer is paused until the membership batch is built.
 Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members) {
   const std::vector<std::byte> payload = encode(members);
   Sequencer& sequencer = parts_.sequencer;

@@ -56,17 +56,17 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     BatchPool& pool;
     Sequencer& sequencer;  ///< Must have sequencing disabled.
     PeerMesh& peers;
-    Disk& disk;             ///< The journal's disk.
+    Disk& disk;
     std::string directory;  ///< Journal directory, read for lagging peers.
     Leadership& leadership;
     CheckpointAgreement agreement;
     MembershipChanger& changer;
     SnapshotControl* snapshots = nullptr;  ///< Null disables snapshots.
-    bool is_log_only = false;              ///< No executor reads the pool.
+    bool is_log_only = false;              ///< Store and vote, but do not execute batches.
   };
 
-  /// `stored` describes the journal. The sequencer must be at its end, the pool's commit index at `committed`, and the
-  /// batches in between in slabs. In a new cluster, `stored` includes the first batch, which is not yet written.
+  /// `stored` describes the journal; in a new cluster it includes the unwritten first batch. The sequencer must be at
+  /// the journal's end. The batch pool must have `committed` as its commit index and must hold all later batches.
   Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }
@@ -84,8 +84,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return publisher_.lacks_space(); }
   [[nodiscard]] bool failed() const { return state_.failed(); }
-  /// Returns true if the replicator has stopped and the node must be reopened for fencing, repair or a snapshot
-  /// install.
+  /// Returns true if the node must be reopened because it diverged, needs journal repair or must install a snapshot.
   [[nodiscard]] bool wants_reopening() const { return state_.wants_reopening(); }
   /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return state_.failure(); }
@@ -98,7 +97,6 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   [[nodiscard]] const ReplicatorCounters& counters() const { return publisher_.counters(); }
 
  private:
-  // RaftHandler, MembershipLog
   [[nodiscard]] bool on_message(PeerMessage message) override;
   [[nodiscard]] Result<std::optional<consensus::Index>> change_members(const consensus::Membership& members) override;
   [[nodiscard]] Result<void> transfer_leadership_to(consensus::NodeId node) override;

@@ -73,7 +73,7 @@ class ScriptedEngine final : public Engine {
   [[nodiscard]] const Membership& membership() const override { return membership_; }
   [[nodiscard]] std::optional<PeerProgress> progress(NodeId) const override { return std::nullopt; }
 
-  // Unused by these tests.
+  // These tests never call the following methods, so they return an error.
   Result<void> installed(std::uint64_t, Update&) override { return unexpected_call(); }
   Result<Index> change_membership(std::uint64_t, const Membership&, Update&) override { return unexpected_call(); }
   Result<void> catch_up(std::uint64_t, NodeId, Update&) override { return unexpected_call(); }
@@ -222,7 +222,7 @@ TEST_CASE("a message is not sent until the preceding vote is durable") {
   CHECK(stored.voted_for == 3);
 }
 
-TEST_CASE("votes and replies overtake a barrier that is waiting for a slab") {
+TEST_CASE("votes and replies are sent while an earlier no-op entry waits for a free batch buffer") {
   Fixture fixture;
   fixture.send(0, 4, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 4; }));
@@ -266,7 +266,7 @@ TEST_CASE("leaving the recovering state is persisted") {
   }
 }
 
-TEST_CASE("a follower reports appends when durable and commits independently of its disk") {
+TEST_CASE("a follower acknowledges only durable appends, but may advance its commit index earlier") {
   Fixture fixture;
   fixture.disk.complete_only(0);
   fixture.send(0, 2, 1);
@@ -281,7 +281,7 @@ TEST_CASE("a follower reports appends when durable and commits independently of 
   CHECK(std::ranges::equal(fixture.pool.view(2).payload, fixture.leader.batches[1].view().payload));
 }
 
-TEST_CASE("batches awaiting truncation are not executed even if their indexes are committed") {
+TEST_CASE("a follower never executes a deposed leader's batches that conflict with the committed log") {
   Fixture fixture;
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
@@ -294,7 +294,7 @@ TEST_CASE("batches awaiting truncation are not executed even if their indexes ar
   CHECK(fixture.engine.status_.commit_index == 4);
   CHECK(fixture.pool.committed().read() == 2);
   CHECK(fixture.pool.written().read() == 2);
-  // Complete one write per iteration, and check that no slab is released before its batch is durable.
+  // Complete one write per iteration, and check that no batch's buffer is released before the batch is durable.
   bool kept = true;
   REQUIRE(fixture.wait([&] {
     fixture.disk.complete_only(1);
@@ -315,7 +315,7 @@ TEST_CASE("batches awaiting truncation are not executed even if their indexes ar
   CHECK(reader.term() == 2);
 }
 
-TEST_CASE("a batch can be sent after a truncated batch has reused its slab") {
+TEST_CASE("a batch is sent from the journal if its buffer was overwritten by a batch that was later truncated") {
   Fixture fixture;
   const auto is_durable = [&](Index last) {
     return fixture.wait([&] { return !fixture.writer->truncating() && fixture.writer->durable_index() == last; });
@@ -337,7 +337,7 @@ TEST_CASE("a batch can be sent after a truncated batch has reused its slab") {
   CHECK(sent->entries == fixture.leader.request(2, 3, 3, 1).entries);
 }
 
-TEST_CASE("an append request is shortened to the free slabs but still acts as a heartbeat") {
+TEST_CASE("a follower drops entries it has no buffers for, but still takes the request's commit index") {
   Fixture fixture;
   fixture.send(0, 6, 0);
   REQUIRE(fixture.wait([&] { return !fixture.engine.received.empty(); }));
@@ -354,7 +354,7 @@ TEST_CASE("an append request is shortened to the free slabs but still acts as a 
   CHECK(fixture.engine.received.back() == 2);
 }
 
-TEST_CASE("a heartbeat to one peer does not suppress the commit broadcast") {
+TEST_CASE("a heartbeat to one peer does not cancel the broadcast of a new commit index") {
   Fixture fixture;
   fixture.send(0, 1, 0);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 1; }));
@@ -413,7 +413,7 @@ TEST_CASE("a voter with an empty log is rejected in its first handshake") {
   CHECK_FALSE(fixture.leader_mesh->is_connected(1));
 }
 
-TEST_CASE("only an agreed snapshot is offered for repair, and never by a log-only member") {
+TEST_CASE("a snapshot is offered for repair only after a majority confirms it, and never by a log-only member") {
   for (const bool is_log_only : {false, true}) {
     CAPTURE(is_log_only);
     Fixture fixture;
@@ -433,14 +433,14 @@ TEST_CASE("only an agreed snapshot is offered for repair, and never by a log-onl
       });
     };
     CHECK(offers() == 0);
-    CHECK(fixture.snapshots.needed.load() != is_log_only);  // An executing member schedules a snapshot.
+    CHECK(fixture.snapshots.needed.load() != is_log_only);  // Only executing members can take a snapshot.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));
   }
 }
 
-TEST_CASE("a new snapshot is deferred only while a peer's download makes progress") {
+TEST_CASE("replacing a snapshot waits for a peer that is downloading it, unless the download stalls") {
   Fixture fixture;
   fixture.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
   fixture.send(0, 2, 2);

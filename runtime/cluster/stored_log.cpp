@@ -17,7 +17,7 @@ namespace {
 using consensus::EntryKind;
 using consensus::SnapshotMark;
 
-/// Returns the mark of the batch just before the log's first entry. Index 0 means that the log starts at batch 1.
+/// Returns the index, term and membership just before the log's first entry. Index 0 means the log starts at batch 1.
 Result<SnapshotMark> find_base(const std::string& directory, const HardState& hard_state,
                                const SnapshotReader* snapshot) {
   if (snapshot == nullptr) return SnapshotMark{};

@@ -46,14 +46,14 @@ bool BatchPool::can_open(std::uint64_t index) {
 
 void BatchPool::truncate(std::uint64_t index) {
   LOCKSTEP_ASSERT(committed_.read() <= index && index <= sealed(),
-                  "truncation index must be between the committed and sealed indexes");
+                  "truncation index must be between the last committed batch and the last batch in the pool");
   sealed_.publish(index);
   if (written_.read() > index) written_.publish(index);
 }
 
 BatchView BatchPool::view(std::uint64_t index) const {
   const BatchHeader& header = headers_[index & mask_];
-  LOCKSTEP_ASSERT(header.index == index, "batch must not be read after its slab is reused");
+  LOCKSTEP_ASSERT(header.index == index, "batch must not be read after its buffer is reused");
   return {&header, {slab(index), header.payload_bytes}};
 }
 

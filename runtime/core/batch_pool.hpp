@@ -34,7 +34,7 @@ namespace lockstep {
 class BatchPool {
  public:
   struct Options {
-    std::uint32_t slabs = 64;                    ///< A power of two, at least 2.
+    std::uint32_t slabs = 64;                    ///< Number of batch buffers: a power of two, at least 2.
     std::uint32_t max_batch_bytes = 256 * 1024;  ///< Payload limit; a multiple of 4096.
     std::uint32_t executors = 1;
     std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
@@ -51,15 +51,15 @@ class BatchPool {
 
   // Sequencer interface.
 
-  /// Returns true if all readers have released the slab for batch `index`.
+  /// Returns true if the buffer for batch `index` is free, meaning that all readers have released its previous batch.
   [[nodiscard]] bool can_open(std::uint64_t index);
-  /// Returns the writable slab of batch `index`: max_batch_bytes long and 4096-aligned.
+  /// Returns the writable buffer of batch `index`: max_batch_bytes long and 4096-aligned.
   [[nodiscard]] std::byte* payload(std::uint64_t index) { return slab(index); }
   [[nodiscard]] BatchHeader& header(std::uint64_t index) { return headers_[index & mask_]; }
   /// Returns the flag that requests a snapshot after batch `index`. Set it before publish_sealed().
   [[nodiscard]] bool& snapshot_wanted(std::uint64_t index) { return flags_[index & mask_].snapshot_wanted; }
-  /// Prefetches for writing the cache lines of a one-record batch, which reader cores may still hold. Call once per
-  /// batch, with the next index.
+  /// Prefetches the header and first record of batch `index` for writing, because other cores may still cache that
+  /// memory. Call once per batch, with the index of the next batch.
   void prefetch(std::uint64_t index) {
     prefetch_for_write(payload(index));
     prefetch_for_write(payload(index) + 64);
@@ -74,17 +74,17 @@ class BatchPool {
 
   // Reader interface.
 
-  /// Returns a sealed batch. The caller must not have released it.
+  /// Returns a batch that the sequencer has published. The caller's cursor must not have reached `index` yet.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
   /// Returns the payload padded to the journal's block size.
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
-  /// The journal advances this cursor to release a slab.
+  /// The journal advances this cursor when it no longer needs a batch's buffer.
   [[nodiscard]] Cursor& written() { return written_; }
   /// The journal advances this cursor when a batch may be executed and its replies sent.
   [[nodiscard]] Cursor& committed() { return committed_; }
-  /// Executor `i` advances this cursor to release a slab.
+  /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
   [[nodiscard]] Cursor& executed(std::uint32_t i) { return executed_[i]; }
   /// Returns the cursor of the slowest executor.
   [[nodiscard]] std::uint64_t executed_by_all() const;

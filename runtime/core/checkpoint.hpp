@@ -31,9 +31,9 @@ struct Checkpoint {
   std::uint64_t batch = 0;
   std::uint64_t seq = 0;     ///< Last executed sequence number.
   std::int64_t time_ns = 0;  ///< Timestamp of the end of the batch.
-  Digest root;               ///< State root.
+  Digest root;               ///< Hash of the state of all shards.
   Digest effects;            ///< Hash of all effects so far.
-  Digest chain;              ///< Batch chain hash.
+  Digest chain;              ///< Cumulative hash of the journal up to this batch.
 
   friend bool operator==(const Checkpoint&, const Checkpoint&) = default;
 };
@@ -44,8 +44,8 @@ struct Checkpoint {
   return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;
 }
 
-/// Combines all shards' digests, in shard order: root = XXH3-128(genesis digest, state digests), effects = XXH3-128(
-/// effects digests).
+/// Builds a checkpoint from the digests of all shards, in shard order. `root` is the XXH3-128 of the genesis digest and
+/// the state digests. `effects` is the XXH3-128 of the effects digests.
 [[nodiscard]] Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<const ShardDigests> shards);
 
 class CheckpointCollector {
@@ -56,8 +56,8 @@ class CheckpointCollector {
 
   // Executor interface. Each executor calls open() and publish() for every checkpoint, in order.
 
-  /// Each executor fills in its own shards; executor 0 also fills in `batch`. open() returns nullopt if all slots are
-  /// full.
+  /// Storage for one checkpoint. Each executor fills in the digests of its own shards; executor 0 also fills in
+  /// `batch`. open() returns nullopt if all slots are full.
   struct Slot {
     BatchHeader* batch = nullptr;
     std::span<ShardDigests> shards;

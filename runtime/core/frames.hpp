@@ -18,7 +18,7 @@ namespace lockstep {
 /// Result of a request, query or session record.
 enum class Outcome : std::uint8_t {
   reply = 1,     ///< The payload is a message of message_type.
-  trapped = 2,   ///< The handler trapped; `detail` is the TrapKind.
+  trapped = 2,   ///< The handler failed and was rolled back; `detail` is the TrapKind.
   no_reply = 3,  ///< The handler ran without replying.
   rejected = 4,  ///< Not executed, or the reply was not cached; `detail` is the wire::WireError.
   session = 5,   ///< `request` is a session id; `detail` is the SessionEvent.
@@ -42,12 +42,12 @@ struct ReplyFrame {
   std::uint32_t length = 0;
   Outcome outcome = Outcome::reply;
   std::uint8_t zero = 0;
-  std::uint16_t replies = 1;  ///< Number of client frames that this reply completes.
+  std::uint16_t replies = 1;  ///< Number of client frames (a request and its retries) that this reply answers.
   std::uint32_t detail = 0;
 };
 static_assert(sizeof(ReplyFrame) == 32 && offsetof(ReplyFrame, outcome) == 24 && offsetof(ReplyFrame, replies) == 26);
 
-/// The executor responds with a ReplyFrame that has the same route and request.
+/// Header of a read-only query. The executor copies `route` and `request` into its ReplyFrame.
 struct QueryFrame {
   std::uint64_t route = 0;
   std::uint64_t request = 0;
@@ -67,8 +67,8 @@ inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
   return session != 0 && (session & ephemeral_bit) == 0;
 }
 
-/// Builds an ephemeral session id, which also identifies the connection. Bits 40-62 hold the node's incarnation, bits
-/// 32-39 the perimeter and bits 0-31 a counter.
+/// Builds the id of a session that lasts for one connection. It also identifies that connection. Bits 40-62 hold the
+/// node's start count, bits 32-39 the perimeter index and bits 0-31 a counter.
 [[nodiscard]] constexpr std::uint64_t session_number(std::uint64_t incarnation, std::uint8_t perimeter,
                                                      std::uint32_t counter) {
   return ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter;

@@ -19,7 +19,7 @@ struct Genesis {
   std::uint64_t cluster_seed = 1;  ///< Seeds random().
 
   std::uint32_t shards = 64;                 ///< 1 to 4096. Affects message order.
-  std::uint32_t max_rounds = 64;             ///< Message rounds per batch; remaining messages are deferred.
+  std::uint32_t max_rounds = 64;             ///< Message hops per batch; further hops wait for the next batch.
   std::uint64_t checkpoint_interval = 1024;  ///< Sequence numbers between checkpoints.
 
   std::uint32_t handler_effects = 1024;             ///< Maximum replies, sends and timers per handler call.
@@ -32,8 +32,8 @@ struct Genesis {
   std::uint64_t shard_deferred_bytes = 64U << 20U;  ///< Maximum message bytes a shard defers to the next batch.
 
   std::uint32_t reply_window = 1024;                ///< Number of recent requests that a client may retry.
-  std::int64_t session_expiry_ns = 60'000'000'000;  ///< Session idle timeout, in journal time.
-  std::uint64_t shard_session_bytes = 64U << 20U;   ///< Per shard: 1 KiB per session, plus cached replies.
+  std::int64_t session_expiry_ns = 60'000'000'000;  ///< Session idle timeout, measured by record timestamps.
+  std::uint64_t shard_session_bytes = 64U << 20U;   ///< Session memory per shard: 1 KiB each, plus cached replies.
 
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };
@@ -46,7 +46,7 @@ struct Genesis {
 /// Reads and validates a genesis record's payload.
 [[nodiscard]] Result<Genesis> decode_genesis(std::span<const std::byte> payload);
 
-/// Returns the XXH3-128 of encode(). Nodes compare this digest, and every state root includes it.
+/// Returns the XXH3-128 of encode(). Nodes compare this digest, and every checkpoint's state hash includes it.
 [[nodiscard]] Digest genesis_digest(const Genesis& genesis);
 
 }  // namespace lockstep

@@ -13,11 +13,11 @@ namespace lockstep {
 /// Round numbers keep increasing across leader changes. Accessed only on the thread shared by the perimeter and the
 /// replicator.
 struct ReadRounds {
-  std::uint64_t wanted = 0;  ///< Highest round that a query waits for. Written by the perimeter.
-  std::uint64_t begun = 0;   ///< Highest round started. Written by the replicator.
-  std::uint64_t passed = 0;  ///< Highest round completed. Written by the replicator.
+  std::uint64_t wanted = 0;  ///< Highest ReadIndex round that a query waits for. Written by the perimeter.
+  std::uint64_t begun = 0;   ///< Highest ReadIndex round started. Written by the replicator.
+  std::uint64_t passed = 0;  ///< Highest ReadIndex round completed. Written by the replicator.
 
-  /// Requests and returns the round that a new query must wait for.
+  /// Requests a new ReadIndex round and returns its number. A query that arrives now must wait for that round.
   [[nodiscard]] std::uint64_t join() { return wanted = begun + 1; }
 };
 

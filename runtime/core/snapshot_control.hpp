@@ -16,8 +16,8 @@
 namespace lockstep {
 
 struct SnapshotControl {
-  /// Set by the agent and cleared by the sequencer when it flags a batch. Release/acquire ordering ensures that a
-  /// reader of `true` also sees `abandoned` cleared.
+  /// Requests a snapshot. The SnapshotAgent sets it, and the sequencer clears it after choosing the snapshot's batch.
+  /// Release/acquire ordering ensures that a reader of `true` also sees `abandoned` cleared.
   alignas(128) std::atomic<bool> wanted{false};
   /// Aborts the current snapshot. Set by the agent or by an executor that exceeds its quota. The agent clears it once
   /// all executors have stopped. Relaxed: it guards no data.
@@ -25,7 +25,7 @@ struct SnapshotControl {
   /// Set when a peer needs a snapshot and none exists, so that the agent takes the first one. Never cleared. Relaxed:
   /// it guards no data.
   std::atomic<bool> needed{false};
-  /// Journal bytes sealed since startup. Written by the sequencer.
+  /// Total journal size of the batches produced since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};
 
   /// The agent advances `published` once the snapshot file is durable and the fields below describe it. The journal
@@ -34,7 +34,7 @@ struct SnapshotControl {
   Cursor published;
   Cursor stored;
   SnapshotMark mark;
-  Digest root;  ///< State root of the snapshot.
+  Digest root;  ///< Hash of the state in the snapshot.
   std::uint64_t file_bytes = 0;
   std::uint64_t keep_from_index = 0;
 };

@@ -111,7 +111,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
   } catch (...) {
     trap = TrapKind::exception;
   }
-  // A trap applies even if the handler caught the exception.
+  // A handler that exceeded a limit is rolled back even if it caught the resulting exception.
   if (stage_.raised() != TrapKind::none) trap = stage_.raised();
   if (barrier_.raised() != TrapKind::none) trap = barrier_.raised();
   return trap;
@@ -178,7 +178,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry) {
   ActorTimers timers(*actor->arena, *actor->header);
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
-  // Commit the removal separately. Otherwise a trapping handler would restore the timer and fire it forever.
+  // Commit the timer's removal now. Otherwise rolling back a failed handler would restore it, to fire again forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
   timers.cancel(entry.id);

@@ -13,8 +13,8 @@ namespace {
 
 constexpr std::size_t first_entries = 4096;
 
-/// Returns an upper bound on one round's messages: the effect budget of all shards, plus one trap per message of the
-/// previous round. A trap is never larger than its message.
+/// Returns an upper bound on the bytes sent in one round of message delivery. That is the effect limit of all shards,
+/// doubled because each message of the previous round may produce a failure report no larger than itself.
 std::size_t max_round_bytes(const Genesis& genesis) {
   return std::size_t{2} * genesis.shards * genesis.shard_effect_bytes;
 }
@@ -41,7 +41,7 @@ std::uint64_t Mailbox::reserved_bytes(const Genesis& genesis) {
 
 void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
   std::byte* const kept = frames_.allocate_bytes(static_cast<std::uint32_t>(frame.size()));
-  LOCKSTEP_ASSERT(kept != nullptr, "messages of one round must fit the shard budgets");
+  LOCKSTEP_ASSERT(kept != nullptr, "actor messages of one delivery round must fit the mailbox");
   std::memcpy(kept, frame.data(), frame.size());
   const auto& effect = *reinterpret_cast<const EffectHeader*>(kept);
   entries_.push_back({shard, effect.cause_seq, effect.sender(), effect.counter, entries_.size(), &effect});

@@ -24,9 +24,9 @@
 
 namespace lockstep {
 
-/// Marks the end of a round on a message ring.
+/// Signals to another executor that the sender has no more actor messages for this delivery round.
 struct RoundMarker {
-  std::uint64_t round = 0;  ///< Counted since the executor started.
+  std::uint64_t round = 0;  ///< Number of the delivery round, counted since the executor started.
   std::uint64_t sent = 0;   ///< Nonzero if the executor sent any message in the round, including to itself.
 };
 static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHeader));
@@ -83,7 +83,7 @@ class Mailbox {
     const EffectHeader* effect = nullptr;  ///< Followed by the 16-byte aligned payload.
   };
 
-  /// Reserves address space for the largest possible round. Only used pages consume memory.
+  /// Reserves address space for the most messages that one delivery round can produce. Only used pages consume memory.
   explicit Mailbox(const Genesis& genesis);
   /// Returns the address space reserved per mailbox.
   [[nodiscard]] static std::uint64_t reserved_bytes(const Genesis& genesis);

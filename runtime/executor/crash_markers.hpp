@@ -37,12 +37,12 @@ class CrashMarkers {
     std::uint64_t count = 0;
   };
 
-  /// Maps the file and counts the markers left by the previous process.
+  /// Maps the file and counts one crash for each message that was running when the previous process died.
   [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
   /// Like open(), but works on an in-memory copy and never modifies the file.
   [[nodiscard]] static Result<CrashMarkers> inspect(Disk& disk, const std::string& directory);
 
-  /// Returns the poison message with the lowest sequence number that is not in `skipped` (sorted), if any.
+  /// Returns the earliest message that has crashed the node repeatedly and is not in `skipped` (sorted), if any.
   [[nodiscard]] std::optional<Crashes> poison(std::span<const std::uint64_t> skipped = {}) const;
   /// Clears the crash counts up to `last_seq`, after those records have executed successfully.
   void forget(std::uint64_t last_seq = UINT64_MAX);

@@ -22,7 +22,7 @@ std::optional<CrashMarkers::Crashes> poison_after(const ScratchDirectory& scratc
   return crash_markers.poison();
 }
 
-TEST_CASE("two crashes at one sequence number mark it as poison, even on different executors") {
+TEST_CASE("a message that crashes the node twice is reported as a poison message, even on different executors") {
   const ScratchDirectory scratch;
   crash_at(scratch, 0, 42);
   CHECK_FALSE(poison_after(scratch));
@@ -33,7 +33,7 @@ TEST_CASE("two crashes at one sequence number mark it as poison, even on differe
   CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
 
-TEST_CASE("poison() ignores skipped sequence numbers") {
+TEST_CASE("a message that the operator chose to skip is not reported as a poison message") {
   const ScratchDirectory scratch;
   for (const std::uint64_t seq : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, seq);
   PosixDisk disk;

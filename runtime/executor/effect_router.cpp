@@ -10,7 +10,7 @@
 namespace lockstep {
 namespace {
 
-/// Rings are published after this many effects, and at the end of every step.
+/// Ring writes become visible to other threads after this many effects, and at the end of every Executor::step().
 constexpr std::uint32_t publish_interval = 32;
 
 Outcome outcome_of(EffectKind kind) {
@@ -81,8 +81,8 @@ bool EffectRouter::put(const EffectHeader& effect) {
 /// Routes a reply through the shard that received the request. Only that shard replies to the client.
 bool EffectRouter::put_session_reply(const EffectHeader& effect) {
   if (effect.origin != outbox_.shard) {
-    // A trap for a message dropped after the last round cannot be forwarded. The request is completed by the next batch
-    // that defers no messages.
+    // Executors exchange no messages after the batch's last delivery round, so a failure report cannot be forwarded
+    // then. The client instead gets an empty reply at the end of the next batch that leaves no messages undelivered.
     return outbox_.after_last_round || put_message(effect);
   }
   const SessionManager::Recipient* const to = session_manager_.recipient(effect);
@@ -95,7 +95,7 @@ bool EffectRouter::put_session_reply(const EffectHeader& effect) {
 bool EffectRouter::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
   if (to.route == 0 || options_.replies.empty()) return true;
   std::size_t perimeter = perimeter_of(to.route);
-  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // Perimeter count differs.
+  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // The node had more perimeters.
   ByteRing& ring = *options_.replies[perimeter];
   const std::span<std::byte> buffer = ring.claim(sizeof(ReplyFrame) + effect.length);
   if (buffer.empty()) return false;

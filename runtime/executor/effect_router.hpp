@@ -35,12 +35,12 @@ class EffectRouter {
   /// Effects that wait for delivery.
   struct Outbox {
     std::span<const std::byte> effects = {};
-    std::uint32_t shard = 0;  ///< The producing shard. Only replies to durable sessions need it.
+    std::uint32_t shard = 0;  ///< Shard that produced the effects. Used only to route replies to durable sessions.
     bool after_last_round = false;
   };
 
   enum class Round : std::uint8_t {
-    open,          ///< A peer has not closed the round yet.
+    open,          ///< Another executor may still send messages in this delivery round.
     empty,         ///< No executor sent a message.
     has_messages,  ///< Some executor sent a message, though received() may be empty.
   };
@@ -53,22 +53,22 @@ class EffectRouter {
   [[nodiscard]] bool flush();
   /// Makes the delivered effects visible to other threads.
   void publish();
-  /// Drains the peers' rings into the mailboxes.
+  /// Moves the messages received from other executors into the local mailboxes.
   void take_inbound();
 
-  /// Sends the round marker to every peer. Returns false if a ring is full; the caller must retry.
+  /// Signals the end of this delivery round to all other executors. Returns false if a ring is full; retry later.
   [[nodiscard]] bool close_round();
-  /// Returns the state of the closed round, and starts the next round once all peers have closed it too.
+  /// Returns Round::open until all executors have called close_round(), then starts the next delivery round.
   [[nodiscard]] Round finish_round();
-  /// Returns the previous round's messages in delivery order. Clear them before closing the current round.
+  /// Returns the actor messages sent in the previous delivery round, in order. Clear them before close_round().
   [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(round_ - 1) % 2].entries(); }
   void clear_received() { mailboxes_[(round_ - 1) % 2].clear(); }
 
-  /// Returns the number of effects and markers sent or received.
+  /// Returns the number of effects and RoundMarkers sent or received.
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// Rings and round progress of another executor.
+  /// The rings to and from another executor, and the number of delivery rounds that it has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;

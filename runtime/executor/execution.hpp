@@ -31,7 +31,7 @@ class Execution {
   struct Options {
     std::uint32_t executors = 1;
     std::uint32_t perimeters = 0;  ///< 0 disables replies and queries.
-    std::uint32_t slabs = 16;      ///< A power of two.
+    std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
     std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip (journal/repair/skips.hpp).
     CrashMarker* crash_markers = nullptr;   ///< One per executor.
@@ -83,7 +83,7 @@ class Execution {
   /// Returns the last activity timestamp of each durable session. All executors must be idle.
   [[nodiscard]] std::map<std::uint64_t, std::int64_t> sessions();
 
-  /// Computes a checkpoint after `last`, regardless of the interval. All executors must be idle.
+  /// Computes the state hash after batch `last`, even if no checkpoint is due. All executors must be idle.
   [[nodiscard]] Checkpoint end(const BatchHeader& last);
 
  private:

@@ -122,7 +122,7 @@ bool Executor::run_records() {
         break;
       case RecordKind::skip:
         LOCKSTEP_ASSERT(is_skipped(record->header->key),
-                        "a skip record must be registered before execution reaches it");
+                        "a message that the journal records as skipped must be listed in Options::skips");
         break;
       case RecordKind::genesis:
       case RecordKind::barrier:
@@ -192,7 +192,7 @@ bool Executor::await_peers() {
   return true;
 }
 
-/// Stores the messages left after the last round in shard state. Messages beyond shard_deferred_bytes become traps.
+/// Saves the batch's undelivered actor messages for the next batch. Messages beyond shard_deferred_bytes fail instead.
 void Executor::defer() {
   const std::span<const Mailbox::Entry> entries = router_.received();
   if (next_deferred_ == entries.size()) {
@@ -263,7 +263,7 @@ void Executor::resume(const JournalPosition& position) {
 
 void Executor::publish_due() {
   if (options_.due == nullptr) return;
-  // Outstanding requests need another batch, because they are completed only by a batch that defers no messages.
+  // Unanswered requests need another batch: they get an empty reply only after all actor messages have been delivered.
   const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
   const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
   // Pairs with the sequencer's acquire load, once it has seen this executor's cursor.

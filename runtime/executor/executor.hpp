@@ -61,7 +61,7 @@ class Executor {
   /// call again. Batches must be passed in order. `take_snapshot` is valid only if the batch ends at a checkpoint.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
-  /// Restore a new executor from a snapshot. Restore every shard first, then call resume().
+  /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
                                            std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
     return host_.restore_arena(number, actor_type, key, image_bytes, fill);

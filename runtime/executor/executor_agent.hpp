@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor to release
-/// each slab. Single-threaded.
+/// Feeds committed batches to an executor and serves queries between them. Advances the `executed` cursor after each
+/// batch so that its buffer can be reused. Single-threaded.
 
 #include <cstdint>
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Checks that a warmed-up executor never calls operator new. Exceptions use malloc and are not counted; traps are not
-// on the hot path.
+// Checks that a warmed-up executor never calls operator new. Exceptions allocate with malloc and are not counted, which
+// is acceptable because handler failures are rare.
 #include <doctest/doctest.h>
 
 #include "journal/testing/heap_count.hpp"
@@ -13,7 +13,7 @@ namespace lockstep::executor_allocation_test {
 
 using namespace testing;
 
-/// An actor that replies, sends, sets timers and occasionally traps.
+/// An actor that replies, sends messages, sets timers and occasionally fails.
 struct Busy {
   static constexpr auto name = "busy";
   static constexpr std::uint64_t arena_bytes = 65536;

@@ -112,7 +112,7 @@ struct WorkerFixture {
   Checkpoint before;
 };
 
-TEST_CASE("an exception rolls back state changes and sends, leaving only a trap") {
+TEST_CASE("an exception in a handler rolls back its state changes and messages and is reported to the client") {
   WorkerFixture test;
   test.submit(Op::fail, 1, 2);
   CHECK(test.run.last_trap() == TrapKind::exception);
@@ -131,21 +131,21 @@ TEST_CASE("arena exhaustion rolls back the handler and leaves the arena usable")
   CHECK(test.run.last<Done>().a() == 2000);
 }
 
-TEST_CASE("a handler that exceeds the effect limit traps and sends nothing") {
+TEST_CASE("a handler that sends too many messages fails and none of them is delivered") {
   WorkerFixture test;
   test.submit(Op::flood);
   CHECK(test.run.last_trap() == TrapKind::too_many_effects);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("a handler that catches its trap is still rolled back") {
+TEST_CASE("a handler that exceeds a limit is rolled back even if it catches the exception") {
   WorkerFixture test;
   test.submit(Op::swallow);
   CHECK(test.run.last_trap() == TrapKind::too_many_effects);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("an oversized reply traps") {
+TEST_CASE("a handler that sends an oversized reply fails and is rolled back") {
   WorkerFixture test;
   test.submit(Op::reply_long, 100);
   CHECK(test.run.last_trap() == TrapKind::none);
@@ -155,14 +155,14 @@ TEST_CASE("an oversized reply traps") {
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("sending an undeclared message type traps") {
+TEST_CASE("a handler that sends an undeclared message type fails and is rolled back") {
   WorkerFixture test;
   test.submit(Op::undeclared);
   CHECK(test.run.last_trap() == TrapKind::undeclared_send);
   CHECK(test.state_is_as_before());
 }
 
-TEST_CASE("a trap in the first handler call rolls back actor creation") {
+TEST_CASE("a failure in an actor's first handler call rolls back the creation of the actor") {
   Run run(1);
   Workload load(1);
   run.run(load.history().batch(0));
@@ -173,10 +173,10 @@ TEST_CASE("a trap in the first handler call rolls back actor creation") {
   CHECK(run.replica.end().root == empty);
   load.add(Op::reply, 5, 0, 0);
   run.run(load.seal());
-  CHECK(run.last<Done>().a() == 2);  // start() and this request.
+  CHECK(run.last<Done>().a() == 2);  // Two handler calls: start() and this request.
 }
 
-TEST_CASE("a message without a matching handler traps") {
+TEST_CASE("a message without a matching handler fails with no_handler") {
   Run run(1);
   Workload load(1);
   run.run(load.history().batch(0));
@@ -215,7 +215,7 @@ TEST_CASE("a handler that does not reply produces no_reply") {
   CHECK(test.run.replies.back().request == 2);
 }
 
-TEST_CASE("the shard budget limits the total effects of a batch") {
+TEST_CASE("a handler fails once its shard has reached the per-batch limit on effects") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = genesis.handler_effects;
   WorkerFixture test(genesis);
@@ -227,7 +227,7 @@ TEST_CASE("the shard budget limits the total effects of a batch") {
   CHECK(test.run.replies.back().outcome == Outcome::reply);  // The budget resets for each batch.
 }
 
-TEST_CASE("a long message chain is deferred across batches with any number of executors") {
+TEST_CASE("a long chain of actor messages continues in later batches with any number of executors") {
   Workload load(1);
   load.add(Op::pass, 1, 20, 5);
   load.seal();
@@ -252,7 +252,7 @@ TEST_CASE("a long message chain is deferred across batches with any number of ex
   }
 }
 
-TEST_CASE("messages beyond the deferral limit are dropped and reported as traps") {
+TEST_CASE("messages that exceed the space for deferring them to the next batch are dropped and reported as failures") {
   Genesis genesis = workload_genesis();
   genesis.shard_deferred_bytes = 4096;
   genesis.max_rounds = 4;
@@ -315,12 +315,12 @@ TEST_CASE("timers fire once, in deadline order, unless cancelled") {
   load.advance(1000);
   run.run(load.seal());
   CHECK(run.replica.next_due_ns() == NextDue::nothing_due);
-  CHECK(alarms(1) == 4);  // start(), one request, the timer and this request.
+  CHECK(alarms(1) == 4);  // Four handler calls: start(), one request, the timer and this request.
   CHECK(alarms(2) == 4);
-  CHECK(alarms(3) == 4);  // start(), two requests and this request.
+  CHECK(alarms(3) == 4);  // Four handler calls: start(), two requests and this request.
 }
 
-TEST_CASE("a timer is removed even if its handler traps") {
+TEST_CASE("a timer is removed even if its handler fails") {
   WorkerFixture test;
   test.submit(Op::alarm, 10, Worker::failing_alarm);
   const Checkpoint before = test.run.replica.end();
@@ -330,7 +330,7 @@ TEST_CASE("a timer is removed even if its handler traps") {
   CHECK(test.run.replica.end().effects != before.effects);
   CHECK(test.run.replica.end().root != before.root);  // The timer's slot was freed.
   test.submit(Op::reply);
-  CHECK(test.run.last<Done>().a() == 4);  // start() and three requests.
+  CHECK(test.run.last<Done>().a() == 4);  // Four handler calls: start() and three requests.
 }
 
 TEST_CASE("an actor's random numbers are independent of other actors") {
@@ -405,15 +405,15 @@ TEST_CASE("queries run between batches and neither modify state nor create actor
 
 TEST_CASE("an actor's clock is monotonic even if a message has an older timestamp") {
   QueryFixture test;
-  test.load.add(Op::pass, 1, 0, 2);  // Reaches worker 2 in round 1 with the earlier timestamp.
+  test.load.add(Op::pass, 1, 0, 2);  // Forwarded to worker 2, which handles it after the newer request below.
   test.load.advance(500);
-  test.load.add(Op::silent, 2, 0, 0);  // Runs in round 0 with a later timestamp.
+  test.load.add(Op::silent, 2, 0, 0);  // Worker 2 handles this first, although its timestamp is later.
   test.replica.run(test.load.seal());
   CHECK(test.look(2).a() == 3);
   CHECK(test.look(2).b() == 0);
 }
 
-TEST_CASE("a checkpoint is taken at the end of the first batch that reaches the interval") {
+TEST_CASE("a checkpoint is taken after each batch whose sequence numbers include a multiple of the interval") {
   CHECK_FALSE(is_checkpoint(1, 15, 16));
   CHECK(is_checkpoint(1, 16, 16));
   CHECK(is_checkpoint(16, 1, 16));

@@ -81,7 +81,7 @@ class History {
   bool sealed_ = false;
 };
 
-TEST_CASE("log lines start with the causing sequence number and the actor in every round") {
+TEST_CASE("log lines start with the original request's sequence number and the actor, even for forwarded messages") {
   History history(application<Talker>());
   history.add<Deposit>(ref<Talker>(3), 3U, 5);
   history.add<Deposit>(ref<Talker>(4), 4U, 7);
@@ -91,7 +91,7 @@ TEST_CASE("log lines start with the causing sequence number and the actor in eve
   CHECK(lines.all == expected);
 }
 
-TEST_CASE("a trapping handler's log lines are kept and followed by a rollback line") {
+TEST_CASE("a failed handler's log lines are kept and followed by a line that reports the rollback") {
   History history(application<Talker>());
   history.add<Deposit>(ref<Talker>(3), 3U, 5);
   history.add<Withdraw>(ref<Talker>(3), 3U, 2);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Running out of host memory or address space is not deterministic, so it aborts the process instead of trapping.
+/// Running out of host memory or address space aborts the process. Failing only the handler would not be deterministic.
 
 #include <cstdlib>
 #include <utility>

@@ -74,7 +74,7 @@ std::span<const std::byte> SessionManager::close(const RecordView& record) {
   const auto reason = decode<control::SessionClose>(record.payload.data()).reason();
   std::optional<std::uint64_t> route;
   for (const std::uint32_t shard : host_.owned()) {
-    // Ignore a goodbye from a connection that no longer owns the session.
+    // Ignore a client's close request if the session has since moved to another connection.
     if (reason == control::CloseReason::goodbye && table(shard).route_of(header.session) != header.request) continue;
     route = table(shard).close(header.session);
   }

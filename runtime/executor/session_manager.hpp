@@ -42,8 +42,8 @@ class SessionManager {
   /// Returns the effects of an admitted request's handler, or an empty reply if there were none.
   [[nodiscard]] std::span<const std::byte> settle(const Delivery& delivery, std::span<const std::byte> effects);
 
-  /// Accepts a reply or trap forwarded to the origin shard. Returns the effect for the client, or an empty span if the
-  /// request is already complete.
+  /// Accepts a reply or failure that another shard forwarded to the shard that received the request. Returns the effect
+  /// for the client, or an empty span if the request is already complete.
   [[nodiscard]] std::span<const std::byte> accept_forwarded_reply(const EffectHeader& effect);
 
   /// Returns an empty reply for the next outstanding request, or an empty span if none remains. Call at the end of a
@@ -51,11 +51,11 @@ class SessionManager {
   [[nodiscard]] std::span<const std::byte> next_outstanding();
   /// Rebuilds derived state after a snapshot restore.
   void resume();
-  /// Returns true if a request may be waiting for a deferred message.
+  /// Returns true if a request's reply may depend on an actor message that has not been delivered yet.
   [[nodiscard]] bool has_waiting() const { return has_waiting_; }
 
-  /// Returns the recipient of a reply in its origin shard, or null. The first call caches the reply; further calls
-  /// return the same recipient until delivered().
+  /// Returns the connection to send a reply to, or null. Call on the shard that received the request. The first call
+  /// caches the reply; further calls return the same recipient until delivered().
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
   void delivered() { recipient_.reset(); }
 

@@ -65,7 +65,7 @@ struct Run {
   std::vector<Response> received;
 };
 
-/// One client, one replica.
+/// A replica with one open client session.
 struct Fixture {
   explicit Fixture(const Genesis& genesis = workload_genesis()) : run(2, genesis) {
     run.run(load.history().batch(0));
@@ -119,10 +119,10 @@ TEST_CASE("a retry gets the cached reply without running the handler") {
   CHECK(first.route == route_a);
   CHECK(one.submit(1, Op::reply) == first);
   CHECK(one.submit(1, Op::fail) == first);  // The retry's payload is ignored.
-  CHECK(one.handled(1) == 3);               // start(), the request and this call.
+  CHECK(one.handled(1) == 3);               // Three handler calls: start(), the request and this call.
 }
 
-TEST_CASE("a trap is cached like a reply") {
+TEST_CASE("a retry of a failed request gets the same cached failure") {
   Fixture one;
   const Response first = one.submit(1, Op::fail);
   CHECK(first.outcome == Outcome::trapped);
@@ -154,7 +154,7 @@ TEST_CASE("only the first of multiple replies reaches the client") {
   CHECK(one.submit(1, Op::spread, 1, 4, 7) == first);
 }
 
-TEST_CASE("a trap in another shard completes the request") {
+TEST_CASE("a handler failure in another shard is returned to the client") {
   Fixture one;
   for (std::uint64_t worker = 2; worker < 12; ++worker) {
     const Response first = one.submit(worker, Op::fail_far, 1, 0, worker);
@@ -174,7 +174,7 @@ TEST_CASE("a request that no actor replies to gets no_reply at the end of the ba
 
 TEST_CASE("retries of a running request wait across batches and share one reply") {
   Fixture one;
-  one.add(1, Op::pass, 1, 14, 5);  // The hops exceed the rounds of two batches.
+  one.add(1, Op::pass, 1, 14, 5);  // A chain of 14 messages takes three batches to deliver.
   one.seal();
   CHECK(one.run.received.empty());
   CHECK(one.run.replica.next_due_ns() == NextDue::messages_deferred);
@@ -187,7 +187,7 @@ TEST_CASE("retries of a running request wait across batches and share one reply"
   CHECK(one.run.received[0].replies == 2);
 }
 
-TEST_CASE("no_reply is delayed while messages are deferred") {
+TEST_CASE("a request does not get no_reply while actor messages are still waiting for a later batch") {
   Fixture one;
   one.add(1, Op::pass, 1, 14, 5);
   one.add(2, Op::whisper, 1, 0, 0, 1);
@@ -248,7 +248,7 @@ TEST_CASE("resume fails for a wrong secret or an unknown session") {
   CHECK(one.submit(1, Op::reply).route == route_a);
 }
 
-TEST_CASE("a session ends by goodbye over its own connection, or by expiry") {
+TEST_CASE("a session ends when it expires or its own connection closes it; other connections cannot close it") {
   Fixture one;
   one.load.close_session(one.session, route_b);
   one.seal();
@@ -326,7 +326,7 @@ TEST_CASE("all retries of a request get the same reply on any connection") {
     run.run(load.history().batch(0));
     for (int i = 0; i < 60; ++i) run.run(load.random_batch());
     while (run.replica.next_due_ns() == NextDue::messages_deferred) run.run(load.tick());
-    std::map<std::uint64_t, std::uint64_t> session_of;  // Keyed by route.
+    std::map<std::uint64_t, std::uint64_t> session_of;  // Maps connection id to session id.
     for (const Response& received : run.received) {
       if (received.is(SessionEvent::opened) || received.is(SessionEvent::resumed))
         session_of[received.route] = received.request;

@@ -40,8 +40,8 @@ struct SessionRequest {
   Link payload = {};  ///< Cached reply payload, or null.
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t epoch = 0;    ///< Session epoch to which `waiters` applies.
-  std::uint16_t waiters = 0;  ///< Copies of the request that await a reply on the connection.
+  std::uint32_t epoch = 0;    ///< Value of Session::epoch when `waiters` was counted.
+  std::uint16_t waiters = 0;  ///< Times the connection sent this request, including retries, while awaiting the reply.
   TrapKind trap = TrapKind::none;
   EffectKind kind = EffectKind::nothing;
   State state = State::running;
@@ -55,7 +55,7 @@ struct Session {
   std::uint64_t route = 0;            ///< Connection that receives replies (see frames.hpp).
   std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record in this shard.
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
-  std::uint32_t epoch = 0;            ///< Incremented on every resume.
+  std::uint32_t epoch = 0;            ///< Incremented whenever the client resumes the session.
   std::uint32_t zero = 0;
   Ring<SessionRequest> requests;  ///< Sorted; none below ack_below.
 };
@@ -87,13 +87,13 @@ class SessionTable {
 
   /// Returns false if max_sessions() are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
-  /// Redirects the session's replies to `route`. Returns the previous route, or nullopt if the session is unknown or
-  /// the secret is wrong.
+  /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
+  /// session is unknown or the secret is wrong.
   std::optional<std::uint64_t> resume(std::uint64_t number, std::uint64_t secret, std::uint64_t route,
                                       std::int64_t stamp_ns);
   /// Returns the session's connection, or nullopt if the session is unknown.
   [[nodiscard]] std::optional<std::uint64_t> route_of(std::uint64_t number);
-  /// Removes the session and its cached replies. Returns its route, or nullopt if the session is unknown.
+  /// Removes the session and its cached replies. Returns its connection id, or nullopt if the session is unknown.
   std::optional<std::uint64_t> close(std::uint64_t number);
 
   /// `payload` is valid until the table is next modified.
@@ -108,7 +108,7 @@ class SessionTable {
     std::uint64_t route = 0;  ///< Connection to reply to; 0 if the session is unknown.
     Reply reply = {};         ///< Set for Verdict::replied.
   };
-  /// Deduplicates a request and applies its acknowledgement (RecordHeader::ack_distance).
+  /// Checks whether a request is a duplicate. Also drops the cached replies that `ack_distance` acknowledges.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
 
@@ -129,7 +129,7 @@ class SessionTable {
     std::uint64_t request = 0;
     friend auto operator<=>(const Waiting&, const Waiting&) = default;
   };
-  /// Removes and returns the lowest waiting request. Call until it returns nullopt.
+  /// Removes and returns the waiting request with the lowest (session, request). Call until it returns nullopt.
   [[nodiscard]] std::optional<Waiting> take_waiting();
 
   /// Calls visit(number, last_activity_ns) for each session.

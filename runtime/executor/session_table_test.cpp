@@ -89,7 +89,7 @@ TEST_CASE("an out-of-order request is admitted") {
   CHECK(fixture.submit(30) == Verdict::attached);
 }
 
-TEST_CASE("after a resume, replies go to the new connection and count only its requests") {
+TEST_CASE("after a session is resumed, replies go to the new connection and answer only the retries sent on it") {
   Fixture fixture;
   CHECK(fixture.submit(1) == Verdict::fresh);
   CHECK(fixture.submit(2) == Verdict::fresh);
@@ -121,7 +121,7 @@ TEST_CASE("closing a session frees all its memory") {
   CHECK(fixture.arena.arena().header().allocated_bytes == before);
 }
 
-TEST_CASE("a reply that does not fit the cache is delivered and marked as lost") {
+TEST_CASE("a reply that does not fit the cache is delivered once, and a retry reports it as lost") {
   Fixture fixture;
   std::uint64_t request = 0;
   Verdict seen = Verdict::replied;
@@ -207,7 +207,7 @@ TEST_CASE("the table matches the model under random operations and restores") {
     const auto below = [&](std::uint64_t bound) { return random() % bound; };
     constexpr std::uint64_t capacity_bytes = 4U << 20U;
     Model model;
-    // Both tables get the same operations. The second is occasionally rebuilt from its arena image.
+    // Both tables get the same operations. The second is occasionally rebuilt from a copy of its memory.
     StandaloneArena first(capacity_bytes);
     SessionTable table(first.arena());
     auto second = std::make_unique<StandaloneArena>(capacity_bytes);

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::size_t first_directory_slots = 64;
 
-/// Rounds up to a power of two, so that one block of every size fits in twice the largest size.
+/// Rounds up to a power of two. This bounds the arena: one block of each size totals less than twice the largest block.
 std::uint32_t message_block_bytes(std::uint64_t actor_message_bytes) {
   return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(actor_message_bytes, page_bytes)));
 }

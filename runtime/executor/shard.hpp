@@ -60,7 +60,7 @@ class Shard {
   /// Reverts the last create().
   void undo_create(std::uint64_t hash);
 
-  /// Returns the shard's remaining effect budget for `batch`.
+  /// Returns how many more effects and effect bytes the shard may produce in `batch`.
   [[nodiscard]] EffectBudget& budget(std::uint64_t batch) {
     if (budget_batch_ != batch) {
       budget_batch_ = batch;
@@ -85,7 +85,7 @@ class Shard {
   [[nodiscard]] ShardMemory& memory() { return *memory_; }
   /// Restores internal arena `index` of a new shard. The shard is unusable after an error.
   [[nodiscard]] Result<void> restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill);
-  /// Appends an actor restored from a snapshot image. The shard is unusable after an error.
+  /// Adds an actor whose memory is read from a snapshot. The shard is unusable after an error.
   [[nodiscard]] Result<Actor*> restore_actor(const Address& address, const ActorType& type, std::uint64_t image_bytes,
                                              const ShardMemory::Fill& fill);
 
@@ -93,7 +93,7 @@ class Shard {
   [[nodiscard]] Digest state_digest() { return memory_->digest(); }
 
  private:
-  struct ActorMessageHeader {  // Root object of the deferred message arena.
+  struct ActorMessageHeader {  // Locates the messages deferred to the next batch. Stored first in their arena.
     Link frames;
     std::uint32_t zero = 0;
     std::uint64_t bytes = 0;

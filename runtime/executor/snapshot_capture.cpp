@@ -59,9 +59,9 @@ const std::byte* SnapshotCapture::page_at_checkpoint(const std::byte* page) cons
   return copy != nullptr ? copy : page;
 }
 
-/// Returns the size that an arena image had at the checkpoint.
+/// Returns the used size of the arena at `image` as of the start of the snapshot.
 std::uint64_t SnapshotCapture::image_bytes_at_checkpoint(const std::byte* image) const {
-  // The copy of the current arena's header page may already have been released.
+  // Use the cached size for the arena being captured, because its saved header page may already have been freed.
   if (image == image_) return image_bytes_;
   return reinterpret_cast<const ArenaHeader*>(page_at_checkpoint(image))->high_water_bytes;
 }

@@ -34,9 +34,9 @@ struct CaptureFrame {
   Kind kind = Kind::end;
   std::uint32_t actor_type = 0;   ///< Kind::arena only. If 0, `key` is the index of an internal arena.
   std::uint64_t key = 0;          ///< Batch index (begin), shard number (shard) or actor key (arena).
-  std::uint64_t image_bytes = 0;  ///< Kind::arena only.
+  std::uint64_t image_bytes = 0;  ///< Used size of the arena. Set only for Kind::arena.
   std::uint64_t zero = 0;
-  Digest effects;  ///< Kind::shard only.
+  Digest effects;  ///< Hash of the shard's effects. Set only for Kind::shard.
   // For Kind::pages, whole pages fill the rest of the frame.
 };
 static_assert(sizeof(CaptureFrame) == 48);
@@ -55,10 +55,9 @@ class SnapshotCapture final : public PageObserver {
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// Starts a capture at the checkpoint after `batch`. All dirty page marks must be clear. `host` must outlive the
-  /// capture.
+  /// Starts capturing the state at the checkpoint after `batch`. No page may be dirty. `host` must outlive the capture.
   void begin(std::uint64_t batch, ActorHost& host);
-  /// Sends more pages; call between batches. Returns the page count, or at least 1 after any progress.
+  /// Sends more pages; call between batches. Returns the number of pages sent, or 1 if it made only other progress.
   int capture();
   [[nodiscard]] bool active() const { return host_ != nullptr; }
 

@@ -145,7 +145,7 @@ TEST_CASE("stop_listening() rejects new connections and keeps existing ones") {
     server.network().stop_listening();
     server.network().stop_listening();
     server.settle(5);
-    CHECK(open_descriptors() == descriptors + 1);  // Both connection ends, minus the listener.
+    CHECK(open_descriptors() == descriptors + 1);  // Two connection ends opened; the listener closed.
     const Descriptor late(::socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
     CHECK(!try_connect(late.get(), server.port()));
     send_all(socket.get(), pattern(10, 11));

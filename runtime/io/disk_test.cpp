@@ -60,7 +60,7 @@ std::vector<std::byte> content_of(Disk& disk, const std::string& path) {
   return bytes;
 }
 
-TEST_CASE("a synced direct vectored write can be read back") {
+TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
   on_each_backend([](Backend backend) {
     const Directory directory;
     const auto reactor = reactor_of(backend);

@@ -103,7 +103,7 @@ void add_setup(std::vector<Capability>& rows, const IoUring& ring) {
                          (flags & IORING_SETUP_COOP_TASKRUN) != 0 ? "COOP_TASKRUN" : "interrupt-driven completions",
                          newer_kernel));
   rows.push_back(present("ring setup on another thread (R_DISABLED)", (flags & IORING_SETUP_R_DISABLED) != 0,
-                         "shared ring checks", newer_kernel));
+                         "a ring that is not bound to one thread", newer_kernel));
   rows.push_back(present("completions kept when the queue is full (NODROP)",
                          (ring.features() & IORING_FEAT_NODROP) != 0, "a larger queue", newer_kernel));
 }
@@ -125,7 +125,7 @@ void add_opcodes(std::vector<Capability>& rows, IoUring& ring) {
   }
 }
 
-/// Probes registered buffers, which count against RLIMIT_MEMLOCK. lockstep does not use them.
+/// Probes registered buffers, which count against RLIMIT_MEMLOCK. Informational only: lockstep does not need them.
 void add_locked_memory(std::vector<Capability>& rows, IoUring& ring) {
   constexpr std::size_t trial_bytes = std::size_t{16} << 20;
   const auto memory = std::make_unique<std::byte[]>(trial_bytes);

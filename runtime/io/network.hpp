@@ -18,7 +18,7 @@
 
 namespace lockstep::io {
 
-/// The low 32 bits are the slot and the high 32 bits are the generation.
+/// The low 32 bits are a slot in the connection table. The high 32 bits are a generation, incremented on slot reuse.
 enum class ConnectionId : std::uint64_t { none = 0 };
 
 struct Endpoint {

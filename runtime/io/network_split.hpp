@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Shares one Network between the perimeter and the peer connections on the same thread. Each side sees only its own
+/// Splits one Network into two sides, for client and peer connections on the same thread. Each side sees only its own
 /// connections. Only first().poll() polls the underlying network, so call it before second().poll() in each iteration.
 /// The events of both sides are valid until the next first().poll(). Not thread-safe.
 
@@ -28,7 +28,7 @@ class NetworkSplit {
 
     Result<Endpoint> listen(const Endpoint& at) override;
     Result<ConnectionId> connect(const Endpoint& to) override;
-    /// Closes the listeners of both sides.
+    /// Closes the listeners of both first() and second().
     void stop_listening() override { split_.network_.stop_listening(); }
     std::span<const NetworkEvent> poll() override;
     void send(ConnectionId id, std::span<const std::byte> bytes) override { split_.network_.send(id, bytes); }
@@ -45,7 +45,7 @@ class NetworkSplit {
     std::vector<NetworkEvent> delivered_;
   };
 
-  /// Maps an underlying listener to its side and its index on that side.
+  /// The owner of a listener (0 for first(), 1 for second()) and its index among that owner's listeners.
   struct Listener {
     std::size_t side = 0;
     std::uint32_t index = 0;
@@ -58,7 +58,7 @@ class NetworkSplit {
   Side first_;
   Side second_;
   std::vector<Listener> listeners_;
-  std::unordered_set<ConnectionId> second_connections_;  ///< Connections of the second side.
+  std::unordered_set<ConnectionId> second_connections_;  ///< Connections that belong to second().
 };
 
 }  // namespace lockstep::io

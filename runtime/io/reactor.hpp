@@ -45,7 +45,7 @@ class Reactor {
   virtual void wake() = 0;
   /// Returns "io_uring" or "epoll".
   [[nodiscard]] virtual std::string_view backend() const = 0;
-  /// Thread-safe, but not an atomic snapshot.
+  /// Returns the counters. Thread-safe, but they are not read as one atomic snapshot.
   [[nodiscard]] virtual ReactorCounters counters() const { return {}; }
 };
 

@@ -9,7 +9,7 @@
 namespace lockstep::io {
 
 struct ReactorCounts {
-  Counter enters;  ///< epoll only. IoUring has its own counter.
+  Counter enters;  ///< System calls that poll epoll. The io_uring backend counts its calls in IoUring.
   Counter sleeps;
   Counter completions;
   Counter buffer_shortages;

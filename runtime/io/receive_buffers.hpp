@@ -38,7 +38,7 @@ class ReceiveBuffers {
     return static_cast<std::uint32_t>(static_cast<std::size_t>(data.data() - memory_) / bytes_);
   }
 
-  /// Appends `data` to the chain. `data` must begin at the start of a buffer.
+  /// Appends `data` to a paused connection's undelivered buffers. `data` must begin at the start of a buffer.
   void hold(HeldBuffers& chain, std::span<const std::byte> data);
   /// Removes and returns the oldest buffer. The chain must not be empty.
   [[nodiscard]] std::span<const std::byte> pop_held(HeldBuffers& chain);

@@ -48,7 +48,7 @@ bool ping_pong(int rounds, Wake wake, Sleep sleep) {
   return !lost;
 }
 
-TEST_CASE("wake() makes a system call only if the owner is asleep") {
+TEST_CASE("wake() makes a system call only if the target thread is asleep") {
   Waker waker;
   REQUIRE(waker.open());
   for (int i = 0; i < 1000; ++i) waker.wake();

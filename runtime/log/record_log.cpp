@@ -142,7 +142,7 @@ void RecordLog::run() {
     // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;
-    // Draining one ring capacity per producer covers all records appended before the flush.
+    // When flushing, read up to a full ring from each producer, which includes every record appended before flush().
     const bool worked = gather(flushing ? producers_.front()->ring_.capacity_bytes() : options_.batch_bytes);
     if (flushing || !worked) write_gathered();
     writer_->poll();
@@ -228,7 +228,7 @@ void RecordLog::wake() {
 void RecordLog::fail_with(const char* operation, int error) {
   writer_->finish();
   const std::uint64_t end = writer_->written_end();
-  // Later writes may have succeeded, so truncate at the first gap. Ignore failure: devices cannot be truncated.
+  // Truncate at the first unwritten byte, since later writes may have succeeded. Ignore errors (e.g. on a device).
   (void)::ftruncate(file_.get(), static_cast<off_t>(end));
   Error failure = system_error(operation, options_.path, error);
   failure.message += fmt::format(" (logging has stopped; only the first {} appended bytes were written)", end - start_);
@@ -257,7 +257,7 @@ RecordLog::Append RecordLog::Producer::append_to_full_ring(std::span<const std::
   return Append::taken;
 }
 
-/// Blocks until `bytes` can be claimed. Returns an empty span if the log fails or closes.
+/// Blocks until `bytes` can be reserved in the ring. Returns an empty span if the log fails or closes.
 std::span<std::byte> RecordLog::Producer::wait_for_capacity(std::size_t bytes) {
   constexpr int spins = 100, yields = 100;
   constexpr auto backoff = std::chrono::microseconds(50);
@@ -271,7 +271,7 @@ std::span<std::byte> RecordLog::Producer::wait_for_capacity(std::size_t bytes) {
     } else if (attempt < spins + yields) {
       sched_yield();
     } else {
-      std::this_thread::sleep_for(backoff);  // A real-time thread does not yield to lower priorities.
+      std::this_thread::sleep_for(backoff);  // Unlike yielding, sleeping lets lower-priority threads run.
     }
     frame = ring_.claim(bytes);
   }

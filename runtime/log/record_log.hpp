@@ -128,8 +128,8 @@ class RecordLog {
 
   // Stored once with release, after any error_ is set. Loaded with acquire in append().
   alignas(cache_line_bytes) std::atomic<State> state_{State::open};
-  // The writer sets this to 1, rechecks flush_wanted_ and stop_, then sleeps. Other threads set those fields, then
-  // clear this. Sequential consistency prevents a lost wakeup.
+  // The writer thread sets asleep_, rechecks flush_wanted_ and stop_, then sleeps. To wake it, another thread sets one
+  // of those two fields and then clears asleep_. Sequential consistency prevents a lost wakeup.
   alignas(cache_line_bytes) std::atomic<std::uint32_t> asleep_{0};
   std::atomic<std::uint64_t> flush_wanted_{0};
   std::atomic<bool> stop_{false};

@@ -168,7 +168,7 @@ TEST_CASE("two logs cannot open the same file") {
   });
 }
 
-TEST_CASE("open names the invalid option") {
+TEST_CASE("the error from open() names the invalid option") {
   const ScratchDirectory directory;
   const std::string path = directory.file("log");
   const auto rejection = [](const RecordLogOptions& options) {

@@ -34,7 +34,7 @@ class UringLogWriter final : public LogWriter {
   /// unavailable.
   [[nodiscard]] static Result<std::unique_ptr<UringLogWriter>> open(int fd, std::uint64_t offset,
                                                                     const Options& options);
-  /// Must run on the bound thread, or after that thread has exited.
+  /// Must run on the thread that called bind(), or after that thread has exited.
   ~UringLogWriter() override { ring_.close(); }
   UringLogWriter(const UringLogWriter&) = delete;
   UringLogWriter& operator=(const UringLogWriter&) = delete;

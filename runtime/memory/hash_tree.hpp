@@ -38,7 +38,7 @@ class HashTree {
   /// Recomputes the ancestors of changed and new leaves. `changed` is a bitmap with one bit per leaf.
   void update(std::span<const std::uint64_t> changed);
 
-  /// Returns the root as of the last update().
+  /// Returns the root hash as of the last update().
   [[nodiscard]] Digest root() const;
   [[nodiscard]] Digest leaf(std::uint64_t leaf) const { return storage_[leaf]; }
   [[nodiscard]] std::span<const Digest> leaves() const { return storage_.first(leaf_count_); }

@@ -55,7 +55,7 @@ TEST_CASE("storage_digests counts leaves and inner nodes") {
   CHECK(HashTree::storage_digests(4097) == 4097 + 65 + 2 + 1);
 }
 
-TEST_CASE("the incremental root matches a full recomputation after updates and resizes") {
+TEST_CASE("the incrementally updated root hash matches a full recomputation after leaf changes and resizes") {
   std::mt19937_64 random(1);
   constexpr std::uint64_t capacity = 300'000;  // Four levels above the leaves.
   OwnedTree owned(capacity);
@@ -99,7 +99,7 @@ TEST_CASE("first_difference handles trees of different sizes") {
   CHECK(one.tree.first_difference(other.tree) == 7);
 }
 
-TEST_CASE("the streaming TreeDigest computes the same root") {
+TEST_CASE("the streaming TreeDigest computes the same root hash as the reference implementation") {
   lockstep::TreeDigest digest;
   std::vector<Digest> leaves;
   for (const unsigned count : {0U, 1U, 2U, 63U, 64U, 65U, 127U, 128U, 129U, 4095U, 4096U, 4097U, 9000U}) {

@@ -25,8 +25,8 @@ class Region {
   Region() = default;
   /// Maps at least `bytes`. From 2 MiB up, prefers hugetlbfs, then transparent huge pages, and logs the result.
   [[nodiscard]] static Result<Region> allocate(std::size_t bytes, std::string_view purpose);
-  /// Reserves address space that is committed on first access. Disables huge pages, which would commit 2 MiB for a 4
-  /// KiB arena.
+  /// Reserves address space. Physical memory is allocated on first access. Huge pages are disabled, because they would
+  /// use 2 MiB for a 4 KiB arena.
   [[nodiscard]] static Result<Region> reserve(std::size_t bytes, std::string_view purpose);
 
   Region(Region&& other) noexcept

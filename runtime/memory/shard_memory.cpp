@@ -19,7 +19,7 @@ constexpr std::uint64_t words_for(std::uint64_t bits) {
   return (bits + 63) / 64;
 }
 
-/// Returns the size of an arena's dirty bitmap, padded to 16 bytes, plus its digests.
+/// Returns the bytes of metadata for one arena: its dirty-page bitmap, padded to 16 bytes, plus its hash tree.
 std::uint64_t page_table_bytes(std::uint64_t pages) {
   return (words_for(pages) * 8 + 15) / 16 * 16 + HashTree::storage_digests(pages) * sizeof(Digest);
 }
@@ -38,7 +38,7 @@ Digest zero_page_digest() {
 
 }  // namespace
 
-/// Offsets into the two regions.
+/// Byte offsets into the shard's two mappings, which hold the arena contents and their metadata.
 struct ShardMemory::Layout {
   std::uint64_t images;
   std::uint64_t image_end;
@@ -57,7 +57,7 @@ struct ShardMemory::Layout {
     arena_marks = slots + round_up(max_arenas * sizeof(Slot), page_bytes);
     arena_digests = arena_marks + round_up(words_for(max_arenas) * 8, page_bytes);
     page_tables = arena_digests + round_up(HashTree::storage_digests(max_arenas) * sizeof(Digest), page_bytes);
-    // Single-page arenas are the worst case for table size.
+    // Reserve metadata space for the worst case, in which every arena has a single page.
     end = page_tables + round_up(image_bytes / page_bytes * page_table_bytes(1), page_bytes);
   }
 };
@@ -71,7 +71,7 @@ Result<std::unique_ptr<ShardMemory>> ShardMemory::make(std::uint64_t image_bytes
 }
 
 std::uint64_t ShardMemory::reserved_bytes(std::uint64_t image_bytes) {
-  const Layout layout(image_bytes, page_bytes / prefetch_line_bytes - 1);  // Largest possible offset.
+  const Layout layout(image_bytes, page_bytes / prefetch_line_bytes - 1);  // Worst-case start offset.
   return layout.image_end + layout.end;
 }
 
@@ -155,7 +155,7 @@ void ShardMemory::undo_create() {
   const std::uint32_t last = arena_count_ - 1;
   Slot& slot = slots_[last];
   LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after a checkpoint");
-  const std::uint64_t used_bytes = slot.arena.image().size();  // Undo has already zeroed the rest.
+  const std::uint64_t used_bytes = slot.arena.image().size();  // Rollback has already zeroed any later bytes.
   std::memset(slot.arena.at(Link{}), 0, used_bytes);
   std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes, page_bytes) / page_bytes)), 0);
   arena_marks_[last / 64] &= ~(std::uint64_t{1} << (last % 64));

@@ -31,8 +31,8 @@ namespace lockstep {
 
 class ShardMemory {
  public:
-  /// Reserves `image_bytes` of total arena capacity. `barrier` is the executor's write barrier. Shards on the same
-  /// thread should use distinct colours, modulo the number of cache lines per page.
+  /// Reserves `image_bytes` of total arena capacity. `barrier` tracks writes to the arenas. `colour` shifts the memory
+  /// by that many cache lines, modulo the page size. To avoid cache conflicts, vary it among the shards of a thread.
   [[nodiscard]] static Result<std::unique_ptr<ShardMemory>> make(std::uint64_t image_bytes, WriteBarrier& barrier,
                                                                  std::uint32_t colour = 0);
   /// Returns the address space that make() reserves.
@@ -44,13 +44,13 @@ class ShardMemory {
   [[nodiscard]] Result<std::uint32_t> create_arena(std::uint64_t capacity_bytes);
   /// Callback that writes an arena's saved contents into `image`.
   using Fill = std::function<Result<void>(std::span<std::byte> image)>;
-  /// Creates an arena from a saved image. Fails if `fill` fails or the image is invalid for this capacity.
+  /// Creates an arena from saved contents. Fails if `fill` fails or the contents are invalid for this capacity.
   [[nodiscard]] Result<std::uint32_t> restore_arena(std::uint64_t capacity_bytes, std::uint64_t image_bytes,
                                                     const Fill& fill);
-  /// Replaces an existing arena's image. The caller must rebuild state derived from the old image. This object is
-  /// unusable after an error.
+  /// Replaces an existing arena's contents. The caller must rebuild any state derived from the old contents. This
+  /// object is unusable after an error.
   [[nodiscard]] Result<void> replace_image(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill);
-  /// Reverts the last create_arena(). Call after undoing the step that created the arena.
+  /// Reverts the last create_arena(). Call after rolling back the writes of the message that created the arena.
   void undo_create();
 
   [[nodiscard]] std::uint32_t arena_count() const { return arena_count_; }
@@ -59,9 +59,9 @@ class ShardMemory {
   /// Returns the total capacity of all arenas.
   [[nodiscard]] std::uint64_t declared_bytes() const { return image_bytes_used_; }
 
-  /// Updates and returns the root hash over all arenas. Call only between steps.
+  /// Updates and returns the root hash over all arenas. Must not be called while a message is being handled.
   [[nodiscard]] Digest digest();
-  /// Both trees reflect the last digest() call.
+  /// arena_tree() and page_tree() return the hash trees as of the last digest() call.
   [[nodiscard]] const HashTree& arena_tree() const { return arena_tree_; }
   [[nodiscard]] const HashTree& page_tree(std::uint32_t index) const { return slots_[index].pages; }
 
@@ -90,7 +90,7 @@ class ShardMemory {
   std::uint32_t arena_count_ = 0;
   Slot* slots_;
   std::uint64_t* arena_marks_;
-  std::byte* page_tables_;  // Per-arena tables, stored contiguously.
+  std::byte* page_tables_;  // The dirty-page bitmap and hash tree of each arena, stored contiguously.
   std::uint64_t page_tables_used_ = 0;
   HashTree arena_tree_;
 };

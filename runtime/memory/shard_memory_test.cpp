@@ -98,7 +98,7 @@ void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& 
   blocks = before;
 }
 
-TEST_CASE("cache colouring does not affect the digest") {
+TEST_CASE("shifting a shard's memory by whole cache lines does not change its digest") {
   std::vector<Digest> digests;
   for (const std::uint32_t colour : {0U, 1U, 63U, 64U, 4095U}) {
     Fixture coloured(arena_bytes, colour);
@@ -220,7 +220,7 @@ TEST_CASE("restored arenas have the original digest") {
   CHECK(restored.memory->digest() == fixture.memory->digest());
 }
 
-TEST_CASE("restore_arena rejects a truncated image or a capacity mismatch") {
+TEST_CASE("restore_arena rejects saved contents that are truncated or come from an arena of another capacity") {
   Fixture fixture;
   const Arena& arena = fixture.create();
   std::vector<std::byte> image(arena.image().begin(), arena.image().end());
@@ -232,7 +232,7 @@ TEST_CASE("restore_arena rejects a truncated image or a capacity mismatch") {
   CHECK(fixture.memory->arena_count() == 1);
 }
 
-TEST_CASE("replace_image reproduces the source arena's digest") {
+TEST_CASE("an arena overwritten by replace_image has the same digest as the arena it was copied from") {
   Fixture fixture;
   Arena& arena = fixture.create();
   static_cast<void>(arena.allocate(5000));
@@ -245,7 +245,7 @@ TEST_CASE("replace_image reproduces the source arena's digest") {
   CHECK(other.memory->digest() == fixture.memory->digest());
 }
 
-/// Records the reported page numbers.
+/// Records the page number of each write notification.
 struct Seen final : lockstep::PageObserver {
   void before_change(const std::byte* image, const std::byte* page) override {
     pages.push_back(static_cast<std::uint64_t>(page - image) / page_bytes);
@@ -253,7 +253,7 @@ struct Seen final : lockstep::PageObserver {
   std::vector<std::uint64_t> pages;
 };
 
-TEST_CASE("an observer is notified of the first write to a page after each digest") {
+TEST_CASE("a page observer is notified only of the first write to a page since the last digest() call") {
   Fixture fixture;
   Arena& arena = fixture.create();
   const lockstep::Link link = arena.allocate(3 * page_bytes);
@@ -283,7 +283,7 @@ TEST_CASE("create_arena fails when the shard is full") {
   CHECK(fixture.memory->create_arena(page_bytes) == 1);
 }
 
-TEST_CASE("the tables fit a shard full of single-page arenas") {
+TEST_CASE("a shard full of single-page arenas has enough space for their dirty bitmaps and hash trees") {
   Fixture fixture(2'000 * page_bytes);
   for (int i = 0; i < 2'000; ++i) {
     static_cast<void>(fixture.create(page_bytes).allocate(64));

@@ -33,7 +33,7 @@ class TickArena {
   [[nodiscard]] std::byte* allocate_bytes(std::uint32_t bytes, std::uint32_t alignment = 16) {
     std::byte* const start = alignment <= granule_bytes ? top_ : aligned(top_, alignment);
     const std::size_t taken = (std::size_t{bytes} + granule_bytes - 1) & ~(granule_bytes - 1);
-    // Store first and revert on overflow. An unconditional store lets the compiler keep top_ in a register in loops.
+    // Advance top_ before the bounds check, so that the compiler can keep it in a register in loops.
     std::byte* const old_top = std::exchange(top_, start + taken);
     if (reinterpret_cast<std::uintptr_t>(top_) > reinterpret_cast<std::uintptr_t>(end_)) [[unlikely]] {
       top_ = old_top;

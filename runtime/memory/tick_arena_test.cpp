@@ -8,7 +8,7 @@
 
 namespace lockstep::tick_arena_test {
 
-TEST_CASE("a tick arena allocates consecutive aligned blocks until it is full") {
+TEST_CASE("TickArena allocates consecutive aligned blocks until it is full") {
   alignas(256) std::byte memory[256];
   TickArena arena(memory);
   CHECK(arena.allocate_bytes(3) == memory);
@@ -26,7 +26,7 @@ TEST_CASE("a tick arena allocates consecutive aligned blocks until it is full") 
   CHECK(arena.used_bytes() == arena.capacity_bytes());
 }
 
-TEST_CASE("a tick arena trims its memory to 16-byte alignment") {
+TEST_CASE("TickArena trims its memory to 16-byte alignment") {
   alignas(64) std::byte memory[64];
   const std::span<std::byte> all(memory);
   TickArena arena(all.subspan(1, 50));
@@ -36,7 +36,7 @@ TEST_CASE("a tick arena trims its memory to 16-byte alignment") {
   CHECK(TickArena(all.subspan(1, 3)).capacity_bytes() == 0);
 }
 
-TEST_CASE("resetting a tick arena frees memory and keeps the high-water mark") {
+TEST_CASE("resetting a TickArena frees memory but keeps the recorded peak usage") {
   alignas(64) std::byte memory[256];
   TickArena arena(memory);
   static_cast<void>(arena.allocate_bytes(32));

@@ -57,7 +57,7 @@ struct PerimeterMetrics {
   Counter errors_total[wire::wire_error_count];  ///< Indexed by WireError.
 };
 
-/// Maps a failed admission to its wire error.
+/// Returns the protocol error code for a message that the Intake rejected.
 [[nodiscard]] wire::WireError rejection(Admission admission);
 /// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);

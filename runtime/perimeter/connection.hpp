@@ -34,7 +34,7 @@ enum class Hold : std::uint8_t {
 
 struct Connection {
   io::ConnectionId id = io::ConnectionId::none;  ///< `none` marks a free slot.
-  std::uint64_t session = 0;                     ///< Ephemeral session id, used to route replies.
+  std::uint64_t session = 0;                     ///< Id that lasts only for this connection; used to route replies.
   std::uint64_t durable = 0;                     ///< Durable session id, once open. Native protocol only.
   std::uint64_t secret = 0;                      ///< Secret of the durable session.
   std::uint32_t capabilities = 0;                ///< Negotiated capabilities. Native protocol only.
@@ -49,7 +49,7 @@ struct Connection {
   bool close_when_flushed = false;
   bool closing = false;                ///< close() was called.
   std::int64_t close_deadline_ns = 0;  ///< Steady-time deadline for close_when_flushed.
-  std::int64_t frame_deadline_ns = 0;  ///< Steady-time deadline in FrameDeadlines, or 0 if not listed.
+  std::int64_t frame_deadline_ns = 0;  ///< Steady-time deadline to complete the frame or handshake, or 0.
   Connection* deadline_prev = nullptr;
   Connection* deadline_next = nullptr;
   std::string input;                  ///< A partial frame, or input buffered while paused.
@@ -67,7 +67,7 @@ struct Connection {
 
 class ConnectionTable {
  public:
-  /// Sessions are session_number(incarnation, perimeter, …).
+  /// `incarnation` (the node's start count) and `perimeter` are embedded in every session id; see session_number().
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
   /// Adds a connection and assigns its session id. Returns nullptr at the connection limit.

@@ -38,7 +38,7 @@ struct InboundMessage {
 enum class Admission {
   accepted,
   no_capacity,  ///< Backpressure; retry on a later poll.
-  halted,       ///< See Routes::halted.
+  halted,       ///< The node stopped executing before a message that crashes it.
   not_leader,
   unknown_type,
   too_large,
@@ -57,7 +57,7 @@ class Intake {
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
-    /// The node has halted before a poison message and accepts only queries.
+    /// The node stopped executing before a message that repeatedly crashed it, and accepts only queries.
     bool halted = false;
     /// Null on a standalone node. A member that is not the leader accepts only stale queries.
     Leadership* leadership = nullptr;

@@ -180,7 +180,7 @@ Consumed::Then NativeCodec::take_message(Connection& connection, const FrameHead
                                .ack_distance = header.ack_distance,
                                .payload = payload};
   if (is_query && !intake_.takes_queries()) {
-    if (!intake_.may_sequence()) {  // A fenced member redirects queries to the leader.
+    if (!intake_.may_sequence()) {  // This member serves no queries and is not the leader, so redirect the client.
       redirect(connection);
       return Then::close;
     }

@@ -111,7 +111,7 @@ int Perimeter::retry_held() {
   std::size_t tried = 0;
   while (tried != held_.size()) {
     Connection& connection = *held_[tried];
-    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));  // Skip closing ones.
+    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));  // Not if closing.
     if (connection.hold == Hold::capacity) break;  // Still blocked; preserve FIFO order.
     ++tried;
   }
@@ -202,8 +202,8 @@ void Perimeter::feed(Connection& connection, std::span<const std::byte> bytes) {
   update_frame_deadline(connection, consumed.bytes != 0);
 }
 
-/// Starts or stops the frame timeout. `restart` indicates a new frame. A paused connection has no timeout, because the
-/// rest of its frame may be in the socket buffer.
+/// Starts or stops the timeout for receiving a complete frame. `restart` indicates a new frame. A paused connection has
+/// no timeout, because the rest of its frame may be unread in the socket buffer.
 void Perimeter::update_frame_deadline(Connection& connection, bool restart) {
   const bool unfinished =
       !connection.input.empty() || (connection.codec == CodecKind::native && !connection.handshake_done);

@@ -13,7 +13,7 @@ using namespace lockstep::testing;
 using lockstep::wire::FrameKind;
 using lockstep::wire::WireError;
 
-TEST_CASE("hello_ok and pipelined requests wait until the session record executes") {
+TEST_CASE("the handshake reply and pipelined requests wait until the record that opens the session executes") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
   fixture.send_and_poll(client, hello_frame() + deposit_frame(1), 5);
@@ -80,7 +80,7 @@ TEST_CASE("a session can be resumed on another connection") {
   CHECK(ok.session_secret == 55);
 }
 
-TEST_CASE("a connection gets an error and closes when its session moves or expires") {
+TEST_CASE("a connection gets an error and closes when its session expires or is resumed on another connection") {
   for (const auto& [event, error] : {std::pair{SessionEvent::moved, WireError::session_moved},
                                      std::pair{SessionEvent::expired, WireError::no_session}}) {
     PerimeterFixture fixture;
@@ -152,7 +152,7 @@ TEST_CASE("exceeding the session limit returns overload and closes the connectio
   CHECK_FALSE(fixture.network.is_open(client));
 }
 
-TEST_CASE("a request outside the reply window is rejected before sequencing") {
+TEST_CASE("a request too far ahead of the client's acknowledgements is rejected and not journaled") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
   const std::string payload = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});

@@ -148,10 +148,10 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
   SUBCASE("garbage") {
     fixture.network.client_sends(client, std::string(64, 'x'));
   }
-  SUBCASE("a request before the hello") {
+  SUBCASE("a request before the handshake") {
     fixture.network.client_sends(client, deposit_frame(1));
   }
-  SUBCASE("a second hello") {
+  SUBCASE("a second handshake on a connection that has a session") {
     fixture.network.client_sends(client, hello_frame() + hello_frame());
   }
   SUBCASE("a server-only frame kind") {
@@ -172,7 +172,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
     fixture.network.client_sends(client, hello_frame() + bytes);
     expected = WireError::too_large;
   }
-  SUBCASE("a hello with the wrong magic number") {
+  SUBCASE("a handshake with the wrong magic number") {
     wire::Hello hello;
     hello.magic = 1;
     fixture.network.client_sends(client, hello_frame(hello));
@@ -222,7 +222,7 @@ TEST_CASE("a FlatBuffer with exponential verification cost is rejected quickly")
   CHECK(fixture.read(client).at(0).error().code == WireError::verification_failed);
 }
 
-TEST_CASE_FIXTURE(Connected, "a trap returns an error with the trap kind") {
+TEST_CASE_FIXTURE(Connected, "a handler failure is returned as an error that includes its cause") {
   fixture.send_and_poll(client, deposit_frame(8));
   RecordCursor records(fixture.pool.view(2).payload);
   fixture.send_reply(*records.next()->header, {}, Outcome::trapped, 4);
@@ -248,7 +248,7 @@ TEST_CASE_FIXTURE(Connected, "a handler that does not reply produces an empty re
   CHECK(read[0].payload.empty());
 }
 
-TEST_CASE("a full pool pauses reading and loses nothing") {
+TEST_CASE("a full batch pool pauses reading from clients without losing requests") {
   PerimeterFixture::Options options;
   options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
   PerimeterFixture fixture(options);
@@ -399,7 +399,7 @@ TEST_CASE("a full query ring pauses the connection without losing queries") {
   CHECK(expected == 4000);
 }
 
-TEST_CASE_FIXTURE(Connected, "goodbye completes in-flight requests before closing the connection") {
+TEST_CASE_FIXTURE(Connected, "a client's goodbye frame closes the connection after in-flight requests complete") {
   fixture.send_and_poll(client, deposit_frame(1) + frame({.kind = FrameKind::goodbye}, ""), 3);
   CHECK(fixture.network.is_open(client));
   fixture.execute();
@@ -443,7 +443,7 @@ TEST_CASE("an incomplete handshake or frame times out, but an idle connection do
   const auto dripping = fixture.connect_client();
   const auto quick = fixture.connect_client();
   fixture.steady_ns = 100;
-  fixture.network.connect();  // Never sends a hello.
+  fixture.network.connect();  // This client never starts the handshake.
   fixture.poll();
   CHECK(fixture.network.open_count() == 4);
   CHECK(fixture.perimeter.deadline_ns() == 1100);
@@ -457,7 +457,7 @@ TEST_CASE("an incomplete handshake or frame times out, but an idle connection do
   CHECK(fixture.network.open_count() == 4);
   fixture.steady_ns = 1100;
   fixture.poll_times(2);
-  CHECK(fixture.network.open_count() == 3);  // The client without a hello was closed.
+  CHECK(fixture.network.open_count() == 3);  // The client that never started the handshake was disconnected.
   CHECK(fixture.perimeter.deadline_ns() == 1200);
   fixture.steady_ns = 1200;
   fixture.poll_times(2);

@@ -42,7 +42,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   Consumed consumed;
   while (consumed.bytes != text.size()) {
-    // Pause at half the output limit: buffered replies are released together and must not trigger a disconnect.
+    // Stop reading when out-of-order replies reach half the output limit, since exceeding it disconnects the client.
     if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
@@ -156,7 +156,7 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
                             trap_name(static_cast<TrapKind>(reply.detail))));
       break;
     case Outcome::no_reply:
-    case Outcome::rejected:  // Occurs only for durable sessions.
+    case Outcome::rejected:  // Never occurs for RESP clients, whose requests are not deduplicated.
     case Outcome::session:
       out.simple("OK");
       break;

@@ -126,7 +126,7 @@ TEST_CASE_FIXTURE(Connected, "an invalid command gets an error and leaves the co
   CHECK(fixture.talk(client, "BIG 1000\r\n") == "$5\r\nother\r\n");
 }
 
-TEST_CASE_FIXTURE(Connected, "a trap returns an error and an empty reply returns OK") {
+TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler that does not reply returns OK") {
   fixture.send_and_poll(client, "DEPOSIT 1 1\r\nDEPOSIT 1 2\r\n", 2);
   const auto records = fixture.waiting();
   fixture.send_reply(records[0], {}, Outcome::trapped, 4);
@@ -224,7 +224,7 @@ TEST_CASE("a reply to a connection that sent no commands is dropped") {
   CHECK(fixture.talk(second, "DEPOSIT 1 6\r\n") == ":6\r\n");
 }
 
-TEST_CASE("a full pool pauses a pipeline without losing or repeating a command") {
+TEST_CASE("a full batch pool pauses pipelined commands without losing or repeating any") {
   PerimeterFixture::Options options;
   options.pool = {.slabs = 2, .max_batch_bytes = 4096, .executors = 1, .last_index = 0};
   RespFixture fixture(options);

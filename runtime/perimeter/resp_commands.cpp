@@ -18,7 +18,7 @@ using resp::Command;
 /// Client libraries use this version for feature detection. Unsupported commands return an error.
 constexpr std::string_view reported_version = "7.0.0";
 
-/// Clears the ephemeral bit, because Redis client ids are positive.
+/// Returns the session id without its top bit, because Redis client ids are positive.
 std::int64_t client_id(const RespServerInfo& info) {
   return static_cast<std::int64_t>(info.session & ~ephemeral_bit);
 }

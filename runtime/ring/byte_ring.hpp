@@ -95,13 +95,13 @@ class ByteRing {
     }
     Header header = header_at(consumer_.next);
     if (header.bytes == padding_mark) [[unlikely]] {
-      consumer_.next += header.stride;  // Padding is always published with the next frame.
+      consumer_.next += header.stride;  // Skip the padding. A published frame always follows it.
       header = header_at(consumer_.next);
     }
     return {consumer_.buffer + (consumer_.next & consumer_.mask) + sizeof(Header), header.bytes};
   }
 
-  /// Removes the peeked frame. Its space is freed by the next flush() or empty peek().
+  /// Removes the peeked frame. Its space is freed by the next flush(), or when peek() finds the ring empty.
   void release() {
     LOCKSTEP_ASSERT(consumer_.available() != 0, "release() requires a peeked frame");
     consumer_.next += header_at(consumer_.next).stride;

@@ -131,8 +131,8 @@ TEST_CASE("a maximum-size frame fits an empty ring at any offset and a larger fr
   }
 }
 
-// In this case, aeron_spsc_rb 1.47.3 published the padding and overwrote an unread record at the start of the buffer.
-TEST_CASE("a wrapping claim that does not fit leaves the ring unchanged") {
+// Guards against a bug seen in Aeron's ring buffer (aeron_spsc_rb 1.47.3): wrapping around overwrote an unread record.
+TEST_CASE("claim() leaves the ring unchanged if the frame must wrap around and does not fit") {
   ByteRing ring(256);
   const auto send = [&ring](std::size_t bytes, std::uint64_t number) {
     const auto frame = ring.claim(bytes);
@@ -141,9 +141,9 @@ TEST_CASE("a wrapping claim that does not fit leaves the ring unchanged") {
     ring.publish();
     return true;
   };
-  REQUIRE(send(72, 0));  // [0, 80)
-  REQUIRE(send(72, 1));  // [80, 160)
-  REQUIRE(send(40, 2));  // [160, 208); 48 bytes are left at the end
+  REQUIRE(send(72, 0));  // Occupies bytes [0, 80).
+  REQUIRE(send(72, 1));  // Occupies bytes [80, 160).
+  REQUIRE(send(40, 2));  // Occupies bytes [160, 208), leaving 48 at the end.
   REQUIRE(holds(ring.peek(), 0, 72));
   ring.release();  // The space is not freed until flush().
   CHECK_FALSE(send(72, 3));
@@ -174,7 +174,7 @@ TEST_CASE("claimed frames are invisible until publish()") {
   CHECK(ring.peek().empty());
 }
 
-TEST_CASE("released space is freed by flush() or an empty peek()") {
+TEST_CASE("released space becomes reusable after flush() or when peek() finds the ring empty") {
   ByteRing ring(64);
   fill(ring.claim(24), 0);
   fill(ring.claim(24), 1);

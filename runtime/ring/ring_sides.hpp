@@ -29,11 +29,11 @@ struct alignas(cache_line_bytes) Side {
   Element* buffer = nullptr;
   std::uint64_t mask = 0;   ///< Capacity - 1.
   std::uint64_t next = 0;   ///< Next position to write or read.
-  std::uint64_t limit = 0;  ///< Cached exclusive bound. Never exceeds the true bound.
+  std::uint64_t limit = 0;  ///< `next` may advance up to here without reloading the other side's position.
 
   [[nodiscard]] std::uint64_t available() const { return limit - next; }
 
-  /// Releases earlier buffer accesses. Pairs with the other side's load().
+  /// Makes `next` and all earlier buffer accesses visible to the other thread. Pairs with its acquire in load().
   void publish(PublishedPosition& own) const { own.value.store(next, std::memory_order_release); }
   void publish_if_behind(PublishedPosition& own) const {
     // Relaxed is enough because only this side stores the value. Skipping the store saves the other core a cache miss.

@@ -31,7 +31,7 @@ template <class T>
   requires std::is_trivially_copyable_v<T> && std::is_default_constructible_v<T>
 class SpscRing {
  public:
-  /// Lazy operations publish automatically at each multiple of this count.
+  /// push_lazy() and pop_lazy() publish their position to the other thread at each multiple of this count.
   static constexpr std::size_t lazy_items = 64;
 
   /// Rounds `capacity_items` up to a power of two, then allocates and prefaults the buffer.
@@ -105,7 +105,7 @@ class SpscRing {
     return true;
   }
 
-  /// Frees lazily popped slots.
+  /// Returns the slots consumed by pop_lazy() to the producer.
   void flush() { consumer_.publish_if_behind(head_); }
 
   /// Returns up to `items` contiguous items, oldest first.

@@ -15,7 +15,7 @@ namespace lockstep::spsc_ring_test {
 
 using Ring = SpscRing<std::uint64_t>;
 
-/// Compares a ring with a deque on one thread. Publishes lazy operations before switching sides.
+/// Checks a ring against a deque on one thread. Deferred pushes are published before each pop, and vice versa.
 class Model {
  public:
   explicit Model(std::size_t capacity) : ring_(capacity) {}

@@ -35,14 +35,14 @@
 
 namespace lockstep {
 
-/// Marks a ring frame that failed verification after it was claimed. The sequencer skips it.
+/// Record kind of a message that failed verification after it was copied into the ring. The sequencer ignores it.
 inline constexpr RecordKind void_record{0};
 
 class Sequencer final : public Agent {
  public:
   struct Options {
-    std::uint32_t seal_depth = 2;              ///< With this many uncommitted batches, only full batches are sealed.
-    std::uint32_t spare_slabs = 0;             ///< Slabs reserved for cluster control batches.
+    std::uint32_t seal_depth = 2;              ///< With this many batches uncommitted, the next stays open until full.
+    std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for cluster control records.
     std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
     std::int64_t session_expiry_ns = 0;        ///< From genesis; 0 disables expiry.
     SnapshotControl* snapshots = nullptr;      ///< Null disables snapshots.
@@ -60,8 +60,8 @@ class Sequencer final : public Agent {
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
 
-  /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if no slab is free; retry on a later
-  /// poll. A new claim discards an uncommitted one. `payload_bytes` must not exceed max_payload_bytes().
+  /// Reserves 16-byte aligned payload space in the open batch. Returns nullptr if the pool is full; retry on a later
+  /// poll. Calling it again before commit() discards the reservation. Requires payload_bytes <= max_payload_bytes().
   [[nodiscard]] std::byte* claim(std::size_t payload_bytes);
   /// Appends the claimed record with a new sequence number and timestamp. All other fields, including the checksum,
   /// come from `header`.
@@ -75,16 +75,16 @@ class Sequencer final : public Agent {
   /// Enables (the default) or disables the sequencing of new records. Disabling discards the open batch, which was
   /// never replicated.
   void set_sequencing(bool sequencing);
-  /// Seals the open batch regardless of seal_depth.
+  /// Closes and publishes the batch being filled, regardless of how many batches are uncommitted.
   void seal_open();
-  /// Seals a control record in its own batch, using the last timestamp. In a new journal it shares the batch with
-  /// genesis; otherwise sequencing must be disabled. Returns false if no slab is free.
+  /// Publishes a control record in its own batch, using the last timestamp. In a new journal it shares the batch with
+  /// the genesis record; otherwise sequencing must be disabled. Returns false if the batch pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
-  /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the next slab.
+  /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the batch pool.
   void follow();
   /// Truncates the uncommitted batches after `end`.
   void rewind_to(const JournalPosition& end);
-  /// Returns the position after the last sealed or replicated batch.
+  /// Returns the position after the last complete batch, whether built locally or received from the leader.
   [[nodiscard]] const JournalPosition& end() const { return end_; }
 
   [[nodiscard]] std::size_t max_payload_bytes() const { return pool_.max_batch_bytes() - sizeof(RecordHeader); }
@@ -118,7 +118,7 @@ class Sequencer final : public Agent {
   BatchPool& pool_;
   Options options_;
   bool sequencing_ = true;
-  JournalPosition end_;  // Position after the last sealed batch.
+  JournalPosition end_;  // Position after the last complete batch.
 
   // Current end of the journal. The open batch is index_ + 1.
   std::uint64_t index_;
@@ -129,7 +129,7 @@ class Sequencer final : public Agent {
   // The open batch; base_ is null when there is none.
   std::byte* base_ = nullptr;
   std::uint32_t used_bytes_ = 0;
-  std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size of the open claim.
+  std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size reserved by claim(), until commit().
   std::uint32_t record_count_ = 0;
   std::int64_t first_time_ns_ = 0;
 
@@ -142,7 +142,7 @@ class Sequencer final : public Agent {
     std::uint64_t batch = 0;
   };
   std::vector<Closed> closed_;                    ///< Sessions closed by possibly uncommitted batches, in order.
-  std::optional<std::int64_t> snapshot_due_ns_;   ///< Steady time at which to pad to the next checkpoint.
+  std::optional<std::int64_t> snapshot_due_ns_;   ///< Steady time at which to force a checkpoint for a snapshot.
   std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Real time minus steady time at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;
 };

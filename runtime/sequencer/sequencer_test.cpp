@@ -26,7 +26,7 @@ RecordHeader header_for(std::string_view payload, std::uint64_t request) {
   return header;
 }
 
-/// A sequencer with four 4 KiB slabs. The test advances the reader cursors.
+/// A sequencer with four 4 KiB batch buffers. The test advances the cursors of the journal and the executor.
 struct Fixture {
   explicit Fixture(const JournalPosition& end = {}, std::uint32_t seal_depth = 1, std::uint32_t spare_slabs = 0)
       : pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = end.index}),
@@ -53,7 +53,7 @@ struct Fixture {
   std::uint64_t requests = 0;
 };
 
-TEST_CASE("an idle sequencer immediately seals one record into a valid batch") {
+TEST_CASE("an idle sequencer immediately publishes a single record as a valid batch") {
   Fixture fixture;
   REQUIRE(fixture.add("hello", 1000));
   CHECK(fixture.pool.sealed() == 0);
@@ -84,7 +84,7 @@ TEST_CASE("records are batched while an earlier batch is uncommitted") {
   CHECK(fixture.header(2).prev_chain == fixture.header(1).chain);
 }
 
-TEST_CASE("a full batch is sealed immediately and a slab is reused only after all readers release it") {
+TEST_CASE("a full batch is published immediately and its buffer is reused only after all readers release it") {
   Fixture fixture;
   const std::string payload(1000, 'x');  // Three records fit a batch.
   int accepted = 0;
@@ -148,7 +148,7 @@ TEST_CASE("genesis precedes client records in batch 1") {
   CHECK(records.next()->header->seq == 2);
 }
 
-TEST_CASE("one empty batch is sealed when a timer becomes due") {
+TEST_CASE("the sequencer publishes one empty batch when a timer becomes due") {
   Fixture fixture({.index = 3, .seq = 5, .time_ns = 100, .chain = {}});
   NextDue due;
   fixture.sequencer.add_due(due);
@@ -163,7 +163,7 @@ TEST_CASE("one empty batch is sealed when a timer becomes due") {
   CHECK(tick.header->first_time_ns == 320);
   CHECK(tick.header->last_time_ns == 320);
   CHECK(tick.header->first_seq == 6);
-  CHECK(fixture.work(330) == 0);  // The previous tick has not executed yet.
+  CHECK(fixture.work(330) == 0);  // The previous empty batch has not executed yet.
   due.time_ns.store(NextDue::nothing_due);
   fixture.finish(4);
   CHECK(fixture.work(340) == 0);
@@ -211,7 +211,7 @@ TEST_CASE("records from multiple perimeters are merged with monotonic timestamps
   CHECK(left.is_empty());
 }
 
-TEST_CASE("a full pool leaves the records in the perimeters' rings") {
+TEST_CASE("records stay queued in the perimeters' rings while the batch pool is full") {
   Fixture fixture;
   ByteRing ring(1U << 16);
   fixture.sequencer.add_inbound(ring);
@@ -296,10 +296,10 @@ TEST_CASE("a control record gets its own batch with the last timestamp") {
   CHECK(batch_defect(fixture.pool.view(5)) == std::nullopt);
   CHECK(RecordCursor(fixture.pool.view(5).payload).next()->header->kind == RecordKind::barrier);
   for (int slabs = 0; slabs < 3; ++slabs) REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));
-  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));  // All slabs are in use.
+  CHECK_FALSE(fixture.sequencer.seal_control(RecordKind::barrier, {}));  // The batch pool is full.
 }
 
-TEST_CASE("client records leave reserved slabs free for leader barriers") {
+TEST_CASE("client records cannot use the batch buffers reserved for a new leader's no-op record") {
   Fixture fixture({}, 1, 2);
   while (fixture.add(std::string(1000, 'x'), 5)) {
   }
@@ -340,7 +340,7 @@ TEST_CASE("a follower's sequencer appends replicated batches and continues after
   CHECK(follower.header(2).prev_chain == leader.header(1).chain);
 }
 
-TEST_CASE("a snapshot request pads an idle journal to a checkpoint after one second") {
+TEST_CASE("an idle sequencer adds empty records after one second so that a requested snapshot can start") {
   constexpr std::uint64_t interval = 16;
   constexpr std::int64_t second_ns = 1'000'000'000;
   for (const std::uint64_t last_seq : {std::uint64_t{32}, std::uint64_t{35}, std::uint64_t{47}}) {
@@ -361,7 +361,7 @@ TEST_CASE("a snapshot request pads an idle journal to a checkpoint after one sec
     CHECK(pool.snapshot_wanted(6));
     const BatchView batch = pool.view(6);
     CHECK(batch_defect(batch) == std::nullopt);
-    CHECK(batch.header->record_count > 1);  // A single record would look like a leader's barrier.
+    CHECK(batch.header->record_count > 1);  // A single record would look like a new leader's no-op record.
     CHECK((last_seq + batch.header->record_count) % interval == 0);
     CHECK_FALSE(control.wanted);
     CHECK(work(20 * second_ns) == 0);

@@ -30,8 +30,8 @@ class CheckpointAgent final : public Agent {
   /// Maximum size of recent().
   static constexpr std::size_t kept = 1024;
 
-  /// `durable` is the last batch durable in the local journal, or null if there is no such guarantee. Execution can be
-  /// ahead of it, because other members can form the commit quorum.
+  /// `durable` tracks the last batch synced to the local journal; if it is null, no batch counts as synced. Execution
+  /// can be ahead of that batch, because other members can form the commit quorum.
   CheckpointAgent(CheckpointCollector& collector, HashLog& log, const Cursor* durable)
       : collector_(collector), log_(log), durable_(durable) {}
 

@@ -57,7 +57,7 @@ int JournalAgent::publish() {
     pool_.committed().publish(committed);
     ++moved;
   }
-  if (pool_.written().read() < writer_.durable_index()) {  // The writer needs a slab until it is durable.
+  if (pool_.written().read() < writer_.durable_index()) {  // The writer needs a batch's buffer until it is synced.
     pool_.written().publish(writer_.durable_index());
     ++moved;
   }

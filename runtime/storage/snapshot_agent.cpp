@@ -86,7 +86,7 @@ int SnapshotAgent::begin(std::int64_t now_ns) {
 }
 
 Result<int> SnapshotAgent::take() {
-  // This snapshot satisfies all requests made before its batch is chosen.
+  // Until the sequencer picks the batch to snapshot, new snapshot requests can share this snapshot.
   const std::uint64_t requested = requested_.load(std::memory_order_acquire);  // Must be read before `wanted`.
   if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
@@ -104,7 +104,7 @@ Result<int> SnapshotAgent::take() {
   return taken;
 }
 
-/// Processes one frame. The frame that follows a shard's last page stays in the ring, to be read again later.
+/// Processes one frame from an executor. A frame that signals the end of the current shard is left in the ring.
 Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte> bytes) {
   const CaptureFrame& frame = frame_at<CaptureFrame>(bytes);
   switch (frame.kind) {
@@ -137,7 +137,7 @@ Result<bool> SnapshotAgent::take_frame(ByteRing& ring, std::span<const std::byte
   return true;
 }
 
-/// Seals the file once the state root is known and the journal is durable up to the snapshot.
+/// Finalizes the snapshot file once its state hash is known and the journal is durable up to the snapshot.
 Result<int> SnapshotAgent::wait() {
   for (std::uint32_t i = 0; i < execution_.executors(); ++i) {
     ByteRing& ring = execution_.capture_ring(i);

@@ -47,7 +47,7 @@ class SnapshotAgent final : public Agent {
     std::vector<std::byte> genesis;  ///< Payload of the genesis record.
     std::uint32_t shards = 0;
     std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
-    std::uint64_t journaled_bytes = 0;       ///< Journal bytes after the newest snapshot at startup.
+    std::uint64_t journaled_bytes = 0;       ///< Size at startup of the journal that follows the newest snapshot.
     std::uint64_t newest_index = 0;          ///< Index of the snapshot restored at startup, or 0.
     std::int64_t retry_ns = 10'000'000'000;  ///< Delay after an abandoned snapshot.
     std::size_t keep = 2;                    ///< Snapshots to retain; at least 2.

@@ -181,7 +181,7 @@ TEST_CASE("snapshots under load are identical for any executor count and restore
   }
 }
 
-TEST_CASE("a snapshot satisfies only the requests made before its batch was chosen") {
+TEST_CASE("a snapshot request made after a snapshot has started causes a second snapshot") {
   Workload load(7);
   for (std::size_t i = 0; i < batches; ++i) load.random_batch();
   MemoryDisk disk = data_directory();
@@ -212,7 +212,7 @@ TEST_CASE("a node takes exactly one snapshot when a peer needs one and none exis
   CHECK(fixture.agent().reply().done == 0);
 }
 
-TEST_CASE("a snapshot that exceeds the quota is abandoned and a later one succeeds") {
+TEST_CASE("a snapshot that exceeds its copy-on-write memory quota is abandoned and a later one succeeds") {
   for (const std::uint32_t executors : {1U, 3U}) {
     CAPTURE(executors);
     Workload load(7);
@@ -226,7 +226,7 @@ TEST_CASE("a snapshot that exceeds the quota is abandoned and a later one succee
     CHECK(fixture.agent().metrics().abandoned_total.value() > 3);
     CHECK(fixture.agent().reply().failure.find("quota_bytes") != std::string::npos);
     CHECK(fixture.end() == plain.end());
-    // The quota suffices without load. Run only enough batches to reach the next checkpoint.
+    // Without load, a snapshot fits the copy-on-write quota. Run only enough batches to reach the next checkpoint.
     fixture.request_snapshot();
     for (int i = 0; i < 20 && fixture.control().wanted.load(); ++i) fixture.run(load.random_batch());
     fixture.settle();

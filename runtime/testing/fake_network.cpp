@@ -28,7 +28,7 @@ struct FakeSocket {
   bool paused = false;
   bool client_reading = true;
   bool closing = false;      ///< The next poll() reports `closed`.
-  bool peer_gone = false;    ///< `closed` follows the data in the inbox.
+  bool peer_gone = false;    ///< poll() reports `closed` after delivering the remaining data in the inbox.
   bool drops_input = false;  ///< New incoming data is dropped.
 };
 

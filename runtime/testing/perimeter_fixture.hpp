@@ -110,7 +110,7 @@ struct NodeFixture {
     for (int i = 0; i != count; ++i) poll();
   }
 
-  /// Commits all sealed batches and replies to their records. Returns the number of requests.
+  /// Commits all batches that the sequencer has published and replies to their records. Returns the number of requests.
   int execute() { return execute(pool.sealed()); }
   /// Like execute(), but stops before the first batch that contains a request.
   int execute_sessions() {
@@ -122,7 +122,7 @@ struct NodeFixture {
     int requests = 0;
     for (std::uint64_t index = executed + 1; index <= until; ++index) {
       const BatchView batch = pool.view(index);
-      LOCKSTEP_ASSERT(batch_defect(batch) == std::nullopt, "sealed batch must be valid");
+      LOCKSTEP_ASSERT(batch_defect(batch) == std::nullopt, "the sequencer must produce valid batches");
       RecordCursor cursor(batch.payload);
       while (const auto record = cursor.next()) {
         if (record->header->kind == RecordKind::message) {

@@ -28,7 +28,7 @@ class SessionWorkload {
     std::uint64_t route = 0;
     std::uint64_t ack_below = 1;
     std::map<std::uint64_t, Request> requests;
-    std::uint64_t secret_of = 0;  ///< The client's first route, from which its secret is derived.
+    std::uint64_t secret_of = 0;  ///< Id of the client's first connection, from which its secret is derived.
     bool open = true;
   };
 
@@ -47,7 +47,7 @@ class SessionWorkload {
     }
     return load_.seal();
   }
-  /// Seals an empty batch so that deferred messages can run.
+  /// Appends an empty batch so that actor messages left over from the previous batch can run.
   BatchView tick() { return load_.seal(); }
 
  private:
@@ -77,7 +77,7 @@ class SessionWorkload {
         load_.close_session(client.session, load_.below(2) == 0 ? client.route : 0);
         client.open = false;
         return;
-      case 3:  // A goodbye from a connection that does not own the session.
+      case 3:  // Try to close the session from a connection that does not own it.
         load_.close_session(client.session, new_route());
         return;
       default:

@@ -19,14 +19,14 @@ namespace lockstep::testing {
 enum class Op : std::uint32_t {
   reply,
   pass,        ///< Send a chain of `a` messages, starting at worker `b`.
-  spread,      ///< Like pass, but each hop goes to two workers.
+  spread,      ///< Like Op::pass, but each worker forwards the message to two workers.
   fail,        ///< Throw after changing state, sending, replying and setting a timer.
   alarm,       ///< Set a timer that fires in `a` ns.
   cancel,      ///< Cancel the timer.
   draw,        ///< Draw a random number.
   exhaust,     ///< Allocate until the arena is full.
   flood,       ///< Send until an effect limit is exceeded.
-  swallow,     ///< Like flood, but catch the trap.
+  swallow,     ///< Like Op::flood, but catch the resulting exception.
   reply_long,  ///< Reply with `a` bytes of text.
   undeclared,  ///< Send a message type that is not listed in Sends.
   ask_sink,    ///< Send to a Sink, which forwards to a worker.
@@ -219,7 +219,7 @@ class Workload {
   std::uint64_t open_session(std::uint64_t secret, std::uint64_t route, std::uint64_t resume = 0) {
     return history_.add_session_open(secret, route, time_ns_, resume);
   }
-  /// Closes the session with a goodbye from `route`, or by expiry if `route` is 0.
+  /// Closes the session at the request of connection `route`, or as expired if `route` is 0.
   void close_session(std::uint64_t session, std::uint64_t route) {
     history_.add_session_close(session, route, time_ns_);
   }

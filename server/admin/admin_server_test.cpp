@@ -92,7 +92,7 @@ bool becomes_readable(const Descriptor& client, int timeout_ms) {
   return ::poll(&polled, 1, timeout_ms) == 1;
 }
 
-TEST_CASE("dripping and silent clients delay no other request and are disconnected after two seconds") {
+TEST_CASE("slow and silent clients delay no other request and are disconnected after two seconds") {
   using namespace std::chrono_literals;
   const auto server = echo_server();
   const auto begun = std::chrono::steady_clock::now();

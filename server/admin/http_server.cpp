@@ -141,7 +141,7 @@ class HttpAcceptor {
     const int duplicate = accepted.is_open() ? ::fcntl(accepted.get(), F_DUPFD_CLOEXEC, 0) : -1;
     if (duplicate < 0) {
       if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
-    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // Always takes ownership.
+    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // Always takes the socket.
       open_.push_back({std::move(accepted), SteadyClock::now() + connection_timeout});
     }
   }

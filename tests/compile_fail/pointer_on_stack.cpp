@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <lockstep/vector.hpp>
 
-// A local container also allocates in the arena, so the element rules apply to it.
+// Even a local container allocates in the actor's replicated memory, so it must not hold pointers.
 void handler() {
   lockstep::Vector<std::uint64_t> ids;
 #ifdef FAIL

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Injects one fault into a fully acknowledged journal with sealed and preallocated segments: a truncated file, a bit
-/// flip, or a zeroed, random or misplaced sector. Recovery must return every batch or fail. If it fails, repair must
-/// fix the journal or report the missing batches. A corrupt segment header must never lose data.
+/// Injects one fault into a journal whose batches were all acknowledged: a truncated file, a bit flip, or a zeroed,
+/// random or misplaced sector. Recovery must return every batch or fail. If it fails, repair must fix the journal or
+/// report the missing batches. A corrupt segment header must never lose data.
 ///
-/// The format has one known exception. If the process died before writing a MARK (within 1 ms of its last batch),
-/// corruption of the last max_inflight batches may look like a torn tail.
+/// There is one known exception. About 1 ms after its last batch, the writer adds a MARK block to record that the batch
+/// is durable. If it dies before that, corruption of the last max_inflight batches may look like a torn write.
 
 #include <fmt/format.h>
 
@@ -27,7 +27,7 @@ using namespace lockstep::faults;
 
 constexpr std::uint64_t sector_bytes = disk_block_bytes;
 
-/// A stopped journal and the expected recovery result.
+/// The disk contents after the journal writer has stopped, and the expected recovery result.
 struct Image {
   MemoryDisk disk;
   Expectations expected;
@@ -35,9 +35,9 @@ struct Image {
 };
 
 enum class StopState {
-  marked,     ///< Ends with a MARK.
-  unmarked,   ///< Killed before the final MARK.
-  restarted,  ///< Sealed by a restart that only preallocated segments.
+  marked,     ///< The journal ends with a MARK block, which records that all batches are durable.
+  unmarked,   ///< The writer was killed before it recorded that its last batches are durable.
+  restarted,  ///< A restart closed the last used segment and preallocated new ones, but wrote no batch.
 };
 
 /// Builds a journal written by two successive processes, both killed.
@@ -67,8 +67,8 @@ Result<std::unique_ptr<Image>> make_image(StopState stop_state) {
   return image;
 }
 
-/// Checks a reader on the corrupt journal before recovery. It must return only correct batches, and must report an
-/// error or an ambiguous tail if it stops before the last acknowledged batch.
+/// Checks a reader on the corrupt journal before recovery. It must return only correct batches. If it stops before the
+/// last acknowledged batch, it must report an error or possible data loss (TailClass::ambiguous).
 Result<void> check_reader(MemoryDisk& disk, const Expectations& expected) {
   auto reader = JournalReader::open(disk, data_directory, 0);
   if (!reader) return {};
@@ -94,7 +94,7 @@ struct Injection {
   std::string_view expected_verdict = {};  ///< Required outcome. Empty accepts any.
 };
 
-/// Corrupts a copy of the image and checks recovery.
+/// Corrupts a copy of the journal's disk and checks recovery.
 template <class Do>
 void run_case(Campaign& campaign, const Image& image, const Injection& injection, Do&& inject) {
   campaign.run([&]() -> Result<std::string> {
@@ -171,7 +171,7 @@ void lose_headers(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Writes garbage into preallocated segments. Recovery must tolerate it unless the previous segment is sealed.
+/// Writes garbage into unused segments. Recovery must tolerate it, except directly after a closed (sealed) segment.
 void corrupt_preallocated(Campaign& campaign, const Image& image, StopState stop_state) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 5;
   bool after_seal = stop_state == StopState::restarted;
@@ -271,7 +271,7 @@ int main(int argc, char** argv) {
       fmt::print(stderr, "{}\n", image.error().message);
       return 1;
     }
-    // The restarted image differs only in how preallocated segments are treated, so it needs fewer cases.
+    // A restart changes only how recovery treats preallocated segments, so the restarted journal needs fewer cases.
     if (stop_state == StopState::restarted)
       corrupt_files(campaign, **image, stop_state);
     else

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Simulates a power cut with up to four writes in flight. Each sector or 512-byte piece survives independently. All
-/// combinations are tested where feasible, otherwise a random sample.
+/// Simulates a power cut with up to four writes in flight. Each sector, or each 512 bytes of it, is kept or lost
+/// independently. All combinations are tested where feasible, otherwise a random sample.
 
 #include <fmt/format.h>
 
@@ -20,14 +20,14 @@ using namespace lockstep::faults;
 struct Scenario {
   const char* name;
   std::vector<std::uint32_t> before;     ///< Record sizes of the durable batches, one record each.
-  bool idle;                             ///< Write a MARK after the durable batches.
+  bool idle;                             ///< Idle after `before`, so that the writer records them as durable.
   std::vector<std::uint32_t> in_flight;  ///< Record sizes of the in-flight batches.
   std::size_t completed;                 ///< Number of in-flight batches written but not synced.
   std::size_t schema_bytes;
 };
 
 constexpr std::uint32_t one_sector = 1000;
-constexpr std::uint32_t two_sectors = 4060;  // Too large to inline: one header and one payload sector.
+constexpr std::uint32_t two_sectors = 4060;  // Too large to share a sector with the batch header.
 constexpr std::uint32_t four_sectors = 12000;
 /// Record size used to fill up a `small_journal` segment.
 constexpr std::uint32_t rest_of_segment = 12 << 10;
@@ -36,12 +36,12 @@ const Scenario scenarios[] = {
     {"first batch of a journal", {}, false, {one_sector}, 0, 0},
     {"four one-sector batches in a new journal", {}, false, {one_sector, one_sector, one_sector, one_sector}, 0, 0},
     {"four two-sector batches", {one_sector}, false, {two_sectors, two_sectors, two_sectors, two_sectors}, 0, 0},
-    {"mixed sizes after a MARK", {one_sector, two_sectors}, true, {two_sectors, one_sector, four_sectors, 0}, 0, 0},
+    {"mixed sizes after idling", {one_sector, two_sectors}, true, {two_sectors, one_sector, four_sectors, 0}, 0, 0},
     {"four four-sector batches", {two_sectors}, false, {four_sectors, four_sectors, four_sectors, four_sectors}, 0, 0},
     {"half written, none synced", {one_sector}, false, {two_sectors, two_sectors, two_sectors, two_sectors}, 2, 0},
     {"after a SCHEMA block", {}, false, {two_sectors, one_sector, two_sectors}, 0, 5000},
     {"ticks", {0}, false, {0, 0, 0, 0}, 0, 0},
-    {"a SEAL in flight",
+    {"power cut while closing a segment",
      {four_sectors, four_sectors, rest_of_segment, one_sector},
      false,
      {one_sector, four_sectors},

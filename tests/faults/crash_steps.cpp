@@ -17,7 +17,7 @@ using namespace lockstep;
 using namespace lockstep::faults;
 
 constexpr std::uint64_t disk_seed = 11;
-constexpr std::uint64_t start_operations = 24;  ///< Approximate maximum of disk operations per recovery.
+constexpr std::uint64_t start_operations = 24;  ///< Roughly the most disk operations that one recovery performs.
 
 /// A fault that interrupts a procedure.
 struct Interruption {

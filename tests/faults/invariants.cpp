@@ -32,15 +32,15 @@ const char* name_of_code(ErrorCode code) {
   }
 }
 
-/// Returns the name of the most severe finding.
+/// Names the most severe journal damage among `findings`, for example "torn".
 std::string verdict_of(const std::vector<Finding>& findings, bool accepted) {
   TailClass worst = TailClass::clean;
   for (const Finding& finding : findings) worst = std::max(worst, finding.tail);
   return std::string(name_of(worst)) + (worst == TailClass::ambiguous && accepted ? ", accepted" : "");
 }
 
-/// Checks the repair that a failed recovery recommends. It must restore all acknowledged batches, or recovery must keep
-/// failing. If only the tail is ambiguous, a repair with accept_tail must let recovery succeed.
+/// Checks repair after a failed recovery. Repair must restore all acknowledged batches, or recovery must keep failing.
+/// If only the end of the journal is damaged, truncating it (accept_tail) must let recovery succeed.
 Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected) {
   const auto report = repair_journal(disk, data_directory, false);
   if (!report) return std::string();  // The hard state is missing or the files are incompatible.
@@ -65,7 +65,7 @@ Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected)
                                    return finding.tail == TailClass::torn || finding.tail == TailClass::ambiguous;
                                  });
   if (!is_content_defect) return std::string();
-  if (!accepted) return violation("repair cannot truncate an ambiguous tail: " + accepted.error().message);
+  if (!accepted) return violation("repair cannot truncate the damaged journal tail: " + accepted.error().message);
   if (const auto started = recover(disk, {.directory = data_directory, .seed = 92}); !started)
     return violation("recovery failed after the tail was truncated: " + started.error().message);
   return std::string(", truncated with accept_tail");
@@ -93,7 +93,7 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expect
   return verdict + *remedy;
 }
 
-/// Appends the recovered batches that Expectations::unknown_batches allows to `history`.
+/// Extends `history` with the journal's remaining batches, which the test did not append itself.
 Result<void> adopt_unknown_batches(MemoryDisk& disk, std::vector<BatchHeader>& history) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data_directory, 0));
   for (;;) {

@@ -24,10 +24,10 @@ struct Expectations {
   std::vector<BatchHeader> history;   ///< All appended batches, in order.
   std::uint64_t acknowledged = 0;     ///< Recovery must reach at least this index.
   std::uint64_t first_index = 1;      ///< The journal must start at or before this index.
-  std::uint64_t unknown_batches = 0;  ///< Extra batches allowed after `history`.
+  std::uint64_t unknown_batches = 0;  ///< Number of batches the journal may hold beyond those in `history`.
   bool may_reject = false;            ///< Corruption was injected, so recovery may fail.
-  bool accept_tail = false;           ///< Passed to recover().
-  bool thorough = true;               ///< Also check later appends, or repair if recovery fails.
+  bool accept_tail = false;           ///< Lets recovery truncate a damaged tail that may have been acknowledged.
+  bool thorough = true;               ///< Also test appending after recovery, or repair if recovery fails.
 };
 
 /// Returns the error for a violated invariant.

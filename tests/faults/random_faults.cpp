@@ -4,8 +4,8 @@
 /// misdirected writes, a full disk, bit rot, unreadable sectors, power cuts and kills. The disk also reorders and
 /// stalls completions.
 ///
-/// Crashes and reported errors must lose no acknowledged batch. Silent faults may make recovery fail. Before a MARK is
-/// written, a silent fault in the last max_inflight batches may look like a torn tail.
+/// Crashes and reported errors must lose no acknowledged batch. Silent corruption may make recovery fail. In the last
+/// max_inflight batches it may look like a torn write, unless a later block records that they were durable.
 
 #include <fmt/format.h>
 
@@ -40,9 +40,9 @@ class RandomCase {
 
   std::mt19937_64 random_;
   MemoryDisk disk_;
-  bool reports_all_faults_;  ///< No silent faults are injected.
+  bool reports_all_faults_;  ///< If true, no silent corruption is injected.
   Expectations expected_;
-  std::uint64_t provably_durable_ = 0;  ///< Silent faults up to this index must be detected.
+  std::uint64_t provably_durable_ = 0;  ///< Recovery must detect silent corruption of batches up to this index.
   bool silent_fault_ = false;           ///< A silent fault was injected during or after this run.
 };
 
@@ -88,7 +88,7 @@ void RandomCase::run_workload(JournalRun& run) {
 void RandomCase::stop_process(std::unique_ptr<JournalRun> run) {
   const std::uint64_t durable = run->writer().durable_index();
   expected_.acknowledged = std::max(expected_.acknowledged, durable);
-  // The last block records the durable position at its submission, which lags by at most max_inflight blocks.
+  // The journal itself may hold no record that its last max_inflight batches became durable.
   provably_durable_ = durable - std::min<std::uint64_t>(durable, small_journal.max_inflight);
   const bool loses_power = disk_.faults().dead() || chance(2);
   if (!loses_power) {
@@ -111,7 +111,7 @@ void RandomCase::flip_random_bit() {
   silent_fault_ = true;
 }
 
-/// Checks recovery with a read error. It must either keep the provably durable batches or fail without changing files.
+/// Injects a read error. Recovery must keep all batches up to provably_durable_, or fail without changing files.
 Result<std::string> RandomCase::restart_unreadable() {
   const auto names = disk_.list(data_directory);
   if (!names || names->empty()) return "nothing to read";
@@ -161,7 +161,7 @@ Result<std::string> RandomCase::run() {
     verdict = *outcome;
     if (verdict.starts_with("rejected")) return verdict;
     if (silent_fault_) {
-      // Stop expecting batches whose loss was undetectable. Later recoveries cannot detect it either.
+      // Silent corruption may have removed the last batches undetectably, so do not expect them in later runs.
       const auto kept = recover(scratch = disk_.copy(), {.directory = data_directory, .seed = 77});
       if (kept) expected_.acknowledged = std::min(expected_.acknowledged, kept->position.index);
     }

@@ -60,7 +60,7 @@ void close(ScenarioState& context) {
   static_cast<void>(context.run->writer().close());
 }
 
-// Recovery with a clean, torn or ambiguous tail.
+// Recovery when the end of the journal is intact, partially written or corrupt.
 
 bool prepare_killed(ScenarioState& context) {
   if (!prepare_batches(context)) return false;
@@ -115,7 +115,7 @@ Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& le
   return verdict;
 }
 
-// Local repair of two corrupt SEAL blocks.
+// Repair, without a peer, of two segments whose closing (SEAL) blocks are corrupt.
 
 bool prepare_corrupt(ScenarioState& context) {
   if (!context.start(2) || !context.append(26)) return false;
@@ -163,7 +163,7 @@ bool prepare_gap(ScenarioState& context) {
   return true;
 }
 
-/// Reads the gap's batches from the peer's copy.
+/// Reads the batches that are missing locally (`gap`) from the peer's copy of the journal.
 Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, other_copy, gap.before.index + 1));
   std::vector<OwnedBatch> batches;
@@ -177,7 +177,7 @@ Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
   return batches;
 }
 
-/// Fills all gaps and returns their count.
+/// Restores every missing range of the journal from the peer's copy. Returns the number of ranges.
 Result<int> fill_gaps(Disk& disk) {
   for (int filled = 0;; ++filled) {
     const auto gaps = LOCKSTEP_TRY(find_gaps(disk, data_directory));
@@ -199,7 +199,7 @@ Result<std::string> check_filled(const ScenarioState& context, MemoryDisk& left)
   return check_copy_kept(context, left);
 }
 
-// Pruning after two snapshots.
+// Deleting old journal segments after two snapshots.
 
 bool prepare_long(ScenarioState& context) {
   return context.start(2) && context.append(40);
@@ -228,7 +228,7 @@ void vote(ScenarioState& context) {
 }
 
 Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
-  // Recovery updates the stale copy of the hard state, so check the vote after recovery.
+  // The vote is stored in two copies and recovery rewrites the older one, so check the vote after recovery.
   auto verdict = check_restart(left, context.expected);
   if (!verdict) return verdict;
   const auto state = LOCKSTEP_TRY(load_hard_state(left, data_directory));
@@ -239,13 +239,13 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
   return verdict;
 }
 
-// Appending a skip record to a stopped journal.
+// Appending, while the node is stopped, a journal record that makes replay skip a message.
 
 bool skip_first_record(MemoryDisk& disk) {
   return append_skip(disk, data_directory, 1, 1, 1'000'000, small_journal).has_value();
 }
 
-/// Creates the hash log, which append_skip() requires. Fails if an uninterrupted skip would be rejected.
+/// Creates the state hash log, which append_skip() requires. Returns false if append_skip() fails even without faults.
 bool prepare_skip(ScenarioState& context) {
   if (!prepare_killed(context)) return false;
   const auto state = load_hard_state(context.disk, data_directory);
@@ -258,18 +258,18 @@ void skip(ScenarioState& context) {
   context.done = skip_first_record(context.disk);
 }
 
-/// Checks the invariants, allowing one extra batch for the skip record.
+/// Checks the journal's invariants, allowing for the one extra batch that append_skip() writes.
 Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
   Expectations expected = context.expected;
   expected.unknown_batches = 1;
   auto verdict = check_restart(left, expected);
   if (!verdict || !context.done) return verdict;
   const auto skips = LOCKSTEP_TRY(read_skips(left, data_directory));
-  if (skips.empty()) return violation("an acknowledged skip record was lost");
+  if (skips.empty()) return violation("append_skip() succeeded, but its record was lost");
   return verdict;
 }
 
-// Replacing hash log entries after the journal was truncated.
+// Replacing outdated entries in the log of state hashes after the journal was truncated.
 
 constexpr std::uint64_t kept_entries = 20;
 constexpr std::uint64_t stale_entries = 40;
@@ -328,12 +328,12 @@ constexpr Scenario table[] = {
     {"closing", prepare_batches, close, check_invariants},
     {"recovery with preallocated segments", prepare_killed, start_and_append, check_invariants},
     {"recovery with a torn tail", prepare_torn, start_and_append, check_invariants},
-    {"truncating an ambiguous tail", prepare_ambiguous, accept_tail, check_copy_kept},
+    {"truncating a corrupt tail", prepare_ambiguous, accept_tail, check_copy_kept},
     {"local repair", prepare_corrupt, repair, check_repaired},
     {"repair from a peer", prepare_gap, fill, check_filled},
     {"pruning", prepare_long, prune, check_invariants},
     {"storing a vote", prepare_killed, vote, check_vote},
-    {"appending a skip record", prepare_skip, skip, check_skip},
+    {"skipping a message", prepare_skip, skip, check_skip},
     {"rewriting the hash log", prepare_hash_log, follow_hash_log, check_hash_log},
 };
 

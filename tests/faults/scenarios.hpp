@@ -44,7 +44,7 @@ struct Scenario {
 
 /// Returns the scenarios for the journal, hard state and hash log.
 [[nodiscard]] std::span<const Scenario> journal_scenarios();
-/// Returns the scenarios for snapshots, restores and slices.
+/// Returns the scenarios that take a snapshot, restore one, or copy a range of the journal to a new directory.
 [[nodiscard]] std::span<const Scenario> snapshot_scenarios();
 
 }  // namespace lockstep::faults

@@ -14,7 +14,7 @@
 namespace lockstep::faults {
 namespace {
 
-// Taking a third snapshot, which removes the oldest. The arena images are large enough to need several writes.
+// Taking a third snapshot, which removes the oldest. Each snapshot is large enough to need several writes.
 
 constexpr std::uint64_t snapshot_batches[] = {14, 25, 38};
 
@@ -67,7 +67,7 @@ Result<std::uint64_t> snapshot_to_start_from(MemoryDisk& left) {
 
 Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& left) {
   Expectations expected = context.expected;
-  expected.first_index = snapshot_batches[1] + 1;  // The third snapshot may be recorded but unreported.
+  expected.first_index = snapshot_batches[1] + 1;  // Even an interrupted third snapshot may prune earlier batches.
   auto verdict = check_restart(left, expected);
   if (!verdict) return verdict;
   const auto first = LOCKSTEP_TRY(snapshot_to_start_from(left));
@@ -87,7 +87,7 @@ Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& le
   return verdict;
 }
 
-// Creating a data directory from a snapshot, a snapshot plus a journal, or a slice.
+// Creating a data directory from a snapshot, a snapshot plus a journal, or a range of another journal.
 
 const std::string source_directory = "source";
 constexpr std::uint64_t restored_batch = 25;
@@ -175,7 +175,7 @@ constexpr Scenario snapshot_scenario_table[] = {
     {"restoring a snapshot", prepare_snapshot_source, restore_snapshot, check_restored},
     {"restoring a snapshot and a journal", prepare_snapshot_and_journal_source, restore_snapshot_and_journal,
      check_restored},
-    {"creating a slice", prepare_source, cut, check_cut},
+    {"copying a journal range", prepare_source, cut, check_cut},
 };
 
 }  // namespace

@@ -95,7 +95,7 @@ std::string_view text_of(std::span<const std::uint8_t> bytes) {
   return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
-/// Applies (offset, value) byte pairs to valid input, so that the fuzzer need not discover the protocol.
+/// Overwrites bytes of `valid` using the (offset, value) pairs in `patches`, so the fuzzer starts from valid input.
 std::string patched(std::string valid, std::span<const std::uint8_t> patches) {
   for (std::size_t i = 0; i + 1 < patches.size(); i += 2)
     valid[patches[i] % valid.size()] = static_cast<char>(patches[i + 1]);

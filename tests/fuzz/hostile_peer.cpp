@@ -36,7 +36,7 @@ std::string_view text_of(std::span<const std::byte> bytes) {
   return {reinterpret_cast<const char*>(bytes.data()), bytes.size()};
 }
 
-/// A peer that has the cluster key.
+/// A simulated peer that knows the cluster's shared secret, so it can authenticate.
 class TestPeer {
  public:
   TestPeer(FakeNetwork& network, consensus::NodeId node) : network_(network), id_(network.connect()) {
@@ -170,7 +170,7 @@ struct OneBatch final : BatchSource {
   BatchHeader header;
 };
 
-/// Builds an AppendRequest with `input` as the payload of a correctly sealed batch.
+/// Builds an AppendRequest for one batch that has `input` as its payload and a header with valid checksums.
 std::string batch_of(std::span<const std::byte> input) {
   std::string frame;
   OneBatch source(input);
@@ -179,7 +179,7 @@ std::string batch_of(std::span<const std::byte> input) {
   return frame;
 }
 
-/// Builds one valid message of each kind, then applies (message, offset, value) patches.
+/// Builds one valid message of each kind. Each (message, offset, value) triple in `patches` then overwrites one byte.
 std::string patched_messages(std::span<const std::byte> patches) {
   static const auto valid = [] {
     const consensus::Membership members{{1, "10.0.0.1:7100", consensus::MemberRole::voter}};

@@ -46,7 +46,7 @@ class ClusterCampaign {
   [[nodiscard]] SimulatedMembers& members() { return members_; }
   [[nodiscard]] const CampaignStats& stats() const { return stats_; }
 
-  /// Runs the simulation and reports violations to the oracle.
+  /// Runs the simulation. Afterwards, members().violation() describes the first violated invariant, if any.
   void run() {
     for (std::uint64_t step = 0; step < 12'000 && members_.violation().empty(); ++step) {
       injector_.step();

@@ -8,7 +8,7 @@
 
 namespace lockstep::testing {
 
-/// Reopens each node that requests it, as the server process would. Returns the number reopened.
+/// Restarts each node that requests it after a repair or snapshot install. Returns the number restarted.
 inline std::uint64_t reopen_pending(SimulatedMembers& members, TestClients& test_clients) {
   std::uint64_t reopened = 0;
   for (std::uint32_t i = 0; i < members.size(); ++i) {
@@ -20,7 +20,7 @@ inline std::uint64_t reopen_pending(SimulatedMembers& members, TestClients& test
   return reopened;
 }
 
-/// Waits up to 20 simulated seconds each for clients and members to converge. Reports violations to the oracle.
+/// Waits for all replies, then for all members to catch up (20 simulated seconds each). Records any violation.
 inline void check_convergence(SimulatedMembers& members, TestClients& test_clients) {
   ClusterOracle& oracle = members.oracle();
   if (!members.wait(

@@ -40,7 +40,7 @@ std::string directed(std::uint64_t seed, const EngineFaults& faults) {
   if (members.violation().empty()) check_convergence(members, test_clients);
   return verdict(members.oracle());
 }
-/// Makes node 3 nondeterministic. A correct cluster fences it, which is not a violation.
+/// Makes node 3's state diverge. A correct cluster detects this and takes the node out of service (fences it).
 std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   SimulatedMembers members(application<BiasedBranch>(), 3, seed, faults);
   if (injected_bug != NodeBug::ignore_checkpoints) members.oracle().disable_state_checks();
@@ -106,7 +106,7 @@ std::vector<Mutant> mutants() {
                      {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
-      mutant_in_node("ignores checkpoint mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
+      mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),
   };
 }
 
@@ -129,7 +129,7 @@ Found run(std::uint64_t seed, const Mutant& mutant) {
   return {child.output.substr(0, end), child.output.substr(end + 1)};
 }
 
-TEST_CASE("each mutant violates its expected invariant and a correct node violates none") {
+TEST_CASE("each injected bug violates its expected invariant and a correct node violates none") {
   for (const Mutant& mutant : mutants()) {
     SUBCASE(std::string(mutant.name).c_str()) {
       Found found;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests that members repair corrupt journals from peers and keep their identity.
+// Tests that a member repairs its corrupt journal from peers without having to rejoin as a new member.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -18,7 +18,7 @@ namespace lockstep::cluster_repair_test {
 
 using namespace lockstep::testing;
 
-/// A three-member cluster under load. Each restart seals a segment, so every member has several.
+/// A three-member cluster under load. Setup restarts every member so that each journal has several segment files.
 struct RepairFixture {
   explicit RepairFixture(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0, std::uint32_t clients = 3)
       : random(seed),
@@ -73,7 +73,7 @@ struct RepairFixture {
   std::uint64_t oldest_segment_of(std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
   }
-  /// Kills the member, waits for its peers to prune their first segment, then deletes its own.
+  /// Makes the oldest batches unavailable: kills the member, waits until its peers prune them, then deletes its copy.
   void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
@@ -95,7 +95,7 @@ struct RepairFixture {
   std::uint64_t reopened = 0;
 };
 
-TEST_CASE("overwritten sectors in a sealed segment are repaired from peers") {
+TEST_CASE("overwritten sectors in an older journal segment are repaired from peers") {
   for (std::uint64_t seed = 1; seed <= 2; ++seed) {
     CAPTURE(seed);
     RepairFixture fixture(seed);
@@ -272,7 +272,7 @@ TEST_CASE("batches with unknown commit status are repaired after all members cra
   fixture.check_all();
 }
 
-TEST_CASE("repair handles corruption in a truncated batch or its TRUNCATE block") {
+TEST_CASE("repair handles corruption in a discarded batch or in the block that records the log truncation") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     RepairFixture fixture(1);
@@ -303,7 +303,7 @@ void mark_durable(MemoryDisk& disk) {
   disk.overwrite(path, disk.bytes(path).size() - sizeof root, object_bytes(root));
 }
 
-/// Returns all TRUNCATE blocks in the journal.
+/// Returns all journal blocks that record a log truncation.
 std::vector<FoundBlock> truncate_blocks(const MemoryDisk& disk) {
   std::vector<FoundBlock> orders;
   for (const std::string& path : used_segments(disk))
@@ -311,7 +311,7 @@ std::vector<FoundBlock> truncate_blocks(const MemoryDisk& disk) {
   return orders;
 }
 
-TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is longer than its replacement") {
+TEST_CASE("repair handles a corrupt truncation record when more batches were discarded than appended afterwards") {
   bool covered = false;
   for (std::uint64_t seed = 1; seed <= 40 && !covered; ++seed) {
     CAPTURE(seed);
@@ -328,7 +328,7 @@ TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is 
       return read_hash_log(fixture.members.at(first).disk(), "/node")->entries.back().index;
     };
     REQUIRE(fixture.wait([&] { return fixture.test_clients.act(), last_root() > kept; }));
-    // There is no TRUNCATE block if the discarded batches never reached the disk.
+    // Skip seeds where the log regrew to its old length, or the discarded batches never reached the disk.
     if (status().last_index >= lost || truncate_blocks(fixture.members.at(first).disk()).empty()) continue;
     covered = true;
     fixture.test_clients.on_member_crash(first);
@@ -348,7 +348,7 @@ TEST_CASE("repair handles a corrupt TRUNCATE block when the discarded suffix is 
   CHECK(covered);
 }
 
-TEST_CASE("repair handles a deleted segment after a corrupt segment tail") {
+TEST_CASE("repair succeeds when the last segment is deleted and the end of the previous one is corrupt") {
   RepairFixture fixture(2);
   fixture.kill(1);
   fixture.corrupt_disk(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Scripted fault sequences that random simulation rarely produces. A correct cluster passes them with any seed.
-/// Violations go to the oracle.
+/// ClusterOracle records any violated invariant.
 
 #include "tests/simulation/cluster_checks.hpp"
 #include "tests/simulation/nondeterministic_branch.hpp"
@@ -23,9 +23,9 @@ inline std::optional<std::uint32_t> warm_up(SimulatedMembers& members, TestClien
   return members.leader();
 }
 
-/// Stalls the leader's journal with writes in flight and elects a second leader, which replicates only to the first. A
-/// few stalled writes complete, then both nodes lose power. If the first node mistook those writes for the new entries
-/// and acknowledged them, committed entries are lost.
+/// Checks that a node does not mistake completed writes of truncated entries for writes of their replacements. Stalls
+/// the leader's journal with writes in flight and elects a second leader, which replicates only to the first. A few
+/// stalled writes complete, then both nodes lose power. A wrong acknowledgement would now lose committed entries.
 inline void truncation_while_writes_are_in_flight(SimulatedMembers& members, TestClients& test_clients,
                                                   std::uint64_t seed) {
   const auto first = warm_up(members, test_clients);
@@ -76,8 +76,8 @@ inline void followers_lose_what_they_were_sent(SimulatedMembers& members, TestCl
   members.fabric().heal();
 }
 
-/// Repeatedly isolates the leader from its peers but not from clients. Its clock runs at half speed, so it briefly
-/// overlaps with the new leader.
+/// Repeatedly isolates the leader from its peers but not from clients. Its clock runs at half speed, so it still acts
+/// as leader for a short time after a new one is elected.
 inline void leaders_are_cut_off(SimulatedMembers& members, TestClients& test_clients, std::uint64_t /*seed*/) {
   for (int times = 0; times < 10; ++times) {
     const auto leader = warm_up(members, test_clients);

@@ -124,7 +124,7 @@ TEST_CASE("batches truncated while being written are never executed") {
   }
 }
 
-TEST_CASE("a checkpoint is marked durable only after its batch is on the local disk") {
+TEST_CASE("a state hash is marked durable only after its batch is on the local disk") {
   std::uint64_t ahead = 0;
   for (std::uint64_t seed = 1; seed <= 10; ++seed) {
     CAPTURE(seed);
@@ -153,7 +153,7 @@ TEST_CASE("a checkpoint is marked durable only after its batch is on the local d
   CHECK(ahead >= 10);
 }
 
-TEST_CASE("a member enters recovery if its journal ends before a durable checkpoint") {
+TEST_CASE("a member enters recovery if its state hash log shows that durable batches are missing from its journal") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 100; });
@@ -203,7 +203,7 @@ TEST_CASE("a standalone node rejects a cluster member's journal without modifyin
   check_all(members, test_clients);
 }
 
-TEST_CASE("regression seeds pass") {
+TEST_CASE("simulation seeds that once exposed bugs now pass") {
   const auto run = [](std::uint64_t seed, std::uint64_t snapshot_every_bytes) {
     ClusterCampaign campaign(campaign_application(), seed, {}, snapshot_every_bytes);
     campaign.run();

@@ -37,7 +37,7 @@ bool is_close(SimulatedMembers& members, std::uint32_t member) {
   return own.applied_index + 20 > all.last_index;
 }
 
-/// Runs the cluster until `holds` is true. Returns the number of node reopens, or nullopt on failure.
+/// Runs the cluster until `holds` is true. Returns how many restarts the nodes requested, or nullopt on failure.
 template <class Condition>
 std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_clients, Condition holds) {
   std::uint64_t reopened = 0;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests that fenced and halted members keep replicating and voting, and can return to service.
+// Tests that members that stop executing (fenced: diverged; halted: kept crashing) still replicate, vote and recover.
 #include <doctest/doctest.h>
 
 #include <map>
@@ -18,7 +18,7 @@ namespace lockstep::fenced_members_test {
 
 using namespace lockstep::testing;
 
-/// Restarts a member with enough crash markers on one message to make it halt before that message.
+/// Restarts a member as if one message had crashed it repeatedly, so that it stops executing before that message.
 void halt(SimulatedMembers& members, std::uint32_t member) {
   members.kill(member, SimulatedMembers::Crash::process_crash);
   MemoryDisk disk = members.disk_of(member).copy();
@@ -53,7 +53,7 @@ struct BiasedCluster {
     test_clients.on_member_crash(member);
     members.kill(member, how);
   }
-  /// Stops, unfences and restarts a member.
+  /// Returns a diverged member to service: stops it, runs cluster::unfence() on its disk and restarts it.
   cluster::Unfenced unfence_member(std::uint32_t member) {
     crash_member(member, SimulatedMembers::Crash::process_crash);
     MemoryDisk disk = members.disk_of(member).copy();
@@ -65,7 +65,7 @@ struct BiasedCluster {
   /// Checks that the cluster converges and all hash logs match.
   void check_convergence_and_hashes() {
     REQUIRE_MESSAGE(serves(300), members.describe());
-    // A lagging member may need to install a snapshot and reopen.
+    // A lagging member may need to install a snapshot and restart.
     REQUIRE_MESSAGE(members.wait([&] {
       reopen_pending(members, test_clients);
       test_clients.finish();
@@ -103,7 +103,7 @@ struct Roles {
   std::uint32_t follower = 0;
 };
 
-TEST_CASE("a fenced member counts toward the quorum and converges after unfencing") {
+TEST_CASE("a member fenced for diverging still counts toward the quorum, and converges after unfencing") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     BiasedCluster cluster(seed, seed > 2 ? 30'000 : 0);
@@ -118,7 +118,7 @@ TEST_CASE("a fenced member counts toward the quorum and converges after unfencin
     REQUIRE(dead != wrong);
     cluster.crash_member(dead);
     REQUIRE_MESSAGE(cluster.serves(300), members.describe());
-    // Restart the fenced member with a log much longer than the in-memory window.
+    // Restart the diverged member now that its log has far more batches than fit in memory.
     cluster.crash_member(wrong);
     members.start(wrong);
     REQUIRE(cluster.is_fenced(wrong));
@@ -134,7 +134,7 @@ TEST_CASE("a fenced member counts toward the quorum and converges after unfencin
   }
 }
 
-TEST_CASE("an unfenced member that still diverges is fenced again at startup") {
+TEST_CASE("a diverged member returned to service is fenced again at startup if its state still differs") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
@@ -153,7 +153,7 @@ TEST_CASE("an unfenced member that still diverges is fenced again at startup") {
   cluster.check_convergence_and_hashes();
 }
 
-TEST_CASE("if all members diverge they stop and must be unfenced to restart") {
+TEST_CASE("if all members diverge, they stop and cannot restart until `cluster unfence` is run") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i;
@@ -169,7 +169,7 @@ TEST_CASE("if all members diverge they stop and must be unfenced to restart") {
   }
 }
 
-TEST_CASE("the cluster stops if two members diverge while the third is halted") {
+TEST_CASE("the cluster stops if two members disagree on the state while the third has stopped executing") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(300));
   const Roles roles(cluster);
@@ -181,7 +181,7 @@ TEST_CASE("the cluster stops if two members diverge while the third is halted") 
   CHECK(cluster.members.violation().find("no majority of members agreed on the state") != std::string::npos);
 }
 
-TEST_CASE("unfencing is crash-safe and can be retried") {
+TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
   BiasedCluster cluster(3, 30'000);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
@@ -215,7 +215,7 @@ TEST_CASE("unfencing is crash-safe and can be retried") {
   CHECK(cluster::unfence(whole, "/node").error().code == ErrorCode::usage);
 }
 
-TEST_CASE("a halted member keeps voting and serves stale queries") {
+TEST_CASE("a member that stopped executing after repeated crashes still votes and serves stale reads") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   const auto serves = [&](std::uint64_t requests) {
@@ -234,7 +234,7 @@ TEST_CASE("a halted member keeps voting and serves stale queries") {
     const auto balance = must(balance_at(members, halted, client->account()));
     CHECK(balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
-  // Copying the disk drops the crash markers, so the restart clears the halt.
+  // The simulated restart drops the record of earlier crashes, so the halted member resumes executing.
   for (const std::uint32_t each : {halted, dead}) {
     if (each == halted) members.kill(each, SimulatedMembers::Crash::process_crash);
     members.start(each);

@@ -106,7 +106,7 @@ TEST_CASE("after a power cut the node has every acknowledged write") {
 
 TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writes") {
   constexpr std::uint64_t every_bytes = 64 << 10;
-  constexpr std::uint64_t first_cut = 40;  // Late enough for several checkpoints.
+  constexpr std::uint64_t first_cut = 40;  // Disk operations before the power cut: enough for several state hashes.
   std::size_t named = 0;
   std::size_t half_made = 0;
   for (std::uint64_t cut_at = first_cut; cut_at < first_cut + 120; ++cut_at) {

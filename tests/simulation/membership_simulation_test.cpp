@@ -112,11 +112,11 @@ class Operator {
   SimulatedMembers members_;
   TestClients test_clients_;
   std::uint64_t every_steps_ = 0;
-  std::optional<std::uint32_t> spared_;  ///< Member being removed. Exempt from crashes.
+  std::optional<std::uint32_t> spared_;  ///< The member being removed, which the test must not crash.
   std::optional<std::uint32_t> down_;
 };
 
-TEST_CASE("a member is replaced by an empty one under load") {
+TEST_CASE("a member is replaced under load by a new node with an empty disk") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     Operator cluster(seed);

@@ -82,7 +82,7 @@ class RegisterReader {
   }
   void read() {
     read_all(session_, network(), connection_, now(), [this](const client::Response& response) {
-      // The actor does not exist before the first write, so the query traps.
+      // Before the first write the actor does not exist and the query fails. Treat that as reading 0.
       const bool unwritten = response.error.code == wire::WireError::trapped;
       if (response.kind != client::Response::Kind::reply && !unwritten) return;
       query_.value = unwritten ? 0 : amount_of(response);

@@ -129,7 +129,7 @@ class SimulatedClient {
         if (is_duplicate && original->second != amount_of(response))
           report_violation("a retry returned a different reply");
         if (response.request > sent()) report_violation("reply to a request that was never sent");
-        // The expiry error can overtake a first reply, because it comes from another executor.
+        // Ignore requests that are no longer pending. A session expiry error can arrive before a request's reply.
         if (!response.was_pending) return;
         replies_[response.request] = amount_of(response);
         return on_first_reply(response.request, replies_[response.request]);

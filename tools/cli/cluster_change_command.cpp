@@ -138,7 +138,8 @@ void add_cluster_changes(cli::Command parent) {
               "Allow fewer than three voters. Losing any voter then makes the cluster unavailable");
   transfer.integer("NODE", &options->node, "Member ID (default: the most up-to-date voter)", 1, 63);
   for (cli::Command command : {add, promote, remove, transfer}) {
-    command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader").comma_separated()
+    command.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of the members, including the leader")
+        .comma_separated()
         .required();
     command.integer("--timeout-ms", &options->timeout_ms, "Time to wait for the change", 1, 600'000);
     command.json_flag(&options->json);

@@ -126,7 +126,9 @@ void add_cluster(cli::Command parent) {
   auto options = std::make_shared<ClusterStatusOptions>();
   cli::Command status = group.add("status", "Show each member's role, progress and state hash",
                                   [options] { return cluster_status_command(*options); });
-  status.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of one or more members").comma_separated().required();
+  status.list("--admin", &options->admins, "Admin addresses (HOST:PORT) of one or more members")
+      .comma_separated()
+      .required();
   status.integer("--timeout-ms", &options->timeout_ms, "Time to wait for each member", 1, 600'000);
   status.json_flag(&options->json);
   add_cluster_changes(group);

@@ -158,7 +158,7 @@ void assess_health(ClusterReport& summary) {
                                    summary.roots.last_equal_batch, summary.roots.first_different_batch));
   if (summary.roots.kind == HashVerdict::Kind::incompatible)
     return set_verdict(ExitCode::incompatible, summary.roots.reason);
-  // Check fenced members separately, because their checkpoints soon become too old to compare.
+  // A fenced (diverged) member stops producing hashes, so the hash comparison above does not cover it.
   for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
       return set_verdict(

@@ -128,7 +128,7 @@ TEST_CASE("the leader with the highest term is reported") {
   CHECK(summary.leader == 2);
 }
 
-TEST_CASE("different state roots at one batch are reported as a divergence") {
+TEST_CASE("different state hashes at the same batch are reported as a divergence") {
   const auto summary =
       make_cluster_report({row_of({.node = 1, .role = "leader"}), row_of({.node = 2}), row_of({.node = 3})},
                           {source("a", 7), source("b", 7), source("c", 8)});
@@ -160,7 +160,7 @@ TEST_CASE("a response that is not a member status is rejected") {
   CHECK(odd.node == 0);
 }
 
-TEST_CASE("a failure and a full disk appear as notes") {
+TEST_CASE("cluster status reports a member's fatal error and full disk") {
   json page = page_of({.node = 2});
   page["failed"] = true;
   page["failure"] = "the disk is gone";
@@ -170,7 +170,7 @@ TEST_CASE("a failure and a full disk appear as notes") {
   CHECK(row.notes[0] == "FAILED: the disk is gone");
 }
 
-TEST_CASE("a fenced member's notes include the unfence command and a peer's report") {
+TEST_CASE("the status of a diverged member shows the unfence command and which peer saw the divergence") {
   const auto note_of = [](const ClusterRow& row, std::string_view part) {
     return std::ranges::any_of(row.notes, [&](const std::string& note) { return note.contains(part); });
   };
@@ -199,7 +199,7 @@ TEST_CASE("a member that lost acknowledged batches makes the cluster unhealthy")
   CHECK(summary.reason.find("node 3 has lost acknowledged batches") != std::string::npos);
 }
 
-TEST_CASE("a repairing member reports its gaps and does not count toward the quorum") {
+TEST_CASE("a member repairing its journal reports the missing batches and does not count toward the quorum") {
   json page{{"schema", "lockstep.status/1"},
             {"failed", false},
             {"cluster",
@@ -212,7 +212,7 @@ TEST_CASE("a repairing member reports its gaps and does not count toward the quo
                 {"fetched_batches", 1},
                 {"activity", "fetching batches"}}}}}};
   const auto repairing = must(read_cluster_row("127.0.0.1:9002", page.dump()));
-  CHECK(repairing.is_recovering);  // Its gaps do not count as data loss.
+  CHECK(repairing.is_recovering);  // Batches under repair do not count as data loss.
   REQUIRE(repairing.notes.size() == 1);
   CHECK(repairing.notes[0].find("batches 17 to 19") != std::string::npos);
   CHECK(repairing.notes[0].find("2 gaps") != std::string::npos);

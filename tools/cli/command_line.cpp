@@ -35,7 +35,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
   }
   for (const std::string_view name : {"serve", "replay", "query", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
-    return static_cast<int>(report({ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
+    return static_cast<int>(report(
+        {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
   }
   cli::Parser parser(application != nullptr ? "A lockstep node and its tools"
                                             : "Administration tools for lockstep nodes and data directories");

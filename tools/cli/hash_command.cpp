@@ -84,7 +84,7 @@ HashSource load_from_directory(const std::string& directory) {
   }
   source.lost = describe_torn(*content, directory);
   for (const HashEntry& entry : content->entries) {
-    if (entry.kind == HashKind::resumed) {  // Gaps before this entry would look like a divergence.
+    if (entry.kind == HashKind::resumed) {  // Restarted from a snapshot: earlier hashes may be incomplete.
       source.checkpoints.clear();
       source.closing.clear();
     }
@@ -274,7 +274,10 @@ HashSource load_hash_source(const std::string& name, int timeout_ms) {
   }
   HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
   if (!source.error && source.checkpoints.empty())
-    source.error = Error{ErrorCode::incomplete, source.lost.empty() ? "no checkpoint yet; send more requests, or force one with `lockstep snapshot take`" : source.lost};
+    source.error =
+        Error{ErrorCode::incomplete,
+              source.lost.empty() ? "no checkpoint yet; send more requests, or force one with `lockstep snapshot take`"
+                                  : source.lost};
   return source;
 }
 

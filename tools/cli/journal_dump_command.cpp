@@ -112,7 +112,7 @@ class SkippingReader {
   bool corrupt_ = false;
 };
 
-/// Skips corruption silently, because the dump itself reports it.
+/// Returns the last readable sequence number. Skips corruption silently, because the dump reports it later.
 Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data, 0));
   std::uint64_t last = 0;
@@ -127,7 +127,7 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Substitute for `end` that avoids a scan.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Stands for `end`, to avoid scanning for the last seq.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
@@ -153,7 +153,7 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.data, InspectDepth::blocks));
   const std::uint64_t last = std::min(options.last, info.last.seq);
   const std::uint64_t following = info.last.index + 1;
-  // Go back one batch per requested message. Tick batches are empty, so fewer messages may be shown.
+  // Go back one batch per requested message. Some batches are empty, so fewer messages may be shown.
   const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
   RecordLines lines(options, {.first = info.last.seq - last + 1, .last = UINT64_MAX});

@@ -96,7 +96,7 @@ std::string addresses(const Node& node) {
   return text;
 }
 
-/// Runs a node and reopens it when required.
+/// Runs a node and restarts it in-process when it requests that, for example after a journal repair.
 class NodeSupervisor {
  public:
   /// `ready`, if given, is written once the node serves clients.
@@ -254,7 +254,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
           "HOST:PORT for the native protocol (default 127.0.0.1:7070; port 0 picks a free port)");
   setting("--resp", "node.resp", "HOST:PORT for the Redis protocol (RESP2)");
   setting("--admin", "node.admin", "Loopback HOST:PORT for the admin HTTP server (default 127.0.0.1:0)");
-  setting("--durability", "node.durability", "Journal durability required before replying: fsync (default), write or none");
+  setting("--durability", "node.durability",
+          "Journal durability required before replying: fsync (default), write or none");
   setting("--io", "node.io", "I/O backend: auto (default), uring or epoll");
   setting("--executors", "threads.executors", "Number of executors, which run actors; 0 uses all remaining cores");
   setting("--perimeters", "threads.perimeters", "Number of client I/O threads");

@@ -23,7 +23,7 @@ struct SkipOptions {
   bool json = false;
 };
 
-/// Returns the sequence number of the poison message, if any.
+/// Returns the sequence number of the message that repeatedly crashed the program, if any.
 Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto skips = LOCKSTEP_TRY(read_skips(disk, directory));
@@ -32,7 +32,7 @@ Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::stri
   return poison ? std::optional(poison->seq) : std::nullopt;
 }
 
-/// Appends a skip record to a stopped node's journal.
+/// Appends a record to a stopped node's journal that excludes one message from execution.
 ExitCode skip_command(const SkipOptions& options) {
   PosixDisk disk;
   const auto poison_seq = find_poison_seq(disk, options.data);

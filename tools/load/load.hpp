@@ -44,13 +44,13 @@ struct LoadOptions {
   std::string host = "127.0.0.1";
   std::uint16_t port = 0;
   std::uint64_t requests = 100'000;
-  double rate = 0;  ///< Total requests per second. 0 selects a closed loop.
+  double rate = 0;  ///< Total requests per second, or 0 to send as fast as replies arrive.
   std::uint32_t connections = 16;
   std::uint32_t depth = 64;                        ///< In-flight requests per connection, capped by the node.
   std::uint32_t threads = 1;                       ///< Connections are divided among the threads.
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
-  std::int64_t duration_ns = INT64_MAX;            ///< Requests due after this time are skipped.
+  std::int64_t duration_ns = INT64_MAX;            ///< Sending stops after this long.
 };
 
 struct LoadResult {
@@ -58,12 +58,12 @@ struct LoadResult {
   std::uint64_t replied = 0;  ///< Successful replies.
   std::uint64_t rejected = 0;
   std::uint64_t trapped = 0;
-  std::uint64_t lost = 0;       ///< No reply before a disconnect or timeout.
+  std::uint64_t lost = 0;       ///< Requests that got no reply before a disconnect or timeout.
   std::uint64_t unsent = 0;     ///< Not sent because of a disconnect or timeout.
   std::int64_t elapsed_ns = 0;  ///< From the first measured request to the last reply.
   Histogram latency_ns;         ///< From scheduled send time to reply.
   bool disconnected = false;    ///< A connection closed before finishing its requests.
-  std::string first_error;      ///< First rejection or trap message, if any.
+  std::string first_error;      ///< Error text of the first rejected request or failed handler, if any.
   std::string ended_by;         ///< Reason for lost or unsent requests, if any.
 
   /// Returns true if every request received a reply or an error.

@@ -16,7 +16,7 @@ namespace {
 
 constexpr std::chrono::seconds connect_timeout{20};
 
-/// LoadWorker has its own reply timeout, so the session needs no clock.
+/// A constant passed to the client session as the current time. LoadWorker enforces the reply timeout instead.
 constexpr client::Instant no_time;
 
 /// Classifies a failed handshake: `incompatible` for a protocol mismatch, `busy` for a retryable rejection.

@@ -57,7 +57,7 @@ class LoadConnection {
   client::Session session_;
   std::uint32_t depth_ = 0;
   std::uint32_t in_flight_ = 0;
-  std::vector<std::int64_t> planned_ns_;  ///< Indexed by slot().
+  std::vector<std::int64_t> planned_ns_;  ///< Scheduled send time of each in-flight request, indexed by slot().
 };
 
 }  // namespace lockstep

@@ -98,7 +98,7 @@ struct Served {
   LoadOptions options;
 };
 
-TEST_CASE_FIXTURE(Served, "a closed loop sends every request once and excludes warm-up from latency") {
+TEST_CASE_FIXTURE(Served, "a run without a target rate sends each request once and excludes warm-up from latency") {
   options.requests = 10'000;
   options.connections = 5;
   options.threads = 2;
@@ -112,20 +112,20 @@ TEST_CASE_FIXTURE(Served, "a closed loop sends every request once and excludes w
   CHECK(result.rate() > 0);
 }
 
-TEST_CASE_FIXTURE(Served, "an open loop does not exceed the target rate") {
+TEST_CASE_FIXTURE(Served, "the load generator does not exceed the target rate") {
   options.requests = 200;
   options.rate = 2'000;
   options.connections = 4;
   const auto result = must(run_load(options, deposits()));
   CHECK(result.replied == 200);
-  CHECK(result.elapsed_ns >= 199 * 500'000);  // The schedule spans 99.5 ms.
+  CHECK(result.elapsed_ns >= 199 * 500'000);  // The last request is due after 99.5 ms.
 }
 
 TEST_CASE_FIXTURE(Served, "latency during a stall is measured from the scheduled send time") {
   options.requests = 400;
-  options.rate = 4'000;  // The schedule spans 100 ms.
+  options.rate = 4'000;  // The 400 requests are scheduled over 100 ms.
   options.connections = 1;
-  options.depth = 1;  // A closed loop would record only one slow request.
+  options.depth = 1;  // Timing from the actual send would record only one slow request.
   node.set_silent(true);
   std::thread end_of_stall([&] {
     std::this_thread::sleep_for(std::chrono::milliseconds(60));

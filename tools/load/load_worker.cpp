@@ -138,7 +138,7 @@ void LoadWorker::count(const LoadReply& reply, std::int64_t now_ns) {
   if (result_.first_error.empty()) result_.first_error = reply.error;
 }
 
-/// Retires a closed or timed-out connection and counts its in-flight requests as lost.
+/// Stops using a closed or timed-out connection and counts its in-flight requests as lost.
 void LoadWorker::retire(Member& member) {
   if (std::exchange(member.is_retired, true)) return;
   result_.lost += member.connection.in_flight();

@@ -27,7 +27,7 @@ class LoadWorker {
   /// Runs until all requests complete or are lost. Request 0 is scheduled at steady time `start_ns`.
   void run(std::int64_t start_ns);
 
-  /// Valid after run(). The caller computes elapsed_ns across all workers.
+  /// Returns this worker's results after run(). elapsed_ns is not set; the caller computes it across all workers.
   [[nodiscard]] const LoadResult& result() const { return result_; }
   [[nodiscard]] std::int64_t last_reply_ns() const { return last_reply_ns_; }
   /// Returns the scheduled time of the first measured request, or INT64_MAX if none.
@@ -40,7 +40,7 @@ class LoadWorker {
     LoadAdapter& connection;
     std::uint64_t next_index = 0;  ///< Global index of the next request.
     bool is_writable = true;
-    bool is_retired = false;  ///< Closed or timed out, with losses already counted.
+    bool is_retired = false;  ///< The connection closed or timed out, and its lost requests have been counted.
   };
 
   explicit LoadWorker(const LoadOptions& options);
@@ -59,7 +59,7 @@ class LoadWorker {
   std::vector<Member> members_;
   int epoll_ = -1;
   std::int64_t start_ns_ = 0;
-  double interval_ns_ = 0;  ///< Time between requests. 0 for a closed loop.
+  double interval_ns_ = 0;  ///< Time between requests, or 0 if there is no target rate.
   std::int64_t measured_from_ns_ = INT64_MAX;
   std::int64_t last_reply_ns_ = 0;
   std::int64_t silent_since_ns_ = 0;  ///< Start of the reply timeout.

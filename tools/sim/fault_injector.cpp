@@ -126,7 +126,7 @@ void FaultInjector::inject_disk_fault(std::uint32_t member) {
 void FaultInjector::inject_clock_fault(std::uint32_t member) {
   switch (below(4)) {
     case 0: {
-      const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // Large skew bars a member from leading.
+      const std::int64_t max_s = below(2) == 0 ? 3600 : 2;  // An hour of clock skew bars a member from leading.
       const std::int64_t by_ns =
           static_cast<std::int64_t>(below(2 * static_cast<std::uint64_t>(max_s) * 1000)) * 1'000'000 -
           max_s * second_ns;
@@ -163,8 +163,8 @@ void FaultInjector::start_corrupt(std::uint32_t member) {
   const std::vector<std::string> segments = used_segments(disk);
   if (segments.empty()) return static_cast<void>(members_.start(member));
   const std::string& path = segments[below(segments.size())];
-  // Never delete the only segment, or a second one during recovery. That can lose the start of the journal, and
-  // repair then needs a manual snapshot.
+  // Do not delete a segment if it is the only one, or if the member is still recovering from earlier damage. That can
+  // lose the start of the journal, and repair then needs a manually taken snapshot.
   const auto state = load_hard_state(disk, "/node");
   const bool is_whole = state && state->recovery_state == RecoveryState::normal;
   const std::uint64_t how = below(segments.size() > 1 && is_whole ? 3 : 2);

@@ -16,7 +16,7 @@ namespace lockstep::testing {
 struct FaultStats {
   std::uint64_t crashes = 0;
   std::uint64_t failures = 0;  ///< Disk errors that stopped a member.
-  std::uint64_t corrupt = 0;   ///< Starts from a corrupt disk.
+  std::uint64_t corrupt = 0;   ///< Number of times a member was started with a corrupt disk.
 };
 
 class FaultInjector {

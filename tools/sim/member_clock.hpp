@@ -24,13 +24,13 @@ class MemberClock final : public Clock {
     from_ns_ = true_time_.steady_ns() - since_ns_;
     ppm_ = ppm;
   }
-  /// Returns wall time minus true time.
+  /// Returns how far this wall clock is ahead of the simulation's reference clock.
   [[nodiscard]] std::int64_t off_ns() { return offset_ns_ + drifted_ns(); }
   /// Shifts the wall clock by `by_ns`.
   void step(std::int64_t by_ns) { offset_ns_ += by_ns; }
 
  private:
-  /// Returns the true time elapsed since the last drift() call.
+  /// Returns the time elapsed on the simulation's reference clock since the last drift() call.
   [[nodiscard]] std::int64_t gone_ns() { return true_time_.steady_ns() - since_ns_ - from_ns_; }
   [[nodiscard]] std::int64_t drifted_ns() { return gone_ns() / 1000 * ppm_ / 1000; }
 

@@ -46,16 +46,16 @@ class SimulatedMembers {
 
   /// Simulates a standalone node as member 0, which is down until start_standalone().
   SimulatedMembers(const Application& application, MemoryDisk disk);
-  /// Starts the standalone node. The caller must check rejection(). The result is valid until kill().
+  /// Starts the standalone node. Check its rejection() for a startup error. The reference is valid until kill().
   SimulatedNode& start_standalone(const StandaloneOptions& options = {});
   /// Polls the standalone node until it is idle or has failed.
   void settle();
 
-  /// Starts an empty node in join mode and returns its index.
+  /// Starts a new node with an empty disk, configured to join the cluster, and returns its index.
   std::uint32_t join();
-  /// Restarts a retired member in join mode with an empty disk and its old id.
+  /// Restarts a member after retire(), with an empty disk and its old id, configured to join the cluster.
   void join_again(std::uint32_t member);
-  /// Allows the member to stop without a violation, as it does when removed.
+  /// Allows the member to stop without failing the test. Call before removing it from the cluster.
   void may_end(std::uint32_t member) { members_[member].may_fail = true; }
   /// Stops the member and excludes it from further checks.
   void retire(std::uint32_t member);
@@ -70,7 +70,7 @@ class SimulatedMembers {
   [[nodiscard]] ManualClock& clock() { return clock_; }
   [[nodiscard]] PeerFabric& fabric() { return fabric_; }
 
-  /// Returns false if startup fails, which is a violation unless `may_reject` is set.
+  /// Starts the member. Returns false if startup fails, which violates an invariant unless `may_reject` is set.
   bool start(std::uint32_t member, bool may_reject = false);
 
   /// Speed at which a disk completes I/O.
@@ -84,7 +84,7 @@ class SimulatedMembers {
   [[nodiscard]] bool has_failed(std::uint32_t member) const { return members_[member].failed; }
   [[nodiscard]] bool may_fail(std::uint32_t member) const { return members_[member].may_fail; }
 
-  /// Shifts the member's wall clock and sets the drift of both its clocks.
+  /// Shifts the member's wall clock, and sets the drift rate of its wall and steady clocks.
   void set_clock(std::uint32_t member, std::int64_t by_ns, std::int64_t drift_ppm);
 
   /// Removes the member's clock offset and drift.
@@ -109,7 +109,7 @@ class SimulatedMembers {
   void replace_disk(std::uint32_t member, MemoryDisk disk) { members_[member].disk = std::move(disk); }
   [[nodiscard]] const MemoryDisk& disk_of(std::uint32_t member) const { return members_[member].disk; }
 
-  /// Blocks all traffic between the member and its peers, until the fabric is healed.
+  /// Blocks all traffic between the member and its peers until fabric().heal() is called.
   void isolate(std::uint32_t member);
   /// Suspends the member for `for_ns`, like a descheduled process.
   void pause(std::uint32_t member, std::int64_t for_ns);
@@ -163,10 +163,10 @@ class SimulatedMembers {
   void open(std::uint32_t member, const resp::Application* resp, NodeConfig config, io::Network* peers);
   void poll_once(std::uint32_t member);
 
-  /// Reports the member's new hash log entries to the oracle.
+  /// Passes the member's newly recorded state hashes to ClusterOracle, which compares them across members.
   void read_roots(std::uint32_t member);
 
-  /// Creates a seeded engine with the injected bugs, watched by the oracle.
+  /// Creates a Raft engine with the given seed and any injected bugs. ClusterOracle checks its output.
   Result<std::unique_ptr<consensus::Engine>> make_engine(consensus::RaftOptions options, std::uint32_t seed);
 
   const Application& application_;

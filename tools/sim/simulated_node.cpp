@@ -7,7 +7,7 @@
 namespace lockstep::testing {
 namespace {
 
-/// A reactor that borrows its disk and networks from the test. They must outlive it.
+/// An I/O event loop that borrows its disk and networks from the test. They must outlive it.
 class SimulatedReactor final : public io::Reactor {
  public:
   SimulatedReactor(FakeNetwork& network, MemoryDisk& disk, io::Network* peers)

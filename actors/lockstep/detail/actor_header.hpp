@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorHeader holds the framework's per-actor data: address, clock, counters and timers. It precedes the root object
-/// in the arena, so it is hashed, snapshotted and rolled back with the state. Only the actor's executor writes it,
-/// within a step (see WriteBarrier).
+/// ActorHeader holds the framework's per-actor data: address, clock, counters and timers. It precedes the application's
+/// actor struct (the root object) in the arena, so it is hashed, snapshotted and rolled back with the state. Only the
+/// actor's executor thread writes it, through the WriteBarrier.
 ///
 ///     image:  ArenaHeader | ActorHeader 64 | root object | blocks ...
 ///                          ^ Arena::first_block
@@ -21,7 +21,7 @@ struct ActorHeader {
   Address self = {};
   std::int64_t last_now_ns = 0;      ///< now() of the last successful handler.
   std::uint64_t invocations = 0;     ///< Successful handler calls; an input to random().
-  std::uint64_t sends = 0;           ///< Sends and replies so far; orders this actor's messages.
+  std::uint64_t sends = 0;           ///< Number of sends and replies so far; used to order them.
   std::uint64_t timers_created = 0;  ///< Source of timer serial numbers.
   Link timer_slots = {};             ///< Array of TimerSlot.
   std::uint32_t timer_capacity = 0;

@@ -35,12 +35,12 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  std::uint64_t layout = 0;                            ///< layout_digest() of the state.
+  std::uint64_t layout = 0;                            ///< Hash of the state's memory layout; see layout_digest().
   std::uint64_t arena_bytes = 0;                       ///< Arena capacity per actor.
-  void (*construct)(std::byte* root) = nullptr;        ///< Requires zeroed memory.
+  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in memory that must be zeroed.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Null if the type has no start().
   std::span<const Handler> handlers;
-  std::span<const std::uint32_t> sends;  ///< Ids of the message types in Sends.
+  std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
 };
 
 inline constexpr std::uint64_t default_arena_bytes = 16U << 20U;

@@ -35,7 +35,7 @@ Arena::Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barr
     mutable_header().high_water_bytes = sizeof(ArenaHeader);
   }
   LOCKSTEP_ASSERT(is_image({memory, header().high_water_bytes}, capacity_bytes),
-                  "arena image must be valid and match the capacity");
+                  "arena header must be valid and match the capacity");
   mark(0, header().high_water_bytes);
 }
 
@@ -146,7 +146,7 @@ void Arena::undo_growth(std::uint64_t high_water_bytes) {
   }
 }
 
-/// Saves a range to the undo log. The arena must have joined the step. Returns false if the log is full.
+/// Saves a range to the undo log. join() must have succeeded first. Returns false if the log is full.
 inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
   const std::uint64_t begin = offset >> 4;
   const std::uint64_t end = (offset + bytes + 15) >> 4;
@@ -161,7 +161,7 @@ inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
 }
 
 bool Arena::begin_step(void* address, std::size_t bytes) {
-  LOCKSTEP_ASSERT(barrier_->arena_ == nullptr, "steps must not nest");
+  LOCKSTEP_ASSERT(barrier_->arena_ == nullptr, "the previous handler's writes must be committed or undone first");
   const std::uint64_t offset = offset_of(address);
   if (!barrier_->enter(*this) || !save_units(offset, bytes)) return false;
   barrier_->first_ = {reinterpret_cast<std::uintptr_t>(address), bytes};
@@ -173,9 +173,9 @@ bool Arena::join() {
   return barrier_->arena_ == this || barrier_->enter(*this);
 }
 
-/// Fast path for a write within one 16-byte unit, and therefore within one page.
+/// Saves the old bytes to the undo log. This is the fast path, for a write within one aligned 16-byte unit.
 void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
-  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U))  // Wraps if 0.
+  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U))  // 0 - 1 wraps.
     return save_for_undo_slow(offset, bytes);
   const std::uint64_t unit = offset >> 4;
   std::byte* const old = barrier_->append({static_cast<std::uint32_t>(unit), 1, 0, WriteBarrier::Kind::write, 0});
@@ -186,7 +186,7 @@ void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
   mark_page(offset / page_bytes);
 }
 
-/// Slow path for the step's first write to this arena, a multi-unit write, or a write that crosses undo_limit_.
+/// Slow path for a handler's first write to this arena, or a write that crosses a 16-byte boundary or undo_limit_.
 void Arena::save_for_undo_slow(std::uint64_t offset, std::size_t bytes) {
   if (offset >= capacity_ || bytes == 0) return;
   if (!join()) barrier_->raise(TrapKind::write_budget);

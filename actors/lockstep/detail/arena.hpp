@@ -30,7 +30,7 @@ struct Link {
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The first 512 bytes of an image. The block with the actor's root object follows.
+/// The first 512 bytes of an arena. The block that holds the actor struct follows.
 ///
 ///       0  layout | zero | capacity_bytes
 ///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
@@ -41,8 +41,8 @@ struct ArenaHeader {
   std::uint32_t layout;  ///< Equals current_layout.
   std::uint32_t zero;
   std::uint64_t capacity_bytes;    ///< A multiple of 4096.
-  std::uint64_t high_water_bytes;  ///< Decreases only on undo.
-  std::uint64_t allocated_bytes;   ///< Sum of the size classes of live blocks.
+  std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
+  std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
   std::uint64_t blocks;            ///< Number of live blocks.
   std::uint64_t zeros[3];
   Link free_blocks[size_class_count];
@@ -53,8 +53,8 @@ static_assert(sizeof(ArenaHeader) == 512 && offsetof(ArenaHeader, capacity_bytes
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 32 && offsetof(ArenaHeader, free_blocks) == 64);
 
-/// Dirty bitmaps: one bit per page, and one bit per arena so that a shard can find its dirty arenas. The reader clears
-/// them.
+/// Dirty bitmaps: one bit per page, and one bit per arena so that a shard can find its dirty arenas. The arena only
+/// sets bits; the code that reads them clears them.
 struct PageMarks {
   std::uint64_t* pages;  ///< capacity / 4096 bits, rounded up to whole words.
   std::uint64_t* arenas;
@@ -63,14 +63,14 @@ struct PageMarks {
 
 class Arena {
  public:
-  /// Attaches to `memory`, which holds either zeros or an existing image of this capacity, and marks the image's pages
-  /// dirty. `memory` must be 64-byte aligned and zero after the image.
+  /// Attaches to `memory`, which holds either zeros or the contents of an arena with this capacity, and marks the used
+  /// pages dirty. `memory` must be 64-byte aligned, and its unused part must be zero.
   Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barrier, PageMarks marks);
 
-  /// Returns true if the header of `image` matches its size and this capacity. Use it to validate external input.
+  /// Validates external arena contents. Returns true if their header matches image.size() and `capacity_bytes`.
   [[nodiscard]] static bool is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes);
 
-  /// Returns the arena of the handler running on this thread. Containers use it to resolve links.
+  /// Returns the arena of the handler running on this thread. Containers use it to convert offsets to pointers.
   [[nodiscard]] static Arena& current() {
     LOCKSTEP_ASSERT(current_ != nullptr, "lockstep containers must be used inside a handler");
     return *current_;
@@ -84,14 +84,14 @@ class Arena {
 
   /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Throws TrapError{arena_exhausted} if full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
-  /// Zeroes and frees a block. `bytes` must be the size passed to allocate(). A block larger than 4096 bytes that
-  /// predates the step is freed at commit, which keeps it out of the undo log. Ignores a null link. Failures are
-  /// reported by WriteBarrier::raised().
+  /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). To keep the undo log
+  /// small, a block over 4096 bytes from an earlier handler call is freed only at commit. Failures are reported by
+  /// WriteBarrier::raised().
   void free(Link link, std::uint32_t bytes) noexcept;
 
   [[nodiscard]] std::byte* at(Link link) { return base_ + offset_of(link); }
   [[nodiscard]] const std::byte* at(Link link) const { return base_ + offset_of(link); }
-  /// Returns the link for a 16-byte aligned address in the image.
+  /// Converts a 16-byte aligned address inside the arena to an offset.
   [[nodiscard]] Link link_to(const void* address) const { return link_at(offset_of(address)); }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) < capacity_; }
 
@@ -99,22 +99,22 @@ class Arena {
   /// stack. Throws TrapError{write_budget}, so destructors may call free() but must not write.
   void before_write(void* address, std::size_t bytes) {
     const std::uint64_t offset = offset_of(address);
-    if (offset >= undo_limit_) {  // Outside the arena, or new in this step and simply zeroed on undo.
+    if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
       if (offset < capacity_) mark(offset, bytes);
       return;
     }
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Begins a step and saves the already allocated range that every handler may write. Returns false if that exceeds
-  /// the write budget.
+  /// Starts undo logging for one handler call. Saves the given allocated range up front, because every handler may
+  /// write it. Returns false if the range does not fit in the undo log.
   [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
 
   /// Returns the bytes up to the high-water mark. These are hashed and snapshotted.
   [[nodiscard]] std::span<const std::byte> image() const { return {base_, header().high_water_bytes}; }
   [[nodiscard]] const ArenaHeader& header() const { return *reinterpret_cast<const ArenaHeader*>(base_); }
   [[nodiscard]] std::uint64_t capacity_bytes() const { return capacity_; }
-  /// The block that holds the actor's root object.
+  /// The block that holds the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
 
  private:
@@ -162,7 +162,7 @@ class Arena {
 
   std::byte* base_;
   std::uint64_t capacity_;
-  std::uint64_t undo_limit_ = not_joined;  // High-water mark on joining the step; 0 in a FinalStep.
+  std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo; 0 in a FinalStep.
   WriteBarrier* barrier_;
   PageMarks marks_;
 };
@@ -192,11 +192,11 @@ class CurrentArena {
 };
 
 /// A scope for the executor's own writes between handlers, which are never rolled back. They mark pages dirty but
-/// bypass the undo log and the write budget. Also makes the arena current.
+/// bypass the undo log and its size limit. Also makes `arena` this thread's current arena.
 class FinalStep {
  public:
   explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {
-    LOCKSTEP_ASSERT(arena.barrier_->arena_ == nullptr, "a FinalStep must not begin inside another step");
+    LOCKSTEP_ASSERT(arena.barrier_->arena_ == nullptr, "earlier writes must be committed or undone before a FinalStep");
     arena.barrier_->arena_ = &arena;
     arena.undo_limit_ = 0;
   }

@@ -30,7 +30,7 @@ class RandomWorkload {
  public:
   RandomWorkload(StandaloneArena& fixture, std::uint64_t seed) : fixture_(&fixture), random_(seed) {}
 
-  /// Simulates a handler of up to 40 operations. Rolls back on a trap, and also at random. Returns false on a trap.
+  /// Simulates a handler of up to 40 operations, rolled back at random. On hitting a limit, undoes and returns false.
   bool step() {
     fixture_->use();
     const std::vector<Block> before = blocks_;
@@ -95,7 +95,7 @@ bool equal(std::span<const std::byte> one, std::span<const std::byte> other) {
   return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
 }
 
-/// Returns one page, clipped to the end of the image.
+/// Returns one page of the arena contents. The last page may be short.
 std::span<const std::byte> page_of(std::span<const std::byte> image, std::uint64_t page) {
   const std::size_t from = std::min<std::size_t>(page * page_bytes, image.size());
   return image.subspan(from, std::min<std::size_t>(page_bytes, image.size() - from));
@@ -146,7 +146,7 @@ TEST_CASE("undo exactly reverts writes, growth, frees and block reuse") {
   CHECK(fixture.is_zero_beyond_image());
 }
 
-TEST_CASE("the same operations produce the same image and traps at different addresses") {
+TEST_CASE("arenas at different addresses get identical bytes and failures from the same operations") {
   for (std::uint64_t seed = 1; seed <= 8; ++seed) {
     StandaloneArena one(workload_capacity, workload_budget);
     StandaloneArena other(workload_capacity, workload_budget);
@@ -163,7 +163,7 @@ TEST_CASE("the same operations produce the same image and traps at different add
   }
 }
 
-TEST_CASE("undo after random operations restores the image and zeroes the memory after it") {
+TEST_CASE("undo after random operations restores the arena's contents and leaves unused memory zero") {
   for (std::uint64_t seed = 100; seed < 104; ++seed) {
     StandaloneArena fixture(workload_capacity, workload_budget);
     RandomWorkload workload(fixture, seed);
@@ -172,7 +172,7 @@ TEST_CASE("undo after random operations restores the image and zeroes the memory
       const auto before = fixture.copy_image();
       RandomWorkload uncommitted = workload;
       for (int more = 0; more < 3; ++more) {
-        // Roll back whether or not the operations trap.
+        // Roll back whether or not the operations exceed a limit.
         try {
           uncommitted.operate_many();
         } catch (const TrapError&) {
@@ -187,7 +187,7 @@ TEST_CASE("undo after random operations restores the image and zeroes the memory
   }
 }
 
-TEST_CASE("a step marks every changed page and its arena dirty") {
+TEST_CASE("writes mark every changed page and its arena dirty") {
   for (std::uint64_t seed = 200; seed < 204; ++seed) {
     StandaloneArena fixture(workload_capacity, workload_budget);
     RandomWorkload workload(fixture, seed);
@@ -207,7 +207,7 @@ TEST_CASE("a step marks every changed page and its arena dirty") {
   }
 }
 
-TEST_CASE("an image remains usable after being copied to another address") {
+TEST_CASE("an arena remains usable after its bytes are copied to another address") {
   StandaloneArena one(workload_capacity, workload_budget);
   StandaloneArena other(workload_capacity, workload_budget);
   RandomWorkload first(one, 7);
@@ -252,14 +252,14 @@ TEST_CASE("an arena is exhausted exactly at its capacity") {
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(UINT32_MAX)), TrapError);
 }
 
-TEST_CASE("exceeding the write budget traps, and free does so without throwing") {
+TEST_CASE("overflowing the undo log fails the handler, and free records the failure without throwing") {
   StandaloneArena fixture(workload_capacity, 8'192);
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
   const Link small = arena.allocate(4'000);
   fixture.commit();
   const auto before = fixture.copy_image();
-  arena.before_write(arena.at(block), 8'112);  // Plus 64 for the enter entry and 16 for the trailer.
+  arena.before_write(arena.at(block), 8'112);  // With 80 bytes of bookkeeping, this fills the undo log.
   CHECK(fixture.barrier().used_bytes() == 8'192);
   std::memset(arena.at(block), 1, 8'112);
   CHECK_THROWS_AS(arena.before_write(arena.at(block) + 9'000, 1), TrapError);
@@ -274,7 +274,7 @@ TEST_CASE("exceeding the write budget traps, and free does so without throwing")
   CHECK(fixture.has_image(before));
 }
 
-TEST_CASE("repeated writes to the last range or the root object use no extra write budget") {
+TEST_CASE("rewriting the first or the most recently saved range adds nothing to the undo log") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link root = arena.allocate(64);
@@ -287,7 +287,7 @@ TEST_CASE("repeated writes to the last range or the root object use no extra wri
   CHECK(fixture.barrier().used_bytes() == used);
 }
 
-TEST_CASE("writes to memory allocated in the same step use no write budget") {
+TEST_CASE("writes to memory allocated since the last commit add nothing to the undo log") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
@@ -296,7 +296,7 @@ TEST_CASE("writes to memory allocated in the same step use no write budget") {
   CHECK(fixture.barrier().used_bytes() == used);
 }
 
-TEST_CASE("a FinalStep produces the same image and dirty pages as a normal step without using write budget") {
+TEST_CASE("writes in a FinalStep bypass the undo log but produce the same bytes and dirty pages as normal writes") {
   constexpr std::uint32_t large_bytes = 3 * page_bytes;
   StandaloneArena fixture;
   StandaloneArena final_fixture(StandaloneArena::default_capacity_bytes, WriteBarrier::min_log_bytes);
@@ -389,7 +389,7 @@ TEST_CASE("is_image rejects a wrong size or capacity") {
   CHECK_FALSE(Arena::is_image(image, StandaloneArena::default_capacity_bytes));
 }
 
-TEST_CASE("a fixed workload produces the golden image hash") {
+TEST_CASE("a fixed workload produces arena contents with a known hash") {
   StandaloneArena fixture(workload_capacity, workload_budget);
   RandomWorkload workload(fixture, 42);
   for (int step = 0; step < 300; ++step) workload.step();

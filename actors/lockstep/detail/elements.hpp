@@ -52,7 +52,7 @@ void record_write(T* first, std::size_t count) {
   Arena::current().before_write(first, count * sizeof(T));
 }
 
-/// Rounds `wanted` elements up to fill their size class. Traps at 4 GiB or more.
+/// Rounds an element count up so that it fills the allocator's block size. Throws TrapError at 4 GiB or more.
 template <class T>
 [[nodiscard]] std::uint32_t fitting_capacity(std::uint64_t wanted) {
   const std::uint64_t bytes = wanted * sizeof(T);
@@ -68,7 +68,7 @@ template <class T>
   return fitting_capacity<T>(std::max({needed, std::uint64_t{capacity} * 2, first_elements}));
 }
 
-// Moves elements bytewise, which is safe because links are arena-relative. The ranges may overlap.
+// Moves elements bytewise, which is safe because they hold arena offsets, not pointers. The ranges may overlap.
 template <class T>
 void relocate(T* to, T* from, std::size_t count) {
   std::memmove(static_cast<void*>(to), static_cast<const void*>(from), count * sizeof(T));

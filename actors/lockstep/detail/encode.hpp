@@ -44,7 +44,7 @@ inline constexpr Absent absent{};
 
 namespace detail {
 
-/// A FlatBuffers allocator with one fixed buffer. An attempt to grow the buffer traps.
+/// A FlatBuffers allocator with one fixed buffer. An attempt to grow the buffer throws TrapError.
 class FixedBlock final : public flatbuffers::Allocator {
  public:
   explicit FixedBlock(std::size_t bytes) : bytes_(bytes), block_(new std::byte[bytes]) {}
@@ -105,7 +105,7 @@ struct FieldMaker<const Struct*> {
   }
 };
 
-/// Tables and unions.
+/// Builds table and union fields.
 template <class T>
 struct FieldMaker<flatbuffers::Offset<T>> {
   using Field = flatbuffers::Offset<T>;

@@ -19,7 +19,7 @@ using namespace testing;
 
 constexpr std::size_t max_bytes = 65536;
 
-/// A copy of a message with the same alignment as in a batch.
+/// A copy of a message, 16-byte aligned as it would be in a journal batch.
 struct Payload {
   explicit Payload(std::span<const std::byte> from) : size(from.size()) {
     LOCKSTEP_ASSERT(size <= sizeof bytes, "payload must fit in the test buffer");
@@ -146,7 +146,7 @@ TEST_CASE("fixed-size and variable-size messages can alternate, even after a fai
   const Payload first = text();
   check_same_bytes<Leg>(builder, std::uint64_t{1}, std::int64_t{2});
   CHECK_THROWS_AS(static_cast<void>(builder.encode<Do>(1u, 2u, 3u, std::string(100'000, 'x'))), TrapError);
-  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // The first use of Alarm builds its layout.
+  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // Alarm's first use builds its cached encoder.
   const Payload again = text();
   REQUIRE(again.size == first.size);
   CHECK(std::memcmp(again.bytes, first.bytes, first.size) == 0);

@@ -78,7 +78,7 @@ struct MapLayout {
         return Traits::less(Traits::view(at), key);
       }
     };
-    // Binary search narrows the range to a few windows. Linear scans then find the window and the key within it,
+    // Binary search narrows the range to a few windows of 8 keys. Linear scans then find the window and the key in it,
     // because independent comparisons pipeline well. Keys that are expensive to compare use only binary search.
     constexpr bool is_cheap = std::is_integral_v<K> || std::is_enum_v<K>;
     constexpr std::uint32_t window = is_cheap ? 8 : 1;
@@ -87,7 +87,7 @@ struct MapLayout {
     std::uint32_t left = count;
     while (left > window * max_windows) {
       const std::uint32_t half = left / 2;
-      at += half * static_cast<std::uint32_t>(before(first[at + half - 1]));  // "?:" compiles to a branch.
+      at += half * static_cast<std::uint32_t>(before(first[at + half - 1]));  // Multiplying avoids a branch.
       left -= half;
     }
     std::uint32_t passed = 0;
@@ -98,7 +98,7 @@ struct MapLayout {
       for (std::uint32_t i = 0; i < count; ++i) at += static_cast<std::uint32_t>(before(first[i]));
       return at;
     }
-    at = std::min(at, count - window);  // Keep the window in bounds. Any extra keys are smaller and get counted.
+    at = std::min(at, count - window);  // Stay in bounds. The next line recounts any keys that this steps back over.
     return at + count_before(first + at, before, std::make_integer_sequence<std::uint32_t, window>());
   }
 

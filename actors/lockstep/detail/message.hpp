@@ -4,7 +4,7 @@
 /// A message is a FlatBuffers table or struct, generated with `flatc_args` from the root meson.build. Tables support
 /// schema evolution. Structs have a fixed layout and are faster. Messages are read in place, at 16-byte alignment.
 ///
-/// The perimeter calls verify() once on external input. decode() performs no checks.
+/// verify() is called once, when a message arrives from a client. decode() performs no checks.
 
 #include <flatbuffers/flatbuffers.h>
 

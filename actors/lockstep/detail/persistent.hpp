@@ -154,7 +154,7 @@ consteval auto parts_of() {
   }
 }
 
-/// Returns the first fault in T or its members. `Seen` lists the enclosing types, to terminate on recursive types.
+/// Returns the first reason why T is not valid actor state. `Seen` lists the enclosing types, to stop recursion.
 template <class T, bool Floats, class... Seen>
 consteval StateFault fault_of();
 
@@ -262,8 +262,8 @@ consteval bool check_state() {
   return detail::check_part<T, 0, T, false>();
 }
 
-/// Like check_state(), for container elements, even on the stack. Accepts floats, because the opt-in belongs to the
-/// enclosing type.
+/// Like check_state(), but for the elements of any container, including a local one. Accepts floats, because
+/// allow_floating_point is checked on the enclosing type.
 template <class T>
 consteval bool check_element() {
   return detail::check_part<T, 0, T, true>();

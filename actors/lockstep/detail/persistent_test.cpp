@@ -14,7 +14,7 @@
 
 namespace lockstep::persistent_test {
 
-// Tests fault classification and layout digests. tests/compile_fail checks the compiler messages.
+// Tests the detection of invalid state types, and layout hashes. tests/compile_fail checks the compiler messages.
 
 template <class T>
 constexpr StateFault fault = lockstep::detail::fault_of<T, false>();
@@ -161,7 +161,7 @@ TEST_SUITE("persistent") {
     CHECK(lockstep::check_state<Arrays>());
   }
 
-  TEST_CASE("each StateFault is detected, including in nested types") {
+  TEST_CASE("each kind of invalid actor state is detected, including in nested types") {
     CHECK(fault<Inner> == StateFault::padding);
     CHECK(fault<Nested> == StateFault::padding);
     CHECK(fault<Double> == StateFault::floating_point);
@@ -180,7 +180,7 @@ TEST_SUITE("persistent") {
     CHECK(fault<Aligned> == StateFault::alignment);
   }
 
-  TEST_CASE("a layout digest changes with sizes, kinds, order and depth, and is the same with every compiler") {
+  TEST_CASE("the layout hash depends on field sizes, types, order and nesting, but not on the compiler") {
     struct Base {
       std::uint32_t a;
       std::int32_t b;

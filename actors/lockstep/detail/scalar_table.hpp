@@ -75,7 +75,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
     }
   }
 
-  /// Finds each field's offset by setting only that field and comparing the result with the template.
+  /// Finds each field's offset by setting only that field and comparing the result with an all-default message.
   template <std::size_t... is>
   void find_fields(Create create, flatbuffers::FlatBufferBuilder& fbb, std::index_sequence<is...>) {
     const auto find_one = [&]<std::size_t i>(std::integral_constant<std::size_t, i>) {

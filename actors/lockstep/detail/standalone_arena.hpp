@@ -24,7 +24,7 @@ class StandaloneArena {
                            std::size_t write_budget_bytes = default_budget_bytes)
       : StandaloneArena({}, capacity_bytes, write_budget_bytes) {}
 
-  /// Creates an arena from a copy of `image`.
+  /// Creates an arena from a copy of another arena's contents.
   StandaloneArena(std::span<const std::byte> image, std::uint64_t capacity_bytes,
                   std::size_t write_budget_bytes = default_budget_bytes)
       : memory_(zeroed_pages(capacity_bytes, image)),

@@ -5,7 +5,7 @@
 /// Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in creation order and a
 /// stale id never matches.
 ///
-/// Only the actor's executor may use it, within a step. All writes go through the write barrier.
+/// Only the actor's executor thread may use it, in a handler call or a FinalStep. All writes use the write barrier.
 
 #include <cstddef>
 #include <cstdint>
@@ -39,7 +39,7 @@ class ActorTimers {
  public:
   ActorTimers(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
-  /// Throws TrapError{arena_exhausted} or {write_budget}.
+  /// Creates a timer. Throws TrapError if the arena or the undo log is full.
   TimerId set(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);

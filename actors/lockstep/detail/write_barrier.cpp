@@ -38,7 +38,7 @@ void WriteBarrier::record_trap(TrapKind kind) {
 }
 
 void WriteBarrier::commit() {
-  LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a trapped step must not be committed");
+  LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a failed handler's writes must not be committed");
   for (const DeferredFree* deferred = last_deferred_; deferred != nullptr; deferred = deferred->previous_deferred) {
     static_assert(sizeof(DeferredFree) == 16, "the trailer must directly follow the payload");
     const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(deferred + 1));
@@ -48,7 +48,7 @@ void WriteBarrier::commit() {
 }
 
 void WriteBarrier::undo() {
-  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "a FinalStep must not be undone");
+  LOCKSTEP_ASSERT(arena_ == nullptr || !arena_->is_final(), "writes that bypass the undo log cannot be undone");
   Arena* arena = arena_;
   while (top_ != begin_) {
     const Trailer& entry = *std::launder(reinterpret_cast<const Trailer*>(top_ - sizeof(Trailer)));

@@ -26,7 +26,7 @@ class Arena;
 /// A copy-on-write hook, called before a clean page becomes dirty.
 class PageObserver {
  public:
-  /// Called within a step, before `page` changes in the arena starting at `image`. Must not write to any arena.
+  /// Called before `page` changes in the arena that starts at address `image`. Must not write to any arena.
   virtual void before_change(const std::byte* image, const std::byte* page) = 0;
 
  protected:
@@ -42,17 +42,17 @@ class WriteBarrier {
 
   static constexpr std::size_t min_log_bytes = 4096;
 
-  /// Ends the step, keeps its writes and performs the deferred frees of large blocks. Must not be called after a trap,
-  /// even if the handler caught the exception.
+  /// Keeps the handler's writes, frees the large blocks that it released, and clears the undo log. Must not be called
+  /// if raised() reports a failure, even if the handler caught the exception.
   void commit();
-  /// Ends the step and rolls back its writes.
+  /// Rolls back the handler's writes and clears the undo log.
   void undo();
 
-  /// Returns the first arena trap in this step, or `none`. The executor must check this after every handler, because
-  /// Arena::free() runs in destructors and cannot throw.
+  /// Returns the first memory limit that the handler exceeded, or `none`. The executor must check this after every
+  /// handler, because Arena::free() runs in destructors and cannot throw.
   [[nodiscard]] TrapKind raised() const { return raised_; }
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
-  /// Sets the page observer, which may be null. Call only between steps.
+  /// Sets the page observer, which may be null. Call only between handler calls.
   void set_observer(PageObserver* observer) { observer_ = observer; }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
 
@@ -61,14 +61,14 @@ class WriteBarrier {
   friend class FinalStep;
 
   enum class Kind : std::uint16_t {
-    enter,     ///< Switches to an arena and saves its counters.
+    enter,     ///< The following entries apply to another arena. Saves that arena's allocation counters.
     write,     ///< Old contents of a range.
     pop,       ///< A free block was allocated. Undo zeroes and frees it.
     push,      ///< A block was freed. Undo reallocates and restores it.
     deferred,  ///< A block will be freed at commit(). Undo ignores it.
   };
   struct Trailer {          // Offsets and sizes are in 16-byte units.
-    std::uint32_t at;       ///< Offset in the image.
+    std::uint32_t at;       ///< Offset in the arena.
     std::uint32_t payload;  ///< Size of the log data before this trailer.
     std::uint32_t dirty;    ///< Size of the block prefix that may be nonzero.
     Kind kind;
@@ -76,7 +76,7 @@ class WriteBarrier {
   };
   static_assert(sizeof(Trailer) == 16);
   struct Enter {
-    Arena* previous;  ///< Arena of the preceding entries.
+    Arena* previous;  ///< The arena that the preceding undo log entries apply to.
     Enter* previous_enter;
     std::uint64_t high_water_bytes;
     std::uint64_t allocated_bytes;
@@ -92,8 +92,8 @@ class WriteBarrier {
     }
   };
 
-  /// Returns true if the range is known to be in the log. Checks only the step's first range (the root object) and the
-  /// most recent one.
+  /// Returns true if the range is known to be in the undo log. Checks only the first saved range (the actor struct) and
+  /// the most recent one.
   [[nodiscard]] bool is_saved(const void* address, std::size_t bytes) const {
     const auto from = reinterpret_cast<std::uintptr_t>(address);
     return first_.contains(from, bytes) || last_.contains(from, bytes);
@@ -109,7 +109,7 @@ class WriteBarrier {
     top_ = payload + payload_bytes + sizeof trailer;
     return payload;
   }
-  /// Returns false if the log is full.
+  /// Makes subsequent undo log entries apply to `arena`. Returns false if the log is full.
   [[nodiscard]] bool enter(Arena& arena);
   [[nodiscard]] bool defer_free(Arena& arena, Trailer block);
   [[noreturn]] void raise(TrapKind kind);
@@ -117,7 +117,7 @@ class WriteBarrier {
   void end_step();
 
   std::byte* top_;          // End of the used part of the log.
-  Arena* arena_ = nullptr;  // Arena of the newest entries.
+  Arena* arena_ = nullptr;  // The arena that the newest undo log entries apply to.
   Range first_;
   Range last_;
   Enter* last_enter_ = nullptr;  // Heads of linked lists within the log.

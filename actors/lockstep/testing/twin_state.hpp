@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. It runs each
-/// step on both and checks that the images are identical. It also checks that undo restores the previous image. Tests
-/// must not allocate in the arena outside a step. Not thread-safe.
+/// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. step()
+/// applies a change to both and checks that their bytes are identical. It also checks that undo restores the previous
+/// bytes. Tests must not allocate in the arena outside step(). Not thread-safe.
 
 #include <doctest/doctest.h>
 
@@ -67,7 +67,7 @@ class TwinState {
     std::swap(twins_[0], moved);
   }
 
-  /// Returns true if only the root object is allocated.
+  /// Returns true if nothing is allocated except the State struct itself.
   [[nodiscard]] bool owns_nothing() const { return allocated_bytes(*twins_[0]) == start_bytes_; }
 
  private:

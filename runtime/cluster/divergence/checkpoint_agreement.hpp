@@ -52,15 +52,15 @@ class CheckpointAgreement {
   [[nodiscard]] consensus::NodeId self() const { return self_; }
   /// Replaces the voter set. The new set also applies to retained checkpoints.
   void set_voters(std::vector<consensus::NodeId> voters) { voters_ = std::move(voters); }
-  /// Records whether a member is log-only. No checkpoints are expected from such a member.
+  /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
   /// Records a member's checkpoint and ignores duplicates. Learners are compared but do not count toward a majority.
   /// Each batch's verdict is returned once and each diverged member once per batch. Other calls return `pending`.
   [[nodiscard]] AgreementVerdict note(consensus::NodeId node, const Checkpoint& checkpoint);
 
-  /// Returns the last batch at which this member matched a majority, or 0.
+  /// Returns the last batch at which this member's state hash matched the majority's, or 0.
   [[nodiscard]] std::uint64_t agreed_batch() const { return agreed_batch_; }
-  /// Returns the peers that diverged at their last decided checkpoint, each with that checkpoint's batch.
+  /// Maps each peer whose last compared state hash differed from the majority's to the batch index of that hash.
   [[nodiscard]] const std::map<consensus::NodeId, std::uint64_t>& differing() const { return differing_; }
   /// Formats the checkpoints reported for `batch`, one line per member.
   [[nodiscard]] std::string describe(std::uint64_t batch) const;

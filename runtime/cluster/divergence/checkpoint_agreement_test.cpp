@@ -17,12 +17,12 @@ Checkpoint at(std::uint64_t batch, std::uint64_t root) {
   return checkpoint;
 }
 
-TEST_CASE("two matching checkpoints of three reach agreement") {
+TEST_CASE("a state hash is agreed once two of three voters report it") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   CHECK(agreement.note(1, at(10, 7)).kind == Agreement::pending);
   CHECK(agreement.note(2, at(10, 7)).kind == Agreement::agreed);
   CHECK(agreement.agreed_batch() == 10);
-  CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // Already decided.
+  CHECK(agreement.note(3, at(10, 7)).kind == Agreement::pending);  // Agreement is reported only once.
   CHECK(agreement.note(2, at(20, 8)).kind == Agreement::pending);
   CHECK(agreement.note(3, at(20, 8)).kind == Agreement::pending);  // Node 1 has not reported yet.
   CHECK(agreement.note(1, at(20, 8)).kind == Agreement::agreed);
@@ -61,21 +61,21 @@ TEST_CASE("a peer stays marked as diverged until a newer checkpoint matches") {
   CHECK(agreement.differing().empty());
 }
 
-TEST_CASE("the verdict is undecided once a majority is impossible") {
+TEST_CASE("the verdict is undecided once no state hash can reach a majority") {
   CheckpointAgreement agreement(2, {1, 2, 3});
   CHECK(agreement.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(agreement.note(2, at(10, 2)).kind == Agreement::pending);  // Node 3 may match either.
+  CHECK(agreement.note(2, at(10, 2)).kind == Agreement::pending);  // Node 3 could still break the tie.
   CHECK(agreement.note(3, at(10, 3)).kind == Agreement::undecided);
 
   CheckpointAgreement left(1, {1, 2, 3});
   for (const consensus::NodeId node : {1U, 2U, 3U}) (void)left.note(node, at(10, node == 3 ? 99 : 7));
   CHECK(left.note(1, at(20, 1)).kind == Agreement::pending);
-  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Node 3 is fenced.
+  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Diverged node 3 cannot break the tie.
 
   CheckpointAgreement halted(1, {1, 2, 3});
   halted.note_log_only(3, true);
   CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Node 3 is log-only.
+  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Log-only node 3 cannot break the tie.
   halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
@@ -85,7 +85,7 @@ TEST_CASE("the verdict is undecided once a majority is impossible") {
   CHECK(even.note(2, at(10, 2)).kind == Agreement::undecided);
 }
 
-TEST_CASE("root, effects and chain hashes are all compared") {
+TEST_CASE("a mismatch in the state hash, effects hash or journal chain hash counts as divergence") {
   for (int field = 0; field < 3; ++field) {
     CheckpointAgreement agreement(1, {1, 2, 3});
     Checkpoint other = at(10, 7);
@@ -106,7 +106,7 @@ TEST_CASE("non-voters do not count and old checkpoints are evicted") {
   CHECK(agreement.note(3, at(1, 99)).kind == Agreement::pending);
 }
 
-TEST_CASE("a new voter set applies to retained checkpoints") {
+TEST_CASE("a new voter set also applies to state hashes reported before the change") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   (void)agreement.note(1, at(10, 7));
   (void)agreement.note(3, at(10, 8));
@@ -123,7 +123,7 @@ TEST_CASE("a learner detects its divergence but does not count toward a majority
   CHECK(learner.note(2, at(10, 7)).kind == Agreement::self_differs);
   CheckpointAgreement voter(1, {1, 2, 3});
   (void)voter.note(1, at(10, 7));
-  CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // Only one of the two is a voter.
+  CHECK(voter.note(4, at(10, 7)).kind == Agreement::pending);  // Node 4 is a learner and does not count.
   CHECK(voter.note(2, at(10, 7)).kind == Agreement::agreed);
 }
 

@@ -53,7 +53,7 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
                                         verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
-/// Fences this member. Persists the marker file first, so that the fence survives a crash.
+/// Stops this diverged member from executing or leading. Writes a marker file first, so that this survives a crash.
 void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
   if (auto written =

@@ -35,7 +35,7 @@ class DivergenceMonitor final : public CheckpointHandler {
 
   /// Broadcasts a local checkpoint and compares it with those of peers.
   void take_checkpoint(const Checkpoint& checkpoint);
-  /// Requests a reopen of a fenced member once any leadership transfer has ended. The open batch is dropped.
+  /// Restarts a diverged member as log-only once any leadership transfer has ended. Drops the batch being filled.
   void reopen_if_fenced();
 
   /// Returns true if the local state diverged. No further batch may be executed.

@@ -37,7 +37,7 @@ std::optional<Fence> parse_fence(std::string_view line) {
   return Fence{*batch, Checkpoint{*batch, *seq, *time_ns, *root, *effects, *chain}};
 }
 
-/// Returns the start of the evidence file, or an empty string if the file does not exist.
+/// Returns the start of the `diverged` marker file, or an empty string if the file does not exist.
 Result<std::string> read_beginning(Disk& disk, const std::string& directory) {
   const auto names = disk.list(directory);
   if (!names || std::ranges::find(*names, evidence_name) == names->end()) return std::string();
@@ -61,7 +61,7 @@ std::string first_line_undecided(std::uint64_t batch) {
   return fmt::format("{}{}\n", undecided_at, batch);
 }
 
-/// Starts on a new line, so that a torn earlier write cannot corrupt the new text.
+/// Appends `text` on a new line, so that a torn earlier write cannot corrupt it.
 Result<void> write_evidence(Disk& disk, const std::string& directory, std::string_view text, const char* name) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, directory + "/" + name, OpenMode::append));
   const auto size = LOCKSTEP_TRY(disk.size(file.id()));
@@ -78,7 +78,7 @@ Result<Evidence> read_evidence(Disk& disk, const std::string& directory) {
   for (std::size_t end = rest.find('\n'); end != std::string_view::npos; end = rest.find('\n')) {
     const std::string_view line = rest.substr(0, end);
     rest.remove_prefix(end + 1);
-    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // Earlier lines may be torn.
+    if (auto fence = parse_fence(line)) evidence.fence = std::move(fence);  // The last valid line wins.
     if (!line.starts_with(undecided_at)) continue;
     evidence.is_undecided = true;
     evidence.undecided_at = parse_decimal<std::uint64_t>(field(line, undecided_at)).value_or(evidence.undecided_at);

@@ -26,7 +26,7 @@ namespace lockstep::cluster {
 inline constexpr const char* evidence_name = "diverged";
 inline constexpr const char* removal_name = "removed";
 
-/// The divergence that fenced a member.
+/// Records where a member's state diverged. The member does not execute until an operator unfences it.
 struct Fence {
   std::uint64_t batch = 0;             ///< The batch of the mismatched checkpoint.
   std::optional<Checkpoint> majority;  ///< Empty if the member detected the mismatch locally.
@@ -53,8 +53,8 @@ struct Evidence {
 };
 [[nodiscard]] Result<Evidence> read_evidence(Disk& disk, const std::string& directory);
 
-/// Returns the fence, if any. Fails with `diverged` if the state is undecided, or `incompatible` if the member was
-/// removed.
+/// Returns the recorded divergence, if any. Fails with `diverged` if no state hash had a majority, or with
+/// `incompatible` if the member was removed from the cluster.
 [[nodiscard]] Result<std::optional<Fence>> read_fence(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep::cluster

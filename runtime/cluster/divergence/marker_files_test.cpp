@@ -17,7 +17,7 @@ struct Directory {
   MemoryDisk disk;
 };
 
-TEST_CASE("a fence round-trips with the majority checkpoint and ignores later lines") {
+TEST_CASE("the divergence marker file preserves the majority's hashes, and its detail lines are ignored") {
   Directory at;
   CHECK_FALSE(at.look().value());
   REQUIRE(write_evidence(at.disk, "data", first_line({64, right}) + "node 1: batch 64, seq 7, root and so on\n"));
@@ -33,7 +33,7 @@ TEST_CASE("a fence round-trips with the majority checkpoint and ignores later li
   CHECK_FALSE(alone.look().value()->majority);
 }
 
-TEST_CASE("an undecided or removed member does not start") {
+TEST_CASE("a member does not start if it was removed or if no state hash had a majority") {
   Directory undecided;
   REQUIRE(write_evidence(undecided.disk, "data", first_line_undecided(64) + "node 1: batch 64, seq 7\n"));
   CHECK(undecided.look().error().code == ErrorCode::diverged);

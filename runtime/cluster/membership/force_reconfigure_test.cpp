@@ -20,7 +20,7 @@ const std::string directory = "data";
 const std::string schema_text(300, 's');
 const auto schema = std::as_bytes(std::span(schema_text));
 
-/// Creates the directory of one of three members. Its log holds the membership and a barrier of term 4.
+/// Creates the data directory of one of three members. Its log holds the membership and a no-op entry of term 4.
 void make_member(MemoryDisk& disk, std::uint64_t node) {
   const consensus::Membership three{{1, "10.0.0.1:7100"}, {2, "10.0.0.2:7100"}, {3, "10.0.0.3:7100"}};
   for (const std::uint64_t term : {1U, 4U}) {

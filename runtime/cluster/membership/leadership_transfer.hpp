@@ -25,7 +25,7 @@ class LeadershipTransfer {
   explicit LeadershipTransfer(const Parts& parts) : parts_(parts) {}
 
   void request() { requested_.store(true, std::memory_order_relaxed); }
-  /// Clears the request. Publish the engine status first, so that other threads see the request or the transfer.
+  /// Clears the request. Publish the Raft status first, or other threads may conclude that the transfer has ended.
   void clear_request() { requested_.store(false, std::memory_order_release); }
   [[nodiscard]] bool is_requested() const { return requested_.load(std::memory_order_acquire); }
 
@@ -37,7 +37,7 @@ class LeadershipTransfer {
 
   Parts parts_;
   std::atomic<bool> requested_{false};  // Release in clear_request(), acquire in is_requested().
-  std::set<consensus::NodeId> tried_;   ///< Targets already tried in this round.
+  std::set<consensus::NodeId> tried_;   ///< Targets already tried. Cleared when none is left.
 };
 
 }  // namespace lockstep::cluster

@@ -144,7 +144,7 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
   const auto members = plan_change(engine.membership(), request_);
   if (!members) return complete(Outcome::rejected, members.error().message);
   is_no_op_ = *members == engine.membership();
-  if (is_no_op_) {  // The existing entry may still be uncommitted.
+  if (is_no_op_) {  // The log already has this membership. Wait for it to commit.
     index_ = status.last_index;
     stage_ = Stage::committing;
     since_ms_ = now_ms_;

@@ -119,7 +119,7 @@ TEST_CASE("plan_change applies valid requests and explains rejections") {
   CHECK(plan_change(removed, {Kind::remove, 2}) == removed);
 }
 
-TEST_CASE("leaving two voters requires force, and leaving one is rejected") {
+TEST_CASE("shrinking to two voters requires --force-below-three, and shrinking to one is rejected") {
   CHECK(rejection_of(voters(3), {Kind::remove, 3}).find("--force-below-three") != std::string::npos);
   CHECK(plan_change(voters(3), {.kind = Kind::remove, .node = 3, .below_three = true}));
   CHECK_FALSE(plan_change(voters(2), {.kind = Kind::remove, .node = 2, .below_three = true}));
@@ -128,7 +128,7 @@ TEST_CASE("leaving two voters requires force, and leaving one is rejected") {
   CHECK(plan_change(with_learner, {Kind::remove, 4}));  // The voter count is unchanged.
 }
 
-TEST_CASE("changes run one at a time and complete when applied") {
+TEST_CASE("membership changes run one at a time and complete when applied") {
   Fixture fixture;
   const auto request_id = fixture.post({Kind::add, 4, "10.0.0.4:7100"});
   CHECK_FALSE(fixture.changer.post({Kind::promote, 2}));
@@ -145,7 +145,7 @@ TEST_CASE("changes run one at a time and complete when applied") {
   const auto next = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Node 9 is not a member.
   CHECK_FALSE(fixture.changer.reply(request_id));
-  fixture.engine.status_.last_index = 101;  // An uncommitted entry may hold the same change.
+  fixture.engine.status_.last_index = 101;  // Even a redundant request must wait for this entry to commit.
   const auto last = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(last, 5).outcome == Outcome::waiting);
   fixture.engine.status_.applied_index = 101;

@@ -12,13 +12,13 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Removal notices are ignored for this long after an append request. Spans many heartbeats.
+/// After an append request, peers' claims that this node was removed are ignored for this long (many heartbeats).
 constexpr std::uint64_t recent_append_ms = 1000;
 
 }  // namespace
 
 PeerRoster::PeerRoster(const Parts& parts, const consensus::StoredState& stored) : parts_(parts), membership_(stored) {
-  // The first handshake can precede the first update().
+  // Set the state sent in handshakes now, because a peer may connect before the first update().
   parts_.peers.set_local_state(
       {.is_empty = parts_.sequencer.end().index == 0, .is_log_only = parts_.state.is_log_only()});
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// PeerRoster applies the memberships in the log to the peer mesh and to the checkpoint quorum. It also stops the
-/// replicator when a peer reports that this node was removed. Runs on the replicator's thread.
+/// PeerRoster follows the memberships in the log to decide which peers to connect to and whose state hashes count. It
+/// also stops the replicator when a peer reports that this node was removed. Runs on the replicator's thread.
 
 #include <cstdint>
 #include <string>
@@ -36,7 +36,7 @@ class PeerRoster final : public RemovalHandler {
     if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
   }
   void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
-  /// Updates the peer set from the newest and committed memberships, and the checkpoint voters from the committed one.
+  /// Connects to the members of the newest and committed memberships. Only committed voters' state hashes count.
   void update();
 
  private:

@@ -55,7 +55,7 @@ inline constexpr std::uint32_t batch_piece_intact = 1;
 inline constexpr std::uint32_t batch_piece_pruned = 2;
 
 struct BatchPiece {
-  std::uint64_t first = 0;       ///< Copied from the request.
+  std::uint64_t first = 0;       ///< First batch index, copied from the request.
   std::uint64_t committed = 0;   ///< The sender's commit index.
   std::uint64_t term = 0;        ///< The sender's term if it is the leader, otherwise 0.
   std::uint64_t last_index = 0;  ///< The sender's last log index if it is the leader.

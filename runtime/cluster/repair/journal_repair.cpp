@@ -17,7 +17,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Backoffs before a stalled repair is logged (about one second).
+/// Number of unsuccessful passes over all peers (about one second) before a stalled repair is logged.
 constexpr int backoffs_before_warning = 10;
 
 }  // namespace
@@ -100,7 +100,7 @@ void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView&
   const bool leads = piece.term != 0;
   if (leads && piece.term >= state().term && piece.committed != 0)
     leader_status_ = LeaderStatus{peer, piece.term, piece.committed, piece.last_index};
-  // Report the higher term to the leader. It may come from a local candidacy that reached no peer.
+  // Send our higher term to the leader, which may not have seen it: our vote requests may have reached no peer.
   if (leads && piece.term < state().term)
     peers_.send(peer, PeerFrameKind::append_reply, object_bytes(AppendReplyBody{state().term, 0, 0}));
   if (peer != asked_) return;
@@ -117,9 +117,9 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
-    // Accept a batch if an intact peer reports it as committed, or if the chain hash after the gap can verify it. An
-    // uncommitted batch needs a reply that reaches the end of the gap: the batch may have been truncated, and the
-    // sender's own corruption may hide the TRUNCATE block.
+    // Accept a batch if a peer with an intact journal reports it as committed, or if the chain hash at the end of the
+    // gap can verify it. Accept an uncommitted batch only if this reply reaches that hash. Otherwise it could be a
+    // truncated batch that a corrupt sender still serves because it lost the record of the truncation.
     const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
     if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
@@ -168,7 +168,7 @@ void JournalRepair::fill() {
     batches.push_back({{&each.header, each.payload}, each.term, each.is_committed});
   repair_source_.forget();
   Gap to_fill = gap;
-  if (up_to_snapshot_) to_fill.chain.reset();  // The local blocks after the gap do not continue this chain.
+  if (up_to_snapshot_) to_fill.chain.reset();  // This hash came from the snapshot, not from later journal blocks.
   const auto filled = fill_gap(disk_, recovered_.directory, to_fill, batches);
   if (!filled && filled.error().code == ErrorCode::diverged) return fall_back(filled.error().message);
   if (!filled) return fail_with(filled.error());
@@ -213,8 +213,8 @@ void JournalRepair::switch_to_snapshot(std::string_view why) {
   publish_progress("waiting for a leader and a snapshot");
 }
 
-/// Persists the recovering state. This must precede discarding any acknowledged batch. A directory restored from backup
-/// may have lost its vote, so a missing vote in the leader's term is recorded for the leader.
+/// Persists that this node may lack acknowledged batches; call before discarding any. If no vote is stored for the
+/// leader's term, records one for the leader, because a directory restored from backup may have lost its vote.
 bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
@@ -231,7 +231,7 @@ void JournalRepair::end_before() {
 }
 
 /// Rewinds to the last batch known to be committed. Used when the batches before the gap conflict with the committed
-/// log: they had been truncated, and the TRUNCATE block was lost in the gap.
+/// log. This happens when they were truncated earlier and the corruption destroyed the record of that truncation.
 void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
@@ -281,14 +281,14 @@ int JournalRepair::fetch_snapshot() {
   return done;
 }
 
-/// Schedules the snapshot install. Truncates the hash log first: hashes after the snapshot would make recovery report
-/// missing batches, which the leader resends anyway.
+/// Schedules the snapshot install. First drops the stored state hashes that are newer than the snapshot. Otherwise
+/// recovery would report their batches as missing, although the leader will resend them.
 void JournalRepair::install(const consensus::Snapshot& snapshot) {
   if (!begin_recovering() || !note_term(snapshot.mark.term)) return;
   const SnapshotManifest manifest = decode_manifest(snapshot.manifest).value();
   const auto roots = HashLog::open(disk_, recovered_.directory, state().cluster_id, state().replica_id, manifest.index);
   if (!roots) return fail_with(roots.error());
-  // Startup treats a matching digest as a completed install. Clear it, as this member may have the same snapshot.
+  // Clear the stored snapshot digest. If it equalled the new snapshot's, startup would skip the install as done.
   HardState next = state();
   next.snapshot_digest = {};
   if (auto stored = recovered_.hard_state.store(next); !stored) return fail_with(stored.error());
@@ -301,7 +301,7 @@ void JournalRepair::install(const consensus::Snapshot& snapshot) {
   wants_reopening_.store(true, std::memory_order_release);
 }
 
-/// Rescans the journal and requests a reopen only if no gap remains.
+/// Rescans the journal. Reopens the node if no gap remains, and otherwise repairs the next gap.
 void JournalRepair::finish() {
   if (end_ && !note_end()) return;
   auto left = find_gaps(disk_, recovered_.directory);
@@ -316,7 +316,7 @@ void JournalRepair::finish() {
         {ErrorCode::corrupt, fmt::format("{}/{}, even after repair; check the disk and replace this member with "
                                          "'lockstep cluster add' and 'lockstep cluster remove'",
                                          recovered_.directory, describe(next))});
-  // A new leader's commit index may be lower than the index this member had executed. Query it again later.
+  // The tail is still incomplete: a new leader's commit index may lag what this member executed. Ask again later.
   if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());

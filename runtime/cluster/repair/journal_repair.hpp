@@ -124,9 +124,9 @@ class JournalRepair final : public Agent,
   RepairSource repair_source_;
   SnapshotFetch fetch_;
   std::deque<Gap> gaps_;
-  Gap first_gap_;  ///< First gap of this pass. Repair fails if a rescan finds it again.
+  Gap first_gap_;  ///< First gap found by the last scan. Repair fails if a rescan finds it again.
   Strategy strategy_ = Strategy::fill;
-  bool up_to_snapshot_ = false;         ///< Filling an open-ended gap, first up to the snapshot.
+  bool up_to_snapshot_ = false;         ///< Fetch only up to the snapshot: no later chain hash is known.
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
   std::uint64_t segment_bytes_ = 0;     ///< Size of the gap's segment; 0 if unknown.
   JournalPosition position_;            ///< Position after the last fetched batch.
@@ -138,7 +138,7 @@ class JournalRepair final : public Agent,
   consensus::NodeId asked_ = 0;
   std::int64_t asked_ns_ = 0;
   std::int64_t backoff_until_ns_ = 0;
-  int backoffs_ = 0;                ///< Backoffs since the last progress.
+  int backoffs_ = 0;                ///< Consecutive passes over all peers that fetched no batch.
   std::string_view logged_reason_;  ///< The last logged stall reason.
   std::int64_t now_ns_ = 0;
   std::int64_t deadline_ns_ = 0;

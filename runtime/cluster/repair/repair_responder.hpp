@@ -46,7 +46,7 @@ class RepairResponder final : public RepairHandler {
   /// a node under repair cannot vote.
   void reopen_if_corrupt();
   /// Leaves the recovering state once the log covers every entry this node may have acknowledged. Until then, polls the
-  /// leader for its last index, which bounds the recovery target.
+  /// leader for its last index, because this node does not need to recover entries beyond it.
   void poll_recovery();
 
  private:

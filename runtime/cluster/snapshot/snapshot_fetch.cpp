@@ -47,7 +47,7 @@ void SnapshotFetch::begin_newer() {
 void SnapshotFetch::begin() {
   log(LogLevel::info, "cluster", "cannot catch up from the log; fetching node {}'s snapshot of batch {}, {} bytes",
       offer_->peer, offer_->manifest.index, offer_->manifest.file_bytes);
-  static_cast<void>(disk_.remove(path()));  // Left by an earlier attempt.
+  static_cast<void>(disk_.remove(path()));  // Remove any file left by an earlier attempt.
   auto file = disk_.open(path(), OpenMode::create_direct);
   if (!file) return reject(file.error().message);
   file_ = OwnedFile(disk_, *file);

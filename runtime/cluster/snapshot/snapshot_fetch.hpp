@@ -34,17 +34,16 @@ struct FetchProgress {
 class SnapshotFetch {
  public:
   static constexpr std::uint64_t window_bytes = std::uint64_t{8} * snapshot_piece_bytes;
-  static constexpr std::int64_t retry_ns = 500'000'000;      ///< Retry timeout.
+  static constexpr std::int64_t retry_ns = 500'000'000;      ///< Time without data before requests are resent.
   static constexpr std::int64_t give_up_ns = 3'000'000'000;  ///< Stall time before switching to a newer offer.
 
   SnapshotFetch(Disk& disk, std::string directory, const ClusterId& cluster)
       : disk_(disk), directory_(std::move(directory)), cluster_(cluster), buffer_(snapshot_piece_bytes) {}
 
-  /// Records a snapshot offer from `peer`.
   void offer(consensus::NodeId peer, consensus::InstallRequest request, std::int64_t now_ns);
-  /// Writes a received piece. Ignores unexpected pieces.
+  /// Writes a received chunk of the snapshot file. Ignores it unless it is the next chunk of the current download.
   void take_piece(const SnapshotPiece& piece, std::span<const std::byte> bytes, std::int64_t now_ns);
-  /// work() requests more pieces through this callback, or runs one verification step.
+  /// Callback through which work() requests a chunk of the snapshot file from a peer.
   using Ask = std::function<void(consensus::NodeId peer, const SnapshotPiece& piece)>;
   int work(std::int64_t now_ns, const Ask& ask);
   /// Returns the time by which work() must be called again.
@@ -85,8 +84,8 @@ class SnapshotFetch {
   OwnedFile file_;
   std::uint64_t have_ = 0;
   std::uint64_t asked_ = 0;
-  std::int64_t asked_ns_ = 0;  ///< Time of the last piece or retry.
-  std::int64_t moved_ns_ = 0;  ///< Time of the last piece, or of the offer.
+  std::int64_t asked_ns_ = 0;  ///< When data last arrived or requests were last resent.
+  std::int64_t moved_ns_ = 0;  ///< When data last arrived or the download began.
   std::optional<SnapshotVerifier> verifier_;
 };
 

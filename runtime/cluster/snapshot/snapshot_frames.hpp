@@ -33,7 +33,7 @@
 
 namespace lockstep::cluster {
 
-/// Maximum piece size, small enough not to delay heartbeats.
+/// Maximum snapshot bytes per frame, small enough not to delay heartbeats.
 inline constexpr std::uint32_t snapshot_piece_bytes = 64U << 10U;
 
 struct InstallRequestBody {

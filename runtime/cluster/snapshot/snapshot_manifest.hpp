@@ -40,7 +40,8 @@ static_assert(offsetof(SnapshotManifest, chain) == 32 && offsetof(SnapshotManife
 /// Returns nullopt if `bytes` has the wrong length.
 [[nodiscard]] std::optional<SnapshotManifest> decode_manifest(std::span<const std::byte> bytes);
 
-/// Convert a snapshot mark to and from its hard state form. mark_of() fails with `corrupt` on an invalid membership.
+/// Convert a snapshot's Raft metadata (index, term and membership) to and from its form in the hard state. mark_of()
+/// fails with `corrupt` on an invalid membership.
 [[nodiscard]] LogBase base_of(const consensus::SnapshotMark& mark);
 [[nodiscard]] Result<consensus::SnapshotMark> mark_of(const LogBase& base);
 

@@ -26,7 +26,7 @@ Result<int> SnapshotRetention::keep(consensus::Engine& engine, std::uint64_t agr
   }
   if (agreed < published) return 0;
   auto mark = engine.mark(published);
-  if (!mark) return 0;  // Not yet durable or applied; retry later.
+  if (!mark) return 0;  // The snapshot's last entry is not yet durable or applied; retry later.
   SnapshotMark named = control_->mark;
   named.term = mark->term;
   if (newest_ && newest_->mark.index == named.previous_index) {

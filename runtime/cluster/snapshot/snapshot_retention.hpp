@@ -26,8 +26,8 @@ class SnapshotRetention {
   /// A null `control` disables snapshots. `newest` is the snapshot the node started from.
   SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
 
-  /// Processes the published snapshot if its index is at most `agreed`. Adds engine actions to `update` and returns the
-  /// amount of work done.
+  /// Records a newly written snapshot and prunes the journal, if a majority has confirmed the state up to its index
+  /// (`agreed`). Adds Raft engine actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                  consensus::Update& update);
   /// Returns the newest stored snapshot.
@@ -39,7 +39,7 @@ class SnapshotRetention {
   SnapshotControl* control_;
   JournalWriter& writer_;
   std::optional<consensus::Snapshot> newest_;
-  std::optional<consensus::SnapshotMark> storing_;  ///< Being written to the hard state.
+  std::optional<consensus::SnapshotMark> storing_;  ///< Snapshot metadata being written to the hard state.
 };
 
 }  // namespace lockstep::cluster

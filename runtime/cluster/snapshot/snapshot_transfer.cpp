@@ -28,7 +28,7 @@ SnapshotTransfer::SnapshotTransfer(const Parts& parts, SnapshotControl* control,
       fetch_(parts.disk, parts.directory, parts.writer.hard_state().cluster_id) {}
 
 Result<int> SnapshotTransfer::retain(bool lacks_space, consensus::Update& update) {
-  // Defer new snapshots during a peer's download. They would prune its snapshot and the log after it.
+  // Defer new snapshots while a peer downloads an older one. Pruning would delete that file and the log after it.
   const bool waits = parts_.state.now_ms() < hold_snapshots_until_ms_ && !lacks_space;
   return retention_.keep(parts_.engine, waits ? 0 : parts_.divergence.agreed_batch(), parts_.state.now_ms(), update);
 }
@@ -51,7 +51,7 @@ bool SnapshotTransfer::has_agreed_snapshot() const {
 
 void SnapshotTransfer::on_snapshot_fetch(consensus::NodeId peer, const SnapshotPiece& wanted) {
   if (!parts_.state.is_working()) return;
-  // Only progress extends the hold, so a peer that keeps restarting its download cannot block pruning.
+  // Postpone pruning only if the download advances, so that a peer that keeps restarting it cannot block pruning.
   const std::pair asked(wanted.index, wanted.offset);
   if (auto& furthest = fetched_up_to_[peer]; asked > furthest)
     furthest = asked, hold_snapshots_until_ms_ = parts_.state.now_ms() + fetch_pause_ms;

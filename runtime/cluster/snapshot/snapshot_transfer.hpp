@@ -36,10 +36,10 @@ class SnapshotTransfer final : public SnapshotHandler {
   /// A null `control` disables local snapshots. `newest` is the snapshot the node started from.
   SnapshotTransfer(const Parts& parts, SnapshotControl* control, const std::optional<consensus::Snapshot>& newest);
 
-  /// Stores the next agreed snapshot and prunes the journal. Adds engine actions to `update` and returns the amount of
-  /// work done.
+  /// Records a new snapshot once a majority has confirmed its state, then prunes the journal. Adds Raft engine actions
+  /// to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> retain(bool lacks_space, consensus::Update& update);
-  /// Offers the newest agreed snapshot to `peer`. If there is none, requests a new snapshot.
+  /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
 
   /// Intercepts a snapshot offer that must be downloaded before the engine sees it. Returns true if it consumed the
@@ -47,7 +47,7 @@ class SnapshotTransfer final : public SnapshotHandler {
   [[nodiscard]] bool take_offer(consensus::Message& message);
   /// Advances the download. Returns the amount of work done.
   int download();
-  /// Returns the intercepted offer once, after its snapshot is downloaded and verified.
+  /// Removes and returns the install request held back by take_offer(), once its snapshot is downloaded and verified.
   [[nodiscard]] std::optional<consensus::Message> take_downloaded() { return fetch_.take(); }
   /// Persists the decision to install `snapshot` and stops the replicator. The node reopens from the snapshot.
   void install(const consensus::Snapshot& snapshot);

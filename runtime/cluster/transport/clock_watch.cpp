@@ -8,8 +8,8 @@ namespace lockstep::cluster {
 
 std::int64_t ClockWatch::evaluate(const consensus::Membership& members, const Now& now) {
   const std::int64_t own_lead_ns = now.real_ns - now.steady_ns;
-  // Count the voters on each side of the local clock, and track the nearest. The local clock is skewed only if a
-  // majority is on one side, so the median clock is always accepted.
+  // Count the voters whose clocks are far ahead of or far behind ours, and track the smallest offset in each group. Our
+  // clock is skewed only if one group is a majority, so the node with the median clock is never considered skewed.
   struct Side {
     std::size_t voters = 0;
     std::int64_t nearest_ns = INT64_MAX;

@@ -12,8 +12,8 @@ constexpr std::int64_t second_ns = 1'000'000'000;
 
 /// Node 1, which receives clock samples from its peers once per second.
 struct Watched {
-  /// Runs for `seconds` and returns the skew in seconds. `ahead_s` and `others_s` are the clock errors of nodes 1, 2,
-  /// ...
+  /// Runs for `seconds` and returns the detected skew in seconds. `ahead_s` is the clock error of node 1, and
+  /// `others_s` lists those of its peers.
   std::int64_t after(int seconds, std::int64_t ahead_s, std::initializer_list<std::int64_t> others_s) {
     std::int64_t found_ns = 0;
     for (; seconds > 0; --seconds) {
@@ -47,7 +47,7 @@ TEST_CASE("no skew is reported unless a majority disagrees") {
   CHECK(node.after(10, 0, {3600, 0}) == 0);  // Only node 2 is skewed.
 }
 
-TEST_CASE("the median of three different clocks is accepted") {
+TEST_CASE("when three clocks all disagree, only the median clock is not reported as skewed") {
   CHECK(Watched().after(10, 0, {60, 120}) == -60);
   CHECK(Watched().after(10, 60, {0, 120}) == 0);
   CHECK(Watched().after(10, 120, {0, 60}) == 60);

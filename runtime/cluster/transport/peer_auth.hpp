@@ -25,7 +25,7 @@ inline constexpr std::size_t min_cluster_key_bytes = 16;
 
 enum class PeerSide : std::uint8_t { dialer = 1, acceptor = 2 };
 
-/// Computes the proof for `side`, which sent the hello `own` and received `other`.
+/// Computes the HMAC by which `side` proves it has the key. That side sent the hello frame `own` and received `other`.
 [[nodiscard]] PeerProof prove(const ClusterKey& key, PeerSide side, const PeerHello& own, const PeerHello& other);
 /// Compares in constant time.
 [[nodiscard]] bool is_equal(const PeerProof& one, const PeerProof& other);

@@ -105,7 +105,7 @@ struct PeerHello {
   std::uint64_t schema_id = 0;
   Digest genesis;  ///< See genesis_digest().
   BuildId build;
-  std::uint8_t nonce[32] = {};  ///< Random; covered by the peer's proof.
+  std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
 };
 static_assert(sizeof(PeerHello) == 120 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
@@ -126,7 +126,7 @@ struct RemovedBody {
 static_assert(sizeof(RemovedBody) == 8);
 
 struct PeerProof {
-  std::uint8_t mac[32] = {};  ///< See peer_auth.hpp.
+  std::uint8_t mac[32] = {};  ///< HMAC-SHA256 that proves the sender has the cluster key.
 };
 static_assert(sizeof(PeerProof) == 32);
 
@@ -193,7 +193,7 @@ static_assert(offsetof(CheckpointBody, root) == 24 && offsetof(CheckpointBody, c
 
 struct TermBody {
   std::uint64_t term = 0;
-  std::uint64_t round = 0;  ///< The leader's ReadIndex round.
+  std::uint64_t round = 0;  ///< Number of the leader's ReadIndex request; echoed in the reply.
 };
 static_assert(sizeof(TermBody) == 16 && offsetof(TermBody, round) == 8);
 
@@ -221,7 +221,6 @@ void write_entry(const StoredBatch& entry, std::string& output);
 [[nodiscard]] Result<std::vector<StoredBatch>> read_entries(std::span<const std::byte> bytes, std::uint32_t entries,
                                                             consensus::Index first_index);
 
-/// Appends a frame to `output`.
 void write_frame(PeerFrameKind kind, std::span<const std::byte> body, std::string& output);
 
 /// Appends `message` as one or more frames of at most `max_body` body bytes. An append request stops before the first

@@ -32,11 +32,11 @@ class PeerLink {
  public:
   /// The local identity and admission rules. Must outlive the link.
   struct Self {
-    PeerHello hello;  ///< The nonce is set per link.
+    PeerHello hello;  ///< The handshake message to send. Each link adds its own nonce.
     ClusterKey key;
     std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
     std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.
-    std::vector<consensus::NodeId> removed;  ///< Admitted only to receive a removal notice.
+    std::vector<consensus::NodeId> removed;  ///< Former members. They may connect only to learn of their removal.
     /// Admit any node that has the key. Set while no leader is known, because the local membership may be stale.
     bool accepts_non_members = false;
     std::size_t max_body = 0;
@@ -80,7 +80,7 @@ class PeerLink {
   const Self& self_;
   PeerSide side_;
   consensus::NodeId dialed_;
-  PeerHello hello_;  ///< The local hello.
+  PeerHello hello_;  ///< The handshake message sent by this node.
   PeerHello peer_;
   Stage stage_ = Stage::hello;
   PeerFrameHeader header_;

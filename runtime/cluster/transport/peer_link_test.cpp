@@ -146,7 +146,7 @@ TEST_CASE("the build ID is nonzero and cached") {
   CHECK(own_build().text().size() == 12);
 }
 
-TEST_CASE("an unauthenticated peer receives at most a hello") {
+TEST_CASE("an unauthenticated peer receives nothing beyond the first handshake frame") {
   PeerLink::Self incoming = self_of(1);
   incoming.key = ClusterKey(32, std::byte{9});
   Pair pair(incoming);
@@ -170,7 +170,7 @@ TEST_CASE("a dialer rejects a peer with an unexpected node ID") {
   CHECK(pair.dialer->fault().find("unexpectedly identifies as node 3") != std::string::npos);
 }
 
-TEST_CASE("a proof is valid for only one connection and side") {
+TEST_CASE("a handshake HMAC is valid for only one connection and direction") {
   const PeerHello one = self_of(1).hello;
   PeerHello two = self_of(2).hello;
   const ClusterKey key(32, std::byte{7});

@@ -53,7 +53,7 @@ class PeerMesh {
   static constexpr std::uint32_t max_peer_connections = 192;
 
   struct Options {
-    PeerHello hello;  ///< The local hello, without a nonce.
+    PeerHello hello;  ///< This node's handshake message. Each connection adds a nonce.
     ClusterKey key;
     std::vector<PeerAddress> peers;  ///< Excludes this node.
     std::size_t max_batch_bytes = 1 << 20;

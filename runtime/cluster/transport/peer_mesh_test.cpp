@@ -59,7 +59,7 @@ PeerMesh::Options options_of(consensus::NodeId self, const std::array<io::Endpoi
   return options;
 }
 
-/// Three meshes on a simulated network. They use TLS if `credentials` is set.
+/// Three PeerMesh instances on a simulated network. They use TLS if `credentials` is set.
 struct Simulated {
   explicit Simulated(std::uint64_t seed, const io::TlsCredentials* its_credentials = nullptr)
       : credentials(its_credentials), fabric(clock, seed) {
@@ -300,7 +300,7 @@ TEST_CASE("a node without a leader accepts a leader that is missing from its mem
   CHECK(net.meshes[0]->is_connected(3));
 }
 
-TEST_CASE("an empty log is rejected for a voter but accepted for a learner") {
+TEST_CASE("a node with an empty log may connect as a learner but not as a voter") {
   Simulated net(6);
   net.stop(2);
   net.start(2);

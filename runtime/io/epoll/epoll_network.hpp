@@ -70,7 +70,7 @@ class EpollNetwork final : public Network {
   std::int64_t backoff_until_ns_ = INT64_MAX;
   ReceiveBuffers buffers_;
   std::vector<std::uint32_t> free_buffers_;
-  std::vector<std::uint32_t> starved_;  ///< Slots waiting for a receive buffer.
+  std::vector<std::uint32_t> starved_;  ///< Slot numbers of connections waiting for a receive buffer.
   EventQueue events_;
 };
 

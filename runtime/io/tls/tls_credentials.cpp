@@ -100,7 +100,7 @@ Result<TlsCredentials> TlsCredentials::load(const TlsFiles& files) {
   SSL_CTX_set_num_tickets(context, 0);
   // A partial write may resume from a different buffer address.
   SSL_CTX_set_mode(context, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-  // Allow an intermediate CA as the trust anchor, because its root may also sign for non-members.
+  // Allow trusting only an intermediate CA, because the root CA may also sign certificates outside the cluster.
   X509_STORE_set_flags(SSL_CTX_get_cert_store(context), X509_V_FLAG_PARTIAL_CHAIN);
 
   if (SSL_CTX_load_verify_locations(context, files.authority.c_str(), nullptr) != 1)

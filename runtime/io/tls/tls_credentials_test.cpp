@@ -28,7 +28,7 @@ bool contains_text(const std::string& text, const std::string& part) {
   return text.find(part) != std::string::npos;
 }
 
-TEST_CASE("credentials expire with the earliest certificate in the chain") {
+TEST_CASE("credentials expire as soon as any certificate in the chain expires") {
   const ScratchDirectory scratch;
   TestAuthority authority(scratch.path(), "authority");
   const auto near = must(TlsCredentials::load(authority.issue("near")));

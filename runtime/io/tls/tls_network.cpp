@@ -94,7 +94,7 @@ std::span<const NetworkEvent> TlsNetwork::poll() {
   events_.clear();
   ended_.clear();
   const std::span<const NetworkEvent> arrived = network_.poll();
-  // Reserve one extra record per event, because new data may complete a partially received record.
+  // Reserve space for one extra TLS record per event, because new data may complete a partially received record.
   std::size_t max_bytes = 0;
   for (const NetworkEvent& event : arrived)
     if (event.kind == NetworkEventKind::received) max_bytes += event.data.size() + record_bytes;

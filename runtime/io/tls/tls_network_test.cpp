@@ -257,7 +257,7 @@ TEST_CASE("close() discards queued events") {
   dialer.send("too late");
   acceptor.send("too late");
   clock.advance(10'000'000);
-  CHECK(split.first().poll().empty());  // Queues events for both sides.
+  CHECK(split.first().poll().empty());  // Also queues events for split.second().
   there.close(acceptor.id);
   for (int iterations = 0; iterations < 20; ++iterations) step();
   CHECK(acceptor.received.empty());

@@ -142,7 +142,7 @@ void IoUring::close() {
 }
 
 unsigned IoUring::kernel_flags() const {
-  // The kernel stores the flags before it wakes this thread or returns from io_uring_enter.
+  // A relaxed load suffices: the kernel stores the flags before it wakes this thread or returns from io_uring_enter.
   return __atomic_load_n(ring_.sq.kflags, __ATOMIC_RELAXED);
 }
 

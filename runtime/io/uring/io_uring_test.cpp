@@ -49,7 +49,7 @@ std::vector<std::uint32_t> up_to(std::uint32_t count) {
   return all;
 }
 
-TEST_CASE("a tag round-trips through 64 bits and matches only its own generation") {
+TEST_CASE("a completion tag survives packing into 64 bits and matches only its own generation") {
   const Tag tag{TagKind::send, 0x01ABCDEF, 0xFFFF'FFFE};
   const Tag back = Tag::unpack(tag.packed());
   CHECK(back.kind == TagKind::send);
@@ -91,7 +91,7 @@ TEST_CASE("completion queue overflow is counted and preserves all completions in
   IoUring ring;
   if (!open_or_skip(ring, 4, 8)) return;
   REQUIRE(ring.bind_to_this_thread() == 0);
-  // Each flush of the full submission queue adds unreaped completions.
+  // Overflow the completion queue by submitting many operations without collecting their results.
   queue_nops(ring, 0, 200);
   CHECK(slots_of(ring, 200) == up_to(200));
   CHECK(ring.overflows() > 0);

@@ -313,7 +313,7 @@ void UringNetwork::end(std::uint32_t slot, int error) {
   ::shutdown(connection.fd, SHUT_RDWR);
   ++connection.outstanding;
   if (connection.outstanding > 1) {
-    // The cancel counts as outstanding. Otherwise it could run after close() and hit a reused descriptor.
+    // Keep the socket open until the cancel completes. Otherwise the cancel could hit a reused descriptor.
     ring_.queue(tag_of(TagKind::cancel, slot),
                 [&](io_uring_sqe* entry) { io_uring_prep_cancel_fd(entry, connection.fd, IORING_ASYNC_CANCEL_ALL); });
     return;

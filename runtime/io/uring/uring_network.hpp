@@ -31,7 +31,7 @@ namespace lockstep::io {
 
 class UringNetwork final : public Network {
  public:
-  /// `ring` must stay valid while this object is in use, and must be closed before it is destroyed.
+  /// `ring` must stay valid while this object is in use. Close `ring` before destroying this object.
   UringNetwork(IoUring& ring, const ReactorOptions& options, ReactorCounts& counts);
   ~UringNetwork() override;
   UringNetwork(const UringNetwork&) = delete;
@@ -63,7 +63,7 @@ class UringNetwork final : public Network {
     bool starved = false;           ///< Waiting for a receive buffer.
     bool peer_ended = false;        ///< EOF or an error is deferred until resume().
     int error = 0;                  ///< Reported in the `closed` event.
-    std::uint32_t outstanding = 0;  ///< Operations in flight for this slot.
+    std::uint32_t outstanding = 0;  ///< Operations in flight for this connection.
   };
   struct Listener {
     Descriptor socket;

@@ -10,8 +10,8 @@
 namespace lockstep::io {
 namespace {
 
-// Since Linux 6.13, io_uring_enter runs at most 20 deferred items. Repeat it a bounded number of times while batches
-// are nearly full. A few late completions are not worth another system call.
+// Since Linux 6.13, io_uring_enter delivers at most 20 deferred completions. Call it up to `rounds_per_poll` times,
+// while each call yields at least `full_round` completions. Fewer are not worth another system call.
 constexpr int rounds_per_poll = 16;
 constexpr int full_round = 16;
 

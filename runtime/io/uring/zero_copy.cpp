@@ -139,12 +139,12 @@ ZeroCopyReceiveTrial try_zero_copy_receive() {
 }
 
 Capability describe_zero_copy_send(int error) {
-  return {"zero-copy send (SEND_ZC), not used", true, error == 0 ? "works" : errno_text(error),
+  return {"zero-copy send (SEND_ZC), unused by design", true, error == 0 ? "works" : errno_text(error),
           "plain sends: copying a reply is cheaper than a zero-copy notification", ""};
 }
 
 Capability describe_zero_copy_receive(const ZeroCopyReceiveTrial& trial) {
-  Capability row{"zero-copy receive (RECV_ZC), not used", true, "", "receives into provided buffers", ""};
+  Capability row{"zero-copy receive (RECV_ZC), unused by design", true, "", "receives into provided buffers", ""};
   const auto any_failed_with = [&](int error) {
     return std::ranges::any_of(trial.interfaces, [error](const auto& each) { return each.error == error; });
   };

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Probes SEND_ZC and RECV_ZC for `lockstep doctor`. lockstep uses neither; see docs/reference/performance.md.
-/// Thread-safe.
+/// Probes zero-copy send and receive for `lockstep doctor`. By design, lockstep uses neither; see
+/// docs/reference/performance.md. Thread-safe.
 
 #include <string>
 #include <vector>

@@ -145,7 +145,7 @@ class TestClient {
       const auto reply = client_.collect(oldest.number);
       if (reply) return print_entry(number_, oldest.operation, "ok", result_of(*reply));
       if (is_retryable(reply.error())) continue;               // The request is still in flight.
-      if (reply.error().trap == lockstep::TrapKind::no_actor)  // The branch has received no write yet.
+      if (reply.error().trap == lockstep::TrapKind::no_actor)  // The actor exists only after its first write.
         return print_entry(number_, oldest.operation, "ok", "0");
       if (reply.error().kind != lockstep::ClientError::Kind::unknown)
         die(fmt::format("{} failed: {}", oldest.operation.kind, reply.error().message));
@@ -164,7 +164,7 @@ class TestClient {
   }
 
   std::size_t number_;
-  bool read_only_;  ///< A read-only client has no session, so it must detect leader changes through queries.
+  bool read_only_;  ///< Sends only queries, to test that a client without a session detects leader changes.
   lockstep::Client client_;
   std::mt19937_64 random_;
   std::deque<InFlight> in_flight_;

@@ -19,10 +19,10 @@
 
 namespace poison {
 
-constexpr std::int64_t host_value = 664;     // Diverges if POISON_HOST_DIFFERS is set.
-constexpr std::int64_t trap_value = 665;     // Throws.
-constexpr std::int64_t crash_value = 666;    // Crashes unless POISON_FIXED is set.
-constexpr std::int64_t endless_value = 667;  // Never returns.
+constexpr std::int64_t host_value = 664;     // The handler computes a different sum if POISON_HOST_DIFFERS is set.
+constexpr std::int64_t trap_value = 665;     // The handler throws.
+constexpr std::int64_t crash_value = 666;    // The handler crashes unless POISON_FIXED is set.
+constexpr std::int64_t endless_value = 667;  // The handler never returns.
 
 struct Adder {
   static constexpr auto name = "adder";
@@ -57,7 +57,7 @@ void render(const lockstep::resp::Reply& reply, lockstep::resp::Writer& out) {
 
 constexpr lockstep::resp::Application resp_application{.translate = translate, .render = render};
 
-/// Implements `poison total HOST PORT`. Uses a stale query, which a halted node also serves.
+/// Implements `poison total HOST PORT`. Allows a stale read, so it works even on a node that has stopped executing.
 int print_total(const char* host, const char* port) {
   auto client = lockstep::Client::connect({.host = host, .port = static_cast<std::uint16_t>(std::stoi(port))});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;

@@ -62,7 +62,7 @@ struct ClientError {
     timeout,      ///< No reply arrived in time. The request may still execute.
     closed,       ///< Reconnecting failed. Pending requests stay in flight.
     rejected,     ///< The request was not executed. See `code`.
-    trapped,      ///< The handler trapped and was rolled back.
+    trapped,      ///< The handler failed and its changes were rolled back.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
     unknown,      ///< Outcome unknown: the session expired or the node halted.
     misuse,       ///< The message is too large or the request is not in flight.
@@ -112,7 +112,7 @@ class Client {
   [[nodiscard]] static ClientResult<Client> connect(const ClientOptions& options);
   Client(Client&&) noexcept;
   Client& operator=(Client&&) noexcept;
-  /// Sends a goodbye frame without blocking.
+  /// Asks the node to close the session, without blocking.
   ~Client();
 
   /// Builds `M` from `fields`, sends it and waits for the reply. Abandons the request on timeout. If the actor handles

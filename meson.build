@@ -4,7 +4,8 @@ project('lockstep', 'cpp',
   version: '0.1.0',
   license: 'Apache-2.0',
   meson_version: '>=1.0.1',
-  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'pkgconfig.relocatable=true'])
+  default_options: ['cpp_std=none', 'warning_level=3', 'buildtype=debugoptimized', 'pkgconfig.relocatable=true',
+    'libdir=lib'])  # Meson may otherwise choose lib64, which CMake does not search on Debian.
 
 cpp = meson.get_compiler('cpp')
 add_project_arguments('-std=c++23', language: 'cpp')

@@ -6,7 +6,7 @@
 
 namespace lockstep {
 
-/// The build defines LOCKSTEP_BULK_HASH as the function name for each instruction set.
+/// This file is compiled once per instruction set, each time with LOCKSTEP_BULK_HASH defined as a different name.
 BulkHash LOCKSTEP_BULK_HASH(const void* bytes, std::size_t size, std::uint64_t seed) {
   const XXH128_hash_t hash =
       seed == 0 ? XXH3_128bits(bytes, size) : XXH3_128bits_withSeed(bytes, size, seed);  // Unseeded is faster.

@@ -20,7 +20,7 @@ TEST_CASE("XXH3 matches the reference values for short inputs") {
   CHECK(lockstep::xxh3_128({}).hex() == "99aa06d3014798d86001c324468d497f");
 }
 
-TEST_CASE("xxh3_64_of matches xxh3_64") {
+TEST_CASE("the inline hash of two 64-bit words equals the general XXH3-64 of the same bytes") {
   std::uint64_t word = 1;
   for (int i = 0; i < 1000; ++i) {
     const std::uint64_t words[2] = {word, i % 3 == 0 ? 0 : ~word};

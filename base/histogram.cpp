@@ -31,7 +31,7 @@ std::uint64_t Histogram::percentile(double percent) const {
 std::string Histogram::hgrm(double unit) const {
   std::string text = "       Value     Percentile TotalCount 1/(1-Percentile)\n\n";
   const double total = static_cast<double>(count_);
-  // Like HdrHistogram, print five lines each time the distance to 100% halves.
+  // Like HdrHistogram, print five rows for 0-50%, five for 50-75%, five for 75-87.5%, and so on.
   constexpr double lines_per_half = 5;
   double next_percentile = 0;
   std::uint64_t seen = 0;

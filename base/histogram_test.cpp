@@ -69,7 +69,7 @@ TEST_CASE("merging is equivalent to adding all values to one histogram") {
   CHECK(first.mean() == doctest::Approx(all.mean()));
 }
 
-TEST_CASE("hgrm output is ascending and ends at percentile 1") {
+TEST_CASE("the HdrHistogram-format output is ascending and ends at the 100th percentile") {
   Histogram histogram;
   for (std::uint64_t value = 1000; value <= 100'000; value += 7) histogram.add(value);
   std::istringstream lines(histogram.hgrm(1000));

@@ -25,7 +25,7 @@ class Counter {
 struct Sample {
   enum class Kind { counter, gauge };
   Kind kind = Kind::counter;
-  std::string name;  ///< Starts with lockstep_ and ends with the unit; counters end in _total.
+  std::string name;  ///< Metric name: lockstep_ prefix, unit suffix, and a final _total for counters.
   std::string help;
   double value = 0;
   std::vector<std::pair<std::string, std::string>> labels;

@@ -3,7 +3,7 @@
 
 /// Defines the state root hash, for both live state and snapshots:
 ///
-///     page    XXH3-128 of its bytes, up to the end of the image.
+///     page    XXH3-128 of its bytes, up to the end of the used part of the arena.
 ///     tree    Level k has ceil(leaves / 64^k) nodes. Each is the XXH3-128 of up to 64 children, seeded with k.
 ///             The root is the first level with one digest. An empty tree has the zero digest.
 ///     arena   Tree root over its pages.
@@ -30,7 +30,7 @@ inline constexpr std::size_t state_page_bytes = 4096;
   return xxh3_128(std::as_bytes(children), level);
 }
 
-/// Hashes the genesis record's digest together with the per-shard hashes. effects_root() hashes only the latter.
+/// Returns the hash of the whole state, computed from the hash of the journal's genesis record and each shard's hash.
 [[nodiscard]] Digest state_root(const Digest& genesis, std::span<const Digest> shards);
 [[nodiscard]] Digest effects_root(std::span<const Digest> shards);
 
@@ -52,7 +52,7 @@ class TreeDigest {
   std::vector<Level> levels_;
 };
 
-/// Computes shard digests from a stream of pages, ordered by shard and then by arena.
+/// Computes each shard's state hash from its actors' memory pages. Add the pages in order, by shard and then by actor.
 class StateDigest {
  public:
   /// Starts hashing one actor's arena. `image_bytes` is its used size and must be positive.

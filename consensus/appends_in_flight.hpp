@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks log appends that are not yet durable. Each records its last valid index, which drops if a later append
-/// truncates the log. Not thread-safe.
+/// Tracks log appends that are not yet durable, and the last index that each will make durable. That index is lowered
+/// if a later append truncates the log. Not thread-safe.
 
 #include <algorithm>
 #include <deque>
@@ -18,7 +18,7 @@ class AppendsInFlight {
     return newest_;
   }
 
-  /// Invalidates in-flight entries at index `first` and above.
+  /// Excludes indexes `first` and above from all pending appends, because those entries were truncated.
   void truncate(Index first) {
     for (InFlight& append : appends_) append.last = std::min(append.last, first - 1);
   }

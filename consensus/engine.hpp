@@ -37,16 +37,16 @@ using Ticket = std::uint64_t;
 /// Raft's persistent term and vote.
 struct HardVote {
   Term term = 0;
-  NodeId voted_for = 0;  ///< 0 if no vote was cast.
+  NodeId voted_for = 0;  ///< Candidate voted for in `term`, or 0 if none.
 
   friend bool operator==(const HardVote&, const HardVote&) = default;
 };
 
-/// Replaces the log from `first_index` onward, including writes still in flight.
+/// A write that replaces all log entries from `first_index` onward, even entries that are still being written.
 struct Append {
   Ticket ticket = 0;
   Index first_index = 0;
-  std::vector<Entry> entries;  ///< Never empty.
+  std::vector<Entry> entries;  ///< The entries to write. Never empty.
 };
 
 /// Disk writes and messages that the engine's caller must carry out, in field order.
@@ -75,7 +75,7 @@ struct StoredState {
   Index first_index = 1;  ///< Index of entries[0]. At most the snapshot index + 1.
   std::vector<Entry> entries;
   /// Highest index this node may have acknowledged and then lost, or 0. Until its log reaches this index, the node does
-  /// not campaign, and it votes as if its log ended here in the stored term.
+  /// not campaign, and it votes as if its last entry had this index and the term `vote.term`.
   Index recovery_target_index = 0;
 };
 
@@ -87,14 +87,14 @@ enum class Role : std::uint8_t { follower, candidate, leader };
 struct Status {
   Role role = Role::follower;
   Term term = 0;
-  NodeId leader = 0;  ///< 0 if unknown.
+  NodeId leader = 0;  ///< ID of the current leader, or 0 if unknown.
   /// True once this leader has applied an entry of its own term. Its state then includes all acknowledged writes, and
   /// it can accept requests.
   bool settled = false;
   NodeId transferring_to = 0;  ///< Target of a leadership transfer, or 0. submit() fails while this is set.
-  bool installing = false;     ///< True between Update::install and installed().
+  bool installing = false;     ///< True while a snapshot from the leader is being installed.
   bool recovering = false;     ///< The log may still lack entries that this node once acknowledged.
-  Index commit_index = 0;      ///< Never decreases.
+  Index commit_index = 0;      ///< Highest index known to be committed. Never decreases.
   Index applied_index = 0;
   Index durable_index = 0;  ///< Last index that is durable locally.
   Index last_index = 0;
@@ -117,14 +117,14 @@ class Engine {
   /// reapplied once known to be committed.
   virtual Result<void> start(std::uint64_t now_ms, StoredState state, Update& update) = 0;
 
-  /// Handles a message from an authenticated peer. For an AppendRequest, first verify the batches against their
-  /// descriptors. For an InstallRequest, first fetch the files; the node keeps its log and votes meanwhile.
+  /// Handles a message from an authenticated peer. The caller must first verify an AppendRequest's batches against
+  /// their descriptors, or fetch an InstallRequest's snapshot files. The node can still vote during that fetch.
   virtual Result<void> receive(std::uint64_t now_ms, Message message, Update& update) = 0;
 
   /// Reports that the Append numbered `ticket` and all earlier ones are durable.
   virtual Result<void> persisted(std::uint64_t now_ms, Ticket ticket, Update& update) = 0;
 
-  /// Reports that Update::install is complete. Sets the applied index to the snapshot index.
+  /// Reports that the snapshot in Update::install is stored. Sets the applied index to the snapshot index.
   virtual Result<void> installed(std::uint64_t now_ms, Update& update) = 0;
 
   virtual Result<void> timeout(std::uint64_t now_ms, Update& update) = 0;
@@ -144,9 +144,9 @@ class Engine {
   /// with `busy` until the local log is durable up to `index`.
   [[nodiscard]] virtual Result<SnapshotMark> mark(Index index) const = 0;
 
-  /// Reports a durable snapshot and compacts the log, keeping `trailing` entries before it. Followers that need older
-  /// entries receive the snapshot. The driver must retain at least the same entries, with no gap between the snapshot
-  /// and its log at start().
+  /// Reports a durable snapshot and compacts the log, keeping `trailing` entries before the snapshot. Followers that
+  /// need older entries receive the snapshot. The caller must keep at least the same entries on disk, and leave no gap
+  /// between the snapshot and the stored log.
   virtual Result<void> snapshot_taken(std::uint64_t now_ms, Snapshot snapshot, Index trailing, Update& update) = 0;
 
   /// Starts a leadership transfer to voter `to`, or to the most up-to-date voter if 0. The attempt ends when
@@ -160,18 +160,18 @@ class Engine {
   /// node is the leader.
   virtual void hint(std::uint64_t now_ms, Update& update) = 0;
 
-  /// Allows or forbids campaigning, for example while fenced or repairing. A current leader does not step down: use
-  /// transfer().
+  /// Sets whether this node may start elections. It may not, for example, while repairing its journal. Passing false
+  /// does not make a current leader step down: use transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// Lowers StoredState::recovery_target_index to `last_index`, the last log index of the leader of `term`. Request
-  /// that index after start(), so that it covers every committed entry this node acknowledged before restarting.
+  /// Lets a node that lost entries finish recovering at `last_index`, where the log of the leader of `term` ends. Ask
+  /// the leader for that index after start(), so that it covers every committed entry this node acknowledged earlier.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;
   /// Returns the latest membership in the log, even if uncommitted.
   [[nodiscard]] virtual const Membership& membership() const = 0;
-  /// Returns nullopt if this node is not the leader or `member` is unknown.
+  /// Returns the replication progress of `member`, or nullopt if it is unknown or this node is not the leader.
   [[nodiscard]] virtual std::optional<PeerProgress> progress(NodeId member) const = 0;
 };
 

@@ -15,8 +15,8 @@
 
 namespace lockstep::consensus {
 
-using NodeId = std::uint64_t;  ///< 0 means no node.
-using Term = std::uint64_t;    ///< Starts at 1.
+using NodeId = std::uint64_t;  ///< Identifies a cluster member. 0 means no node.
+using Term = std::uint64_t;    ///< Raft term, starting at 1.
 using Index = std::uint64_t;   ///< Log index, contiguous from 1.
 
 enum class MemberRole : std::uint8_t {
@@ -27,7 +27,7 @@ enum class MemberRole : std::uint8_t {
 
 struct Member {
   NodeId id = 0;
-  std::string address;  ///< Opaque to the engine.
+  std::string address;  ///< Network address. The Raft engine does not interpret it.
   MemberRole role = MemberRole::voter;
 
   friend bool operator==(const Member&, const Member&) = default;
@@ -41,7 +41,7 @@ using Membership = std::vector<Member>;
 /// Returns why `membership` is invalid, or an empty string if it is valid.
 [[nodiscard]] std::string_view fault_of(const Membership& membership);
 
-/// Represents a sealed batch in the Raft log. Little-endian, unpadded and identical on all nodes.
+/// Summary of a batch, stored in the Raft log in place of its payload. Little-endian, unpadded, identical on all nodes.
 ///
 ///      0       8           16            24           32       48              52        56      64
 ///     +-------+-----------+-------------+------------+--------+---------------+---------+-------+
@@ -55,7 +55,7 @@ struct Descriptor {
   Digest digest;  ///< Payload hash.
   std::uint32_t payload_bytes = 0;
   std::uint32_t records = 0;
-  std::uint64_t flags = 0;  ///< Set by the sequencer. Opaque to the engine.
+  std::uint64_t flags = 0;  ///< Batch flags. The Raft engine does not interpret them.
 
   friend bool operator==(const Descriptor&, const Descriptor&) = default;
 };
@@ -69,14 +69,14 @@ static_assert(offsetof(Descriptor, records) == 52 && offsetof(Descriptor, flags)
 enum class EntryKind : std::uint8_t {
   batch = 1,
   barrier = 2,     ///< No-op entry that starts a leader's term.
-  membership = 3,  ///< Takes effect when appended, before it commits.
+  membership = 3,  ///< Membership change. Takes effect when appended, before it commits.
 };
 
 struct Entry {
   Term term = 0;
   EntryKind kind = EntryKind::barrier;
-  Descriptor descriptor;  ///< Zero unless `kind` is `batch`.
-  Membership membership;  ///< Empty unless `kind` is `membership`.
+  Descriptor descriptor;  ///< Summary of the batch. All zero for other entry kinds.
+  Membership membership;  ///< New member list of a membership entry. Empty for other entry kinds.
 
   friend bool operator==(const Entry&, const Entry&) = default;
 };

@@ -16,7 +16,7 @@ struct VoteRequest {
   Index last_index = 0;  ///< End of the candidate's durable log.
   Term last_term = 0;
   bool pre_vote = false;
-  bool disrupt_leader = false;  ///< Leadership transfer: vote even if a leader is active.
+  bool disrupt_leader = false;  ///< Asks for a vote even if a leader is active. Set in a leadership transfer.
 
   friend bool operator==(const VoteRequest&, const VoteRequest&) = default;
 };
@@ -49,7 +49,7 @@ struct AppendReply {
   friend bool operator==(const AppendReply&, const AppendReply&) = default;
 };
 
-/// Raft's InstallSnapshot. Fetch the files before passing this to Engine::receive().
+/// Raft's InstallSnapshot, without the data. The receiver fetches the snapshot files before calling Engine::receive().
 struct InstallRequest {
   Term term = 0;
   Snapshot snapshot;

@@ -118,7 +118,7 @@ bool conflicting_suffix(EngineGroup group) {
   return misled && group.diverged();
 }
 
-/// Node 1 has a conflicting log suffix and receives heartbeats whose commit index covers it.
+/// Node 1 holds an entry that conflicts with the leader's, and heartbeats report that index as committed.
 bool conflicting_suffix_below_commit(EngineGroup group) {
   group.elect(1);
   isolate(group, 1);

@@ -97,7 +97,7 @@ class RaftCore final : public Engine {
 
   RaftOptions options_;
   ::raft raft_{};
-  std::optional<Error> fatal_error_;  ///< Returned by all later calls.
+  std::optional<Error> fatal_error_;  ///< The error that stopped the engine. All later calls return it.
   std::uint64_t now_ms_ = 0;
   bool may_lead_ = true;
   HardVote vote_;
@@ -105,7 +105,7 @@ class RaftCore final : public Engine {
   Term recovery_target_term_ = 0;
   Term barrier_term_ = 0;  ///< Last term in which this node became leader.
   Term settled_term_ = 0;  ///< Last term in which this node, as leader, applied an entry of that term.
-  NodeId promoted_ = 0;    ///< Node promoted by the entry at promoted_index_.
+  NodeId promoted_ = 0;    ///< Node made a voter by the log entry at promoted_index_, or 0.
   Index promoted_index_ = 0;
   Index commit_index_ = 0;
   Index applied_index_ = 0;
@@ -115,7 +115,7 @@ class RaftCore final : public Engine {
     ElectNow request;
     std::uint64_t until_ms = 0;
   };
-  std::optional<DeferredElection> deferred_election_;  ///< ElectNow deferred until the log is durable.
+  std::optional<DeferredElection> deferred_election_;  ///< Leadership transfer waiting for our log to be durable.
 
   DescriptorLog log_;
   AppendsInFlight in_flight_;
@@ -125,7 +125,7 @@ class RaftCore final : public Engine {
   std::map<NodeId, std::uint64_t> rejects_since_ms_;  ///< When each peer began rejecting entries it had acknowledged.
   Snapshot offered_;                                  ///< Snapshot being passed to libraft.
   std::vector<CommittedMembership> memberships_;      ///< Applied memberships since the snapshot.
-  const raft_server* known_servers_ = nullptr;        ///< If libraft's pointer differs, membership_ is out of date.
+  const raft_server* known_servers_ = nullptr;        ///< libraft's member array when membership_ was last copied.
   Index known_change_ = 0;
   Membership membership_;
   Status status_;

@@ -21,35 +21,35 @@ struct RaftRules {
   bool monotonic_commit = true;
   /// 3. Deliver vote replies only to candidates. In other roles libraft reads an inactive union member.
   bool votes_for_candidates_only = true;
-  /// 4. Split AppendRequests before each membership entry, because libraft assumes that it is the first in its request.
+  /// 4. Split an AppendRequest so that each membership entry comes first in its part, as libraft assumes.
   bool membership_first = true;
-  /// 5. Reject stale pre-votes with the current term. Otherwise two nodes may never converge on a term.
+  /// 5. Reply to an old-term pre-vote with a rejection that carries our term. Otherwise elections can stall forever.
   bool reply_to_stale_pre_votes = true;
   /// 6. Allow a membership change only after an entry of the current term and the previous change are applied, and the
   /// last promoted node has stored its promotion. Otherwise quorums may not overlap.
   bool settled_changes_only = true;
-  /// 7. A sole voter starts a new term on restart. Learners may hold entries of the old term that it lost.
+  /// 7. A sole voter starts a new term on restart, because learners may hold entries that the voter lost in a crash.
   bool sole_voter_new_term = true;
   /// 8. Snapshot only locally durable entries. Otherwise a crash leaves a gap in the log, and libraft ignores the
   /// snapshot when voting and appending.
   bool snapshot_within_durable = true;
-  /// 9. Trim an AppendRequest that starts before the snapshot. Rejecting it would make the leader resend everything.
+  /// 9. Skip received entries that the local snapshot covers. Rejecting them would make the leader resend everything.
   bool anchor_at_snapshot = true;
-  /// 10. Ignore late rejections of entries a follower has since acknowledged. They stall it until the next election.
+  /// 10. Ignore a delayed rejection of entries that the follower has since acknowledged. It would stall replication.
   bool drop_stale_rejections = true;
-  /// 11. Let non-voters vote. The candidate's log may contain a promotion that they have not received yet.
+  /// 11. Let a learner or spare vote, because an entry that it has not received yet may already have made it a voter.
   bool vote_before_promotion = true;
   /// 12. A follower that rejects a heartbeat because its log is too short first acknowledges its committed entries.
   /// Otherwise a leader that is offering it a snapshot would not notice its progress.
   bool ack_before_rejection = true;
-  /// 13. If a follower that was offered a snapshot rejects a later index and still lacks the snapshot, treat the offer
-  /// as failed. libraft would wait for the offer to time out.
+  /// 13. Resend a snapshot as soon as an append rejection shows that the follower still lacks it. If the leader has
+  /// taken a newer snapshot since, libraft would wait for the first transfer to time out.
   bool rejections_of_newer_snapshots = true;
   /// 14. Step down if a follower keeps rejecting entries it acknowledged. The follower has lost them, and libraft never
   /// resends matched entries within a term.
   bool step_down_on_lost_entries = true;
-  /// 15. Defer ElectNow until the log is durable. libraft ignores an early one, which blocks requests for an election
-  /// timeout.
+  /// 15. The target of a leadership transfer delays ElectNow (Raft's TimeoutNow) until its log is durable. libraft
+  /// would ignore the message, and client requests would block for an election timeout.
   bool campaign_once_durable = true;
   /// 16. On receiving a membership entry, mark the previous one committed. Otherwise libraft reverts both if the later
   /// one is truncated.
@@ -63,9 +63,9 @@ struct RaftOptions {
   NodeId id = 0;
   std::string address;
   std::uint32_t seed = 1;                   ///< Election jitter seed. Must differ per node.
-  std::uint32_t election_timeout_ms = 150;  ///< Randomised up to 2x. Use at least 10x a slow fsync.
+  std::uint32_t election_timeout_ms = 150;  ///< Jitter adds up to 100%. Use at least 10 times a slow fsync's latency.
   std::uint32_t heartbeat_ms = 15;
-  std::uint32_t install_timeout_ms = 30'000;  ///< Retry interval for snapshot offers.
+  std::uint32_t install_timeout_ms = 30'000;  ///< Time before the leader resends an unanswered InstallRequest.
   std::uint32_t in_flight_entries = 4096;     ///< Maximum unacknowledged entries per follower.
   bool pre_vote = true;                       ///< Stops rejoining nodes from disrupting the leader.
   RaftRules rules{};

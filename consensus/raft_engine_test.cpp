@@ -42,7 +42,7 @@ TEST_CASE("an entry stored by a quorum of followers commits before the leader ha
   CHECK(group[1].status().applied_index == 3);
 }
 
-/// The leader of three voters, whose first append is durable.
+/// Fixture: the newly elected leader of three voters, after its initial no-op entry has become durable.
 struct Elected {
   Elected() { leader.persisted(begun.appends.at(0).ticket); }
   LoneEngine leader{bootstrap_state(voters(3))};
@@ -56,7 +56,7 @@ TEST_CASE_FIXTURE(Elected, "hint() sends the commit index to an idle follower") 
   Update update;
   leader->hint(leader.now_ms(), update);
   CHECK(sent<AppendRequest>(update, 2) == AppendRequest{term, 2, term, 2, {}});
-  CHECK(update.messages.size() == 1);  // Node 3 has no match index yet.
+  CHECK(update.messages.size() == 1);  // Nothing is sent to node 3, which has not acknowledged any entry yet.
 }
 
 TEST_CASE_FIXTURE(Elected, "a slow follower receives the commit index after it catches up") {
@@ -104,7 +104,7 @@ TEST_CASE("malformed messages are rejected without changing state") {
   CHECK(!update.vote);
 }
 
-TEST_CASE("a stale leader gets a fully initialised reply with the current term") {
+TEST_CASE("a request from a stale leader gets a reply with the current term and no uninitialised fields") {
   StoredState state = bootstrap_state(voters(3));
   state.vote.term = 6;
   LoneEngine follower(state);
@@ -166,7 +166,7 @@ TEST_CASE_FIXTURE(Elected, "a leader sends its snapshot to a follower that needs
   CHECK(sent<InstallRequest>(offered, 3) == InstallRequest{term, snapshot});
 }
 
-TEST_CASE("membership changes must be single-step, promote only caught-up learners and keep two voters") {
+TEST_CASE("a membership change must alter one member, promote only a caught-up learner and leave at least two voters") {
   EngineGroup group({});
   start_all(group, 3);
   group.elect(1);
@@ -255,7 +255,7 @@ TEST_CASE("a node that lost log entries needs to recover only up to the current 
   CHECK_FALSE(node.status().recovering);
 }
 
-TEST_CASE("a joining node does not vote for candidates that may lack entries it once acknowledged") {
+TEST_CASE("a node that rejoins with an empty disk does not vote for candidates that may lack entries it acknowledged") {
   // The node was a voter before losing its disk, so the first log entry lists it as one.
   StoredState empty;
   empty.recovery_target_index = unknown_recovery_target;

@@ -67,7 +67,7 @@ enum RaftUpdateFlag : unsigned {
   return id;
 }
 
-/// The caller must close the result or transfer its ownership to libraft.
+/// Converts to libraft's type. The caller must free the result with raft_configuration_close() or hand it to libraft.
 [[nodiscard]] raft_configuration to_raft(const Membership& membership);
 [[nodiscard]] Membership from_raft(const raft_configuration& configuration);
 /// Converts an entry created by RaftEntries or by libraft.

@@ -120,9 +120,9 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   return deliver(peer, message, update);
 }
 
-/// Lets a non-voter vote, which libraft never does. The candidate's log may already promote this node, so the election
-/// may need this vote. libraft updates the term and this function applies the usual voting rules. A learner never
-/// forgets its leader, so the time since the last contact decides whether that leader is still active.
+/// Handles a vote request on a learner or spare, where libraft would always refuse. The candidate's log may already
+/// make this node a voter, so the election may need this vote. libraft only updates the term; this function applies the
+/// usual voting rules. The leader counts as active if it sent a message within the last election timeout.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
   const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
                       !installing_ && !is_behind(request.last_index, request.last_term);
@@ -183,7 +183,7 @@ Result<void> RaftCore::on(NodeId peer, AppendRequest& request, Update& update) {
     previous_index += count;
     previous_term = rest[count - 1].term;
     rest = rest.subspan(count);
-    // Stop if this part was not appended, because the rest would be rejected too.
+    // Stop if these entries were not appended, because the rest of the request would be rejected too.
   } while (term_of(previous_index) == previous_term);
   return {};
 }
@@ -231,7 +231,7 @@ Result<void> RaftCore::on(NodeId peer, const AppendReply& reply, Update& update)
   const auto offered = offered_to_.find(peer);
   if (!options_.rules.rejections_of_newer_snapshots || reply.rejected_index == 0 || offered == offered_to_.end())
     return {};
-  // If the peer's log still ends before the offered snapshot, report that offer as rejected too.
+  // If the peer's log still ends before the snapshot sent to it, report to libraft that the snapshot was rejected.
   const Index lacks = offered->second;
   if (reply.rejected_index <= lacks || reply.last_index >= lacks) return {};
   return deliver_reply(peer, {reply.term, lacks, reply.last_index}, update);
@@ -279,7 +279,7 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
   if (request.term == raft_current_term(&raft_) && leads())
     return end(RAFT_SHUTDOWN, "detected two leaders in one term");
   leader_contact_ms_ = now_ms_;
-  const bool forgotten = installing_.has_value();  // While installing, libraft ignores and leaks a new request.
+  const bool forgotten = installing_.has_value();  // libraft neither uses nor frees a request during an install.
   const SnapshotMark& mark = request.snapshot.mark;
   raft_message message{};
   message.type = RAFT_INSTALL_SNAPSHOT;
@@ -302,7 +302,8 @@ Result<void> RaftCore::on(NodeId peer, InstallRequest& request, Update& update) 
 Result<void> RaftCore::on(NodeId peer, const ElectNow& request, Update& update) {
   if (!may_campaign()) return {};
   if (options_.rules.campaign_once_durable && raft_.last_stored < request.last_index) {
-    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};  // Expires with the leadership transfer.
+    // The request expires after an election timeout, when the leader abandons the leadership transfer.
+    deferred_election_ = {peer, request, now_ms_ + raft_.election_timeout};
     return {};
   }
   raft_message message{};

@@ -74,7 +74,7 @@ class ChosenAddress {
   bool given_ = false;
 };
 
-TEST_CASE("clamp_in_flight: a completed write does not acknowledge replaced entries") {
+TEST_CASE("clamp_in_flight: a follower does not acknowledge entries that were replaced while being written") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::clamp_in_flight, enabled));
@@ -114,7 +114,7 @@ TEST_CASE("votes_for_candidates_only: handling of a late vote reply does not dep
   }
 }
 
-TEST_CASE("membership_first: truncation reverts a membership entry received after other entries") {
+TEST_CASE("membership_first: truncation undoes a membership change that was not the first entry of its AppendRequest") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     LoneEngine follower(bootstrap_state(voters(3)), with(&RaftRules::membership_first, enabled));
@@ -227,7 +227,7 @@ TEST_CASE("snapshot_within_durable: a snapshot never extends past the durable lo
     LoneEngine restarted(state, rules);
     CHECK(restarted.status().commit_index == 10);
     const Update vote = restarted.receive(3, VoteRequest{3, 6, 2, false, false});
-    CHECK(sent<VoteReply>(vote, 3).granted);  // The candidate lacks committed entries.
+    CHECK(sent<VoteReply>(vote, 3).granted);  // The bug: a candidate that lacks committed entries gets the vote.
     Update unused;
     CHECK((*make_raft_engine(options_of(1, {})))->start(0, state, unused).error().code == ErrorCode::corrupt);
   }
@@ -340,7 +340,7 @@ TEST_CASE("rejections_of_newer_snapshots: a lost InstallRequest is retried at on
   }
 }
 
-TEST_CASE("step_down_on_lost_entries: a follower receives lost entries again") {
+TEST_CASE("step_down_on_lost_entries: a follower that lost acknowledged entries receives them again") {
   for (const bool enabled : {true, false}) {
     CAPTURE(enabled);
     EngineGroup group(with(&RaftRules::step_down_on_lost_entries, enabled));

@@ -8,7 +8,7 @@
 namespace lockstep::consensus {
 
 struct SnapshotMark {
-  Index index = 0;  ///< Last included entry. Always applied and committed.
+  Index index = 0;  ///< Index of the last entry that the snapshot covers. That entry is committed and applied.
   Term term = 0;    ///< Term of the last included entry.
   Index membership_index = 0;
   Membership membership;  ///< Membership in effect at `index`.

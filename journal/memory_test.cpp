@@ -36,7 +36,7 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   }
   const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
-  // Skip one message, so that read_skips() has to scan the whole journal.
+  // Mark one message as skipped. Without any, read_skips() would return without scanning the journal.
   REQUIRE(append_skip(disk, directory, history.back().first_seq, history.back().first_seq, 0, options));
   return history.size() + 1;
 }
@@ -102,7 +102,7 @@ void check_bounded(const Size& small, const Size& large) {
   CHECK(more.reader < (3U << 20U));
 }
 
-TEST_CASE("T59: memory for reading, inspection and recovery is bounded as segments are added") {
+TEST_CASE("T59: memory for reading, inspection and recovery grows by at most 1 KiB per segment") {
   check_bounded({.segment_bytes = min_segment_bytes, .segments = 8},
                 {.segment_bytes = min_segment_bytes, .segments = 64});
 }

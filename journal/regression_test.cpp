@@ -88,7 +88,7 @@ std::uint64_t recovered_index(MemoryDisk& disk) {
 
 // A. Torn tails
 
-TEST_CASE("T02: recovery truncates every in-flight batch after the first incomplete one") {
+TEST_CASE("T02: after a power cut, recovery keeps only the batches before the first lost write") {
   Case four;
   four.append({100});
   four.leave_in_flight({{100}, {100}, {100}, {100}});
@@ -164,7 +164,7 @@ TEST_CASE("T07: complete blocks after a torn block are neither replayed nor repo
   }
 }
 
-TEST_CASE("T09: tearing all in-flight block headers yields a torn tail") {
+TEST_CASE("T09: recovery succeeds if a power cut tears the header of every block being written") {
   Case headers;
   headers.append({100});
   headers.leave_in_flight({{5000}, {5000}, {5000}, {5000}});
@@ -300,7 +300,7 @@ TEST_CASE("T28: the segment creation timestamp does not affect recovery") {
     clock.kill();
     const auto segments = list_journal(clock.disk, directory)->segments;
     for (const std::uint64_t id : segments) {
-      if (!clock.blocks(id).empty()) continue;  // Editing the header would invalidate the blocks after it.
+      if (!clock.blocks(id).empty()) continue;  // Edit only empty segments: blocks depend on the header checksum.
       SegmentHeader header;
       std::memcpy(&header, clock.disk.bytes(segment_path(id)).data(), sizeof header);
       header.created_ns = created_ns;
@@ -333,7 +333,7 @@ TEST_CASE("T30: a segment is not written until the previous segment's closing SE
 
 // D. fsync, EIO, disk full
 
-TEST_CASE("T34: a failed sync stops acknowledgements, and the recovered journal is durable") {
+TEST_CASE("T34: a failed sync stops acknowledgements, and the batches that recovery then keeps survive a power cut") {
   for (std::uint64_t seed = 1; seed <= 30; ++seed) {
     Case fixture(seed);
     fixture.append_some(3);
@@ -354,7 +354,7 @@ TEST_CASE("T34: a failed sync stops acknowledgements, and the recovered journal 
   }
 }
 
-TEST_CASE("T35: an unacknowledged batch that was written but not synced may be recovered") {
+TEST_CASE("T35: recovery keeps an unacknowledged batch that reached the disk without a sync") {
   Case there;
   there.append({100});
   there.leave_in_flight({{100}});
@@ -383,7 +383,7 @@ TEST_CASE("T38: a partial segment left by a full disk is removed and recreated")
   CHECK(std::ranges::none_of(*names, [](const std::string& name) { return name.ends_with(".tmp"); }));
 }
 
-TEST_CASE("T39: recovery fails cleanly if the hard state's durable index exceeds the journal") {
+TEST_CASE("T39: recovery reports corruption if the hard state's durable index is beyond the last batch") {
   Case ahead;
   ahead.append_some(5);
   ahead.kill();

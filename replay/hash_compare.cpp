@@ -41,8 +41,8 @@ bool all_equal_at(const std::vector<HashSource>& sources, std::uint64_t batch) {
   return true;
 }
 
-/// Returns the first batch up to `last` that one source checkpointed and another skipped, or 0. Checkpoint positions
-/// are deterministic, so such a batch proves divergence.
+/// Returns the first batch up to `last` at which one source hashed its state and another did not, or 0. Nodes with
+/// equal state hash at the same batches, so such a batch proves that the states differ.
 std::uint64_t first_unmatched_batch(const std::vector<HashSource>& sources, std::uint64_t last) {
   std::uint64_t first = 0;
   for (const HashSource& source : sources) {
@@ -59,8 +59,8 @@ std::uint64_t first_unmatched_batch(const std::vector<HashSource>& sources, std:
   return first;
 }
 
-/// Describes the first known difference in cluster, application or genesis, or returns "". A different cluster or
-/// application implies a different genesis.
+/// Describes how two origins differ, or returns "". The genesis (first journal record) is compared last, because it
+/// also differs whenever the cluster or application does.
 std::string difference(const HashOrigin& a, const HashOrigin& b) {
   if (a.cluster != b.cluster) return fmt::format("cluster {} and cluster {}", a.cluster.hex(), b.cluster.hex());
   if (a.application == 0 || b.application == 0) return {};

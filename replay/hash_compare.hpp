@@ -23,7 +23,7 @@ struct HashSource {
   std::vector<std::uint64_t> closing;  ///< Batches hashed only because of a shutdown, ascending.
   std::optional<Error> error;
   std::string lost = {};                  ///< Describes any unreadable part of the hash log.
-  std::optional<HashOrigin> origin = {};  ///< May be set even if `error` is.
+  std::optional<HashOrigin> origin = {};  ///< Identifies the source's journal. May be set even after an error.
 };
 
 struct HashVerdict {
@@ -31,10 +31,10 @@ struct HashVerdict {
   Kind kind = Kind::incomplete;
   std::uint64_t batch = 0;                    ///< The batch compared.
   std::vector<std::optional<Checkpoint>> at;  ///< Each source's checkpoint at `batch`.
-  std::vector<std::size_t> group;             ///< Per readable source; equal hashes share a number (0: most common).
-  std::uint64_t last_equal_batch = 0;         ///< If diverged: the last matching batch, or 0.
-  std::uint64_t first_different_batch = 0;    ///< If diverged: the first mismatch.
-  std::string reason;                         ///< Set if incomplete or incompatible.
+  std::vector<std::size_t> group;             ///< Group number of each readable source, by hash. Group 0 is largest.
+  std::uint64_t last_equal_batch = 0;         ///< If the states differ: the last batch with equal hashes, or 0.
+  std::uint64_t first_different_batch = 0;    ///< If the states differ: the first batch with different hashes.
+  std::string reason;                         ///< Why the result is incomplete or incompatible.
 };
 
 /// Compares up to `at_batch`, or up to the latest common checkpoint by default.

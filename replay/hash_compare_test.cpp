@@ -20,7 +20,7 @@ HashSource of(HashSource source, const HashOrigin& origin) {
   return source;
 }
 
-TEST_CASE("comparing fewer than two sources is incomplete") {
+TEST_CASE("a hash comparison with fewer than two nodes is reported as incomplete") {
   CHECK(compare_hashes({source("a", {at(1, 7)})}, {}).kind == HashVerdict::Kind::incomplete);
   CHECK(compare_hashes({source("a", {at(1, 7)})}, 1).kind == HashVerdict::Kind::incomplete);
   CHECK(compare_hashes({}, {}).kind == HashVerdict::Kind::incomplete);
@@ -51,7 +51,7 @@ TEST_CASE("hashes from the same cluster are comparable if the genesis records ma
   CHECK(compare_hashes({a, of(silent("b"), {{1, 2}, 0, {}})}, {}).kind == HashVerdict::Kind::incomplete);
 }
 
-TEST_CASE("sources are compared at their latest common checkpoint") {
+TEST_CASE("nodes are compared at the latest batch that all of them have hashed") {
   const auto verdict =
       compare_hashes({source("a", {at(1, 7), at(2, 8), at(3, 9)}), source("b", {at(1, 7), at(2, 8)})}, {});
   CHECK(verdict.kind == HashVerdict::Kind::equal);
@@ -86,7 +86,7 @@ TEST_CASE("a corrupt hash log makes the result incomplete unless a mismatch is f
   CHECK(compare_hashes({source("a", {at(1, 6), at(2, 8)}), corrupt}, {}).kind == HashVerdict::Kind::diverged);
 }
 
-TEST_CASE("an unreachable source makes the result incomplete") {
+TEST_CASE("a hash comparison is reported as incomplete if a node is unreachable") {
   const auto verdict = compare_hashes({source("a", {at(1, 7)}), source("b", {at(1, 7)}), silent("c")}, {});
   CHECK(verdict.kind == HashVerdict::Kind::incomplete);
   CHECK(verdict.reason == "c: no answer in 2 ms");
@@ -94,18 +94,18 @@ TEST_CASE("an unreachable source makes the result incomplete") {
   CHECK(compare_hashes({silent("c")}, {}).kind == HashVerdict::Kind::incomplete);
 }
 
-TEST_CASE("a divergence is reported even if another source is unreachable") {
+TEST_CASE("a hash mismatch between two nodes is reported even if a third is unreachable") {
   const auto verdict = compare_hashes({source("a", {at(1, 7)}), source("b", {at(1, 8)}), silent("c")}, {});
   CHECK(verdict.kind == HashVerdict::Kind::diverged);
 }
 
-TEST_CASE("the result is incomplete without a common checkpoint") {
+TEST_CASE("a hash comparison is reported as incomplete if no batch was hashed by every node") {
   CHECK(compare_hashes({source("a", {at(1, 7)}), source("b", {at(2, 7)})}, {}).kind == HashVerdict::Kind::incomplete);
   CHECK(compare_hashes({source("a", {}), source("b", {})}, {}).kind == HashVerdict::Kind::incomplete);
   CHECK(compare_hashes({source("a", {at(1, 7)}), source("b", {at(1, 7)})}, 5).kind == HashVerdict::Kind::incomplete);
 }
 
-TEST_CASE("a checkpoint skipped by one source is a divergence") {
+TEST_CASE("states are reported as different if one node hashed a batch that another passed without hashing") {
   const auto verdict =
       compare_hashes({source("a", {at(1, 7), at(4, 8), at(9, 9)}), source("b", {at(1, 7), at(5, 8), at(9, 9)})}, {});
   CHECK(verdict.kind == HashVerdict::Kind::diverged);

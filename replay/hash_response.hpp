@@ -13,7 +13,7 @@
 
 namespace lockstep {
 
-/// Identifies the journal that checkpoints belong to. Independent of the build.
+/// Identifies the journal that a list of state hashes comes from. Rebuilding the program does not change it.
 struct HashOrigin {
   ClusterId cluster;
   std::uint64_t application = 0;  ///< Application::digest(), or 0 if unknown.

@@ -21,7 +21,7 @@ class InlineReplayer {
  public:
   struct Options {
     std::uint32_t executors = 1;
-    std::size_t message_ring_bytes = 0;  ///< 0: four times the maximum message size.
+    std::size_t message_ring_bytes = 0;  ///< Size of each ring between executors; 0 fits four maximum-size messages.
     ByteRing* replies = nullptr;         ///< Receives ReplyFrames; null drops them.
     ByteRing* queries = nullptr;         ///< Supplies QueryFrames; requires a single executor.
     LogSink* log = nullptr;              ///< Receives Context::log() output; may be null.
@@ -44,7 +44,7 @@ class InlineReplayer {
 
   /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
-  /// Computes the hashes after the last batch, even if it is not a checkpoint.
+  /// Computes the state hashes after the last executed batch, even if no periodic hash is due there.
   [[nodiscard]] Checkpoint end();
   /// Returns the earliest time at which any executor has a timer or deferred message to run.
   [[nodiscard]] std::int64_t next_due_ns() const;

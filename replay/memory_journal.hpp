@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An in-memory journal for the test kit and tests. Seals batches as the sequencer does and keeps them all.
-/// Single-threaded.
+/// An in-memory journal for the test kit and tests. Builds batches in the same format as a real node and never discards
+/// them. Single-threaded.
 
 #include <cstddef>
 #include <cstdint>
@@ -18,7 +18,7 @@ namespace lockstep {
 
 class MemoryJournal {
  public:
-  /// Creates the genesis batch with timestamp `time_ns`.
+  /// Creates a journal whose first batch holds the `genesis` record, with timestamp `time_ns`.
   MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, std::int64_t time_ns);
 
   /// Record header fields for add().
@@ -34,7 +34,7 @@ class MemoryJournal {
   /// Opens a session on connection `route`, or resumes session `resume` if nonzero. Returns the session ID.
   std::uint64_t add_session_open(std::uint64_t secret, std::uint64_t route, std::int64_t time_ns,
                                  std::uint64_t resume = 0);
-  /// Closes a session from connection `route`, or expires it if `route` is 0.
+  /// Adds a record that closes `session`. `route` is the requesting connection, or 0 if the session expired.
   void add_session_close(std::uint64_t session, std::uint64_t route, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);

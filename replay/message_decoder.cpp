@@ -53,7 +53,7 @@ std::string field_names(const reflection::Object& object) {
   return names.empty() ? "no fields" : names;
 }
 
-/// One .bfbs of the journal's schema, and the parser that prints its messages.
+/// One FlatBuffers binary schema (.bfbs) stored in the journal, and the parser that prints its messages.
 struct Schema {
   std::vector<std::byte> bfbs;  ///< Backing storage for `root` and its objects.
   const reflection::Schema* root = nullptr;
@@ -72,7 +72,7 @@ Result<std::unique_ptr<Schema>> load_schema(std::span<const std::byte> bfbs) {
   options.indent_step = -1;  // Single-line output.
   options.output_default_scalars_in_json = true;
   options.output_enum_identifiers = true;
-  options.allow_non_utf8 = true;  // valid_json() encodes such strings as base64.
+  options.allow_non_utf8 = true;  // valid_json() later converts non-UTF-8 strings to base64.
   schema->parser = std::make_unique<flatbuffers::Parser>(options);
   if (!schema->parser->Deserialize(as_u8(schema->bfbs), schema->bfbs.size()))
     return fail(ErrorCode::incompatible, "the journal's schema was written by an unsupported FlatBuffers version");

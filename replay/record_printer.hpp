@@ -27,7 +27,7 @@ class RecordPrinter {
   /// Fails, suggesting similar names, if the filter matches no type in the schemas loaded so far.
   [[nodiscard]] Result<void> check_type() const;
   [[nodiscard]] bool matches(const RecordView& record) const;
-  /// Returns false if the payload does not match the schema.
+  /// Prints one record. Returns false if its payload does not match the schema.
   bool print(const RecordView& record, std::uint64_t batch) const;
 
  private:

@@ -19,10 +19,10 @@ class RecordedRoots {
  public:
   explicit RecordedRoots(HashLogContent content) : content_(std::move(content)) {}
 
-  /// Compares the restored state. Call first when replay starts from a snapshot.
+  /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.
   [[nodiscard]] Result<void> begin_at(const Checkpoint& restored);
-  /// Fails with ErrorCode::diverged on a mismatch. A checkpoint after the end of the log only counts as not recorded,
-  /// since a crash may have lost the tail.
+  /// Fails with ErrorCode::diverged if `now` differs from the recorded hash. If the hash log ends earlier, only
+  /// increments not_recorded(), since a crash may have lost the last entries.
   [[nodiscard]] Result<void> compare(const Checkpoint& now);
   /// Compares the final state if the log has an entry for that batch.
   [[nodiscard]] Result<void> compare_end(const Checkpoint& now);

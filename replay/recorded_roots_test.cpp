@@ -42,7 +42,7 @@ TEST_CASE("a hash mismatch reports the last equal checkpoint") {
   CHECK_FALSE(recorded({entry(6, 9, HashKind::closing)}).compare_end(at(6, 90)).has_value());
 }
 
-TEST_CASE("a recorded checkpoint missing from the replay is a divergence") {
+TEST_CASE("replay fails if it does not hash a batch that the original run hashed") {
   RecordedRoots roots = recorded({entry(2, 7), entry(4, 8)});
   CHECK(roots.compare(at(2, 7)).has_value());
   CHECK_FALSE(roots.compare(at(5, 8)).has_value());
@@ -51,7 +51,7 @@ TEST_CASE("a recorded checkpoint missing from the replay is a divergence") {
   CHECK_FALSE(ended.compare_end(at(5, 8)).has_value());
 }
 
-TEST_CASE("a replay checkpoint missing from the hash log is a divergence, unless the log ends before it") {
+TEST_CASE("replay fails if it hashes a batch that the original run did not, unless the hash log ends earlier") {
   RecordedRoots roots = recorded({entry(2, 7), entry(5, 8)});
   CHECK_FALSE(roots.compare(at(1, 7)).has_value());
   RecordedRoots lost = recorded({entry(2, 7)});

@@ -19,11 +19,11 @@
 namespace lockstep {
 
 struct ReplaySettings {
-  bool own_threads = true;                ///< One thread per executor, instead of the calling thread.
+  bool own_threads = true;                ///< If true, each executor gets a thread; otherwise all run on the caller's.
   JournalPosition from;                   ///< Start position; zero means before batch 1.
-  std::uint64_t stop_before_seq = 0;      ///< Stop before the batch with this seq; 0 for no limit.
+  std::uint64_t stop_before_seq = 0;      ///< Stop before the batch containing this sequence number; 0 for no limit.
   std::uint64_t last_index = UINT64_MAX;  ///< Stop after this batch, usually the commit index.
-  std::uint32_t perimeters = 0;           ///< Number of perimeters whose replies to discard.
+  std::uint32_t perimeters = 0;           ///< Number of client I/O threads. Replay discards the replies sent to them.
   /// Optional. Called for each checkpoint in order. An error aborts the replay.
   std::function<Result<void>(const Checkpoint&)> on_checkpoint;
   /// Optional. Called periodically with the current seq. Returning false aborts with ErrorCode::incomplete.
@@ -31,7 +31,7 @@ struct ReplaySettings {
 };
 
 struct ReplayResult {
-  JournalPosition end;  ///< Zero if there were no batches.
+  JournalPosition end;  ///< Position after the last replayed batch, or zero if there were no batches.
   BatchHeader last;
   Checkpoint final_state;           ///< Hashes after the last batch.
   std::uint64_t journal_bytes = 0;  ///< On-disk size of the replayed batches.

@@ -19,18 +19,18 @@
 namespace lockstep {
 
 struct ReplayStart {
-  std::optional<Genesis> genesis;  ///< Unset if the journal is empty.
+  std::optional<Genesis> genesis;  ///< The journal's first record (its fixed settings). Unset if the journal is empty.
   std::optional<SnapshotReader> snapshot;
-  JournalPosition position;  ///< The snapshot's position, or zero.
+  JournalPosition position;  ///< Journal position of the snapshot, or zero without one.
 
-  /// Creates executors restored to `position`. Overrides `options.last_index`.
+  /// Creates the executors and loads the snapshot, if any. Replaces `options.last_index` with `position.index`.
   [[nodiscard]] Result<std::unique_ptr<Execution>> execution(const Application& application, const Genesis& of,
                                                              Execution::Options options);
 };
 
 enum class StartFrom { newest_snapshot, earliest };
 
-/// Logs and skips corrupt snapshots. Does not recover or modify the directory.
+/// Finds the snapshot or batch to start from. Logs and skips corrupt snapshots. Does not modify the directory.
 [[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, StartFrom from);
 
 }  // namespace lockstep

@@ -68,7 +68,7 @@ std::string describe(const ReplyFrame& frame) {
       return "no reply";
     case Outcome::rejected:
     case Outcome::session:
-      break;  // Occurs only with durable sessions.
+      break;  // These outcomes need a client session, which the test kit never opens.
   }
   return "an unexpected outcome";
 }

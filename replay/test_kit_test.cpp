@@ -51,7 +51,7 @@ struct Nondeterministic {
   }
 };
 
-TEST_CASE("the test kit supports requests, traps, queries and timers") {
+TEST_CASE("the test kit supports requests, handler failures, queries and timers") {
   TestKit<Bank> kit;
   const auto bank = ref<Bank>(7);
   kit.send<Deposit>(bank, 1U, 1'000'000);

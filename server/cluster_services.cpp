@@ -122,7 +122,7 @@ Result<void> ClusterServices::read_log(Disk& disk, const Recovered& recovered, c
   return check_log(directory);
 }
 
-/// Rejects an empty log unless bootstrap or join is set. A removed member may start; peers notify it of its removal.
+/// Fails if the log has no membership, unless `bootstrap` or `join` is configured. This node need not be a member.
 Result<void> ClusterServices::check_log(const std::string& directory) const {
   if (bootstrap_ || join_ || MembershipHistory(stored_.state).newest() != nullptr) return {};
   return fail(ErrorCode::usage,
@@ -183,7 +183,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   return {};
 }
 
-/// The membership in a corrupt log may be outdated. The leader has the current one and connects to this node.
+/// Connects to the members listed in the corrupt log. If that list is outdated, the leader still connects to this node.
 Result<void> ClusterServices::repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
                                      const PeerHello& hello) {
   auto log = LOCKSTEP_TRY(read_corrupt_log(disk, recovered.directory, recovered.hard_state.value()));

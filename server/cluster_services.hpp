@@ -54,7 +54,7 @@ class ClusterServices {
     BatchPool& pool;
     Sequencer& sequencer;
     SnapshotControl* snapshots;  ///< Null if snapshots are disabled.
-    PeerHello hello;             ///< The caller sets application, schema and genesis.
+    PeerHello hello;             ///< Handshake sent to peers. The caller fills in application, schema_id and genesis.
     JournalPosition committed;
     bool is_log_only = false;  ///< True if the member stores the log but does not execute it.
   };
@@ -65,9 +65,9 @@ class ClusterServices {
   [[nodiscard]] Result<void> repair(const NodeConfig& config, io::Network& network, Disk& disk, Recovered recovered,
                                     const PeerHello& hello);
 
-  /// Null before join().
+  /// Returns null until join() has been called.
   [[nodiscard]] Replicator* replicator() const { return replicator_.get(); }
-  /// Null before repair().
+  /// Returns null until repair() has been called.
   [[nodiscard]] JournalRepair* journal_repair() const { return repair_.get(); }
   [[nodiscard]] Leadership& leadership() { return leadership_; }
   /// Returns the earliest expiry in the certificate chain as Unix time, or nullopt without TLS.
@@ -84,7 +84,7 @@ class ClusterServices {
                                        std::vector<PeerAddress> peers, const consensus::Membership& newest);
 
   consensus::NodeId self_;
-  consensus::Membership members_;  ///< From the configuration; used to bootstrap or join.
+  consensus::Membership members_;  ///< Members listed in the configuration; used while the log has no membership.
   MembershipChanger changer_;
   bool bootstrap_ = false;
   bool join_ = false;

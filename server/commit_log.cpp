@@ -62,7 +62,7 @@ Result<void> load_uncommitted(const NodeEnvironment& env, std::uint64_t commit_i
 
 class LocalLog final : public CommitLog {
  public:
-  /// Without a writer, the log is read-only and has no agents.
+  /// If `journal` is null, the log is read-only and agents() is empty.
   LocalLog(const NodeEnvironment& env, StateMachine& state, std::unique_ptr<JournalWriter> journal)
       : pool_(state.execution().pool()),
         sequencer_(make_sequencer(env, state, pool_, state.replay_end(), state.execution().snapshots())),
@@ -127,7 +127,7 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
   const NodeConfig& config = env.config;
   JournalPosition committed = state.replay_end();
   pool_ = &state.execution().pool();
-  if (is_log_only) {  // The log grows while execution is stopped, so it needs a separate pool.
+  if (is_log_only) {  // Use a separate batch pool, because the stopped executors would never release its buffers.
     const auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), config.data, member_->stored().commit_index + 1));
     committed = reader.position();
     pool_ = &log_only_pool_.emplace(BatchPool::Options{.slabs = config.batch_slabs,

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Sequences, stores and commits batches. A standalone node commits through a JournalAgent, and a cluster member
-/// through a Replicator. The agents run on the first perimeter's thread. No call to this interface is on the message
-/// path.
+/// Orders, stores and commits batches. A standalone node commits through a JournalAgent, and a cluster member through a
+/// Replicator. Both run on the first client I/O thread. This interface serves startup, shutdown and monitoring, and is
+/// not called per message.
 
 #include <cstdint>
 #include <memory>
@@ -24,13 +24,13 @@ class CommitLog {
   virtual ~CommitLog() = default;
 
   [[nodiscard]] virtual Sequencer& sequencer() = 0;
-  /// Returns the agents in polling order.
+  /// Returns the components that the first client I/O thread must poll, in order.
   [[nodiscard]] virtual std::vector<Agent*> agents() = 0;
-  /// Returns null on a halted standalone node. Use only on the agents' thread, or after it has stopped.
+  /// Returns the journal writer, or null in NodeMode::halted. Use only on the polling thread, or after it has stopped.
   [[nodiscard]] virtual JournalWriter* writer() = 0;
-  /// Returns null on a standalone node.
+  /// Returns the cluster components, or null on a standalone node.
   [[nodiscard]] virtual cluster::ClusterServices* member() const { return nullptr; }
-  /// Returns the clients' side of the network if clients and peers share one, and null otherwise.
+  /// If clients and peers share one io::Network, returns a view of it with only client traffic. Otherwise returns null.
   [[nodiscard]] virtual io::Network* shared_network() { return nullptr; }
 
   // The remaining functions are thread-safe.

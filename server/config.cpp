@@ -27,11 +27,11 @@ struct Key {
   const char* name;
   const char* help;
   std::function<std::optional<std::string>(NodeConfig&, const toml::node&)>
-      read;  ///< On failure, describes the valid values.
+      read;  ///< Stores the value, or returns a description of the valid values.
   std::function<std::string(const NodeConfig&)> print;
 };
 
-/// `field` accepts a const or non-const config: [](auto& c) -> auto& { return c.x; }
+/// Defines an integer key. `field` must work on const and non-const configs: [](auto& c) -> auto& { return c.x; }
 template <class Field>
 Key integer(const char* section, const char* name, Field field, std::int64_t lowest, std::int64_t highest,
             const char* help) {
@@ -298,7 +298,7 @@ Result<void> load_config(const std::string& path, NodeConfig& config) {
   std::string content;
   for (char part[4096]; const std::size_t bytes = std::fread(part, 1, sizeof part, file.get());)
     content.append(part, bytes);
-  if (std::ferror(file.get()) != 0) return reject(errno);  // For example, a directory.
+  if (std::ferror(file.get()) != 0) return reject(errno);  // For example, the path is a directory.
   return parse_config(content, path, config);
 }
 

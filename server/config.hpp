@@ -22,38 +22,38 @@ namespace lockstep {
 [[nodiscard]] std::string_view durability_name(Durability durability);
 
 struct GenesisOptions {
-  std::uint32_t shards = 64;                 ///< Determines execution order.
+  std::uint32_t shards = 64;                 ///< Number of partitions of the actors. Affects execution order.
   std::uint32_t max_rounds = 64;             ///< Maximum depth of actor-to-actor sends within one batch.
-  std::uint32_t checkpoint_interval = 1024;  ///< In sequence numbers.
-  std::uint64_t seed = 0;                    ///< Seed for random(); 0 generates one.
+  std::uint32_t checkpoint_interval = 1024;  ///< Number of journal records between state hashes.
+  std::uint64_t seed = 0;                    ///< Seed for the actors' random(); 0 chooses a seed automatically.
 };
 
 struct NodeConfig {
   std::string data;                       ///< Data directory.
-  std::string listen = "127.0.0.1:7070";  ///< Native protocol.
-  std::string resp;                       ///< Redis protocol; empty disables it.
-  std::string admin = "127.0.0.1:0";      ///< Admin HTTP server; empty disables it.
+  std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
+  std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
+  std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 
-  std::uint32_t executors = 0;                ///< 0: one per core not used by a perimeter, at least 1.
-  std::uint32_t perimeters = 1;               ///< Client I/O threads.
-  std::string threads = "auto";               ///< "auto", "one" or "dedicated".
-  std::int64_t spin_us = -1;                  ///< Idle polling time; -1: 20 if a core is free, else 0.
+  std::uint32_t executors = 0;                ///< Number of threads that run actors; 0 uses all remaining cores.
+  std::uint32_t perimeters = 1;               ///< Number of client I/O threads.
+  std::string threads = "auto";               ///< "one" thread in total, a "dedicated" one per executor, or "auto".
+  std::int64_t spin_us = -1;                  ///< Time an idle thread polls before sleeping; -1 is automatic.
   bool pin = false;                           ///< Pin each thread to its own CPU, in order.
-  std::uint32_t handler_timeout_ms = 10'000;  ///< 0 disables the watchdog.
+  std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
 
   std::uint32_t max_connections = 4096;
-  std::uint32_t max_frame_bytes = 256 * 1024;  ///< Per request, excluding the header.
+  std::uint32_t max_frame_bytes = 256 * 1024;  ///< Maximum size of a request, excluding its header.
   std::uint32_t output_limit_bytes = 8 << 20;  ///< Limit on unread replies per client.
-  std::uint32_t frame_timeout_ms = 30'000;     ///< Also applies to the handshake.
+  std::uint32_t frame_timeout_ms = 30'000;     ///< Time a client has to finish sending a frame or its handshake.
   std::uint32_t shutdown_timeout_ms = 5000;
 
   std::uint32_t batch_slabs = 16;
   std::uint32_t max_batch_bytes = 1 << 20;
   std::uint32_t seal_depth = 2;  ///< Keep filling the current batch while this many batches await commit.
   std::uint64_t segment_bytes = 64 << 20;
-  std::uint32_t journal_inflight = 8;  ///< Concurrent block writes.
+  std::uint32_t journal_inflight = 8;  ///< Maximum number of journal writes in flight.
 
   std::uint32_t cluster_node = 0;  ///< Member ID; 0 for a standalone node.
   std::string cluster_name;
@@ -68,7 +68,7 @@ struct NodeConfig {
   /// If the data directory is empty, wait to be added to a running cluster.
   bool cluster_join = false;
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
-  std::uint32_t election_ms = 150;  ///< The timeout is randomized up to twice this value.
+  std::uint32_t election_ms = 150;  ///< Minimum election timeout; randomized up to twice this value.
   std::uint32_t heartbeat_ms = 15;
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
@@ -77,9 +77,9 @@ struct NodeConfig {
 
   std::uint64_t snapshot_every_bytes = 1 << 30;  ///< Journal bytes between snapshots; 0: on request only.
   std::uint32_t snapshots_kept = 2;
-  std::uint64_t snapshot_quota_bytes = 64 << 20;   ///< Memory for pages modified during a snapshot.
+  std::uint64_t snapshot_quota_bytes = 64 << 20;   ///< Memory limit for copies of pages modified during a snapshot.
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
-  std::uint64_t journal_kept_hours = 0;            ///< 0: no age limit.
+  std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
   GenesisOptions genesis;
 };

@@ -40,7 +40,7 @@ TEST_CASE("a configuration error reports the line, key and valid values") {
   CHECK(rejection("[threads]\npin = 1\n").find("true or false") != std::string::npos);
 }
 
-TEST_CASE("flag values are taken literally, and errors name the flag") {
+TEST_CASE("command-line values are not parsed as TOML, and errors name the flag") {
   NodeConfig config;
   CHECK(set_config("threads.executors", "7", "--executors", config).has_value());
   CHECK(config.executors == 7);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the lock on a node's data directory, and removes the files and directories of a failed first start.
+/// Holds the lock on a node's data directory. If the node's first start fails, deletes everything that start created.
 
 #include <optional>
 #include <string>
@@ -17,7 +17,7 @@ class DataDirectory {
   /// Construct before recovery creates any file.
   DataDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
   ~DataDirectory() {
-    if (must_clear_) clear_data_directory(disk_, path_);  // Safe: the directory was empty and is still locked.
+    if (must_clear_) clear_data_directory(disk_, path_);  // It was empty at startup, so no user data is lost.
   }
 
   void take_lock(Recovered& journal) {

@@ -29,7 +29,7 @@ namespace cluster {
 class MembershipChanger;
 }
 
-/// Called by open() once per perimeter. The first reactor also handles journal I/O.
+/// Creates the event loop of one client I/O thread. The first one created also handles journal I/O.
 using ReactorFactory = std::function<Result<std::unique_ptr<io::Reactor>>()>;
 
 /// Reports replay progress on the thread that calls open(). Returning false cancels startup: open() fails with
@@ -49,8 +49,8 @@ class Node {
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
 
-  /// Polls each agent once on the calling thread and returns the work count. Simulators use this instead of start().
-  /// Requires the layout "one".
+  /// Polls each component once on the calling thread and returns the amount of work done. Simulators use this instead
+  /// of start(). Requires the single-threaded layout (`threads` = "one").
   virtual int poll_once() = 0;
 
   virtual void start() = 0;
@@ -67,18 +67,18 @@ class Node {
   [[nodiscard]] virtual bool wants_reopening() const = 0;
 
   [[nodiscard]] virtual const io::Endpoint& native_endpoint() const = 0;
-  /// Port 0 when RESP is not served.
+  /// Returns the Redis protocol address. The port is 0 if that protocol is disabled.
   [[nodiscard]] virtual const io::Endpoint& resp_endpoint() const = 0;
-  /// Port 0 when there is no admin address.
+  /// Returns the admin server's address. The port is 0 if the server is disabled.
   [[nodiscard]] virtual io::Endpoint admin_endpoint() const = 0;
 
-  /// Returns true if this member diverged from the majority. A fenced member stores the log and votes but does not
-  /// execute.
+  /// Returns true if this member stopped applying the log because its state differs from the majority's. It still
+  /// stores the log and votes.
   [[nodiscard]] virtual bool is_fenced() const = 0;
-  /// Returns the Raft status, or nullopt on a standalone node. A member that only stores the log still advances the
-  /// applied index, without executing the entries.
+  /// Returns the Raft status, or nullopt on a standalone node or during journal repair. On a member that has stopped
+  /// executing, `applied_index` also counts entries that were stored but not executed.
   [[nodiscard]] virtual std::optional<consensus::Status> consensus_status() const = 0;
-  /// Returns null if consensus_status() is empty. Thread-safe.
+  /// Returns the object that accepts membership changes, or null if consensus_status() is empty. Thread-safe.
   [[nodiscard]] virtual cluster::MembershipChanger* membership_changer() const = 0;
 
   /// Returns a log line with the recovered position and the thread layout.

@@ -17,13 +17,13 @@ namespace lockstep {
 
 struct NodeEnvironment {
   const Application& application;
-  const resp::Application* resp;  ///< Null without Redis support.
+  const resp::Application* resp;  ///< The program's Redis protocol support, or null if it has none.
   NodeConfig config;
   ThreadLayout layout;
   Clock& clock;
-  std::vector<std::unique_ptr<io::Reactor>> reactors;  ///< One per perimeter.
+  std::vector<std::unique_ptr<io::Reactor>> reactors;  ///< One event loop per client I/O thread.
 
-  /// Returns the reactor that also handles journal and peer I/O.
+  /// Returns the first event loop, which handles journal and peer I/O as well as clients.
   [[nodiscard]] io::Reactor& reactor() const { return *reactors[0]; }
   [[nodiscard]] Disk& disk() const { return reactor().disk(); }
   [[nodiscard]] bool is_member() const { return config.cluster_node != 0; }

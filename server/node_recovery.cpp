@@ -17,7 +17,7 @@ namespace {
 /// Address space for all shards: half of x86-64's 128 TiB. Above 1024 shards, each gets less than the default 64 GiB.
 constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
 
-/// Warns about configured values that differ from the journal's. Ignores defaults, which the user may not have set.
+/// Warns about [genesis] settings that differ from those stored in the journal. Skips settings left at their default.
 void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& existing, const std::string& data) {
   const GenesisOptions defaults;
   std::string differing;
@@ -36,7 +36,7 @@ void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& e
         differing);
 }
 
-/// Builds the genesis for a new journal. On a member it depends only on the configuration, so all members agree.
+/// Builds the first record of a new journal. In a cluster it depends only on the configuration, so all members agree.
 Genesis first_genesis(const NodeEnvironment& env) {
   const GenesisOptions& options = env.config.genesis;
   Genesis first;
@@ -55,7 +55,7 @@ Genesis first_genesis(const NodeEnvironment& env) {
   return first;
 }
 
-/// Finds the genesis for the peer handshake. Tries the first batch, then the snapshots, then the configuration.
+/// Returns the genesis record of a damaged journal, from the first batch, else a snapshot, else the configuration.
 Genesis genesis_for_repair(const NodeEnvironment& env) {
   const std::string& data = env.config.data;
   if (const auto genesis = read_genesis(env.disk(), data); genesis && *genesis) return **genesis;
@@ -71,7 +71,7 @@ Genesis genesis_for_repair(const NodeEnvironment& env) {
 struct Preflight {
   Genesis genesis;
   std::optional<cluster::Fence> fence;
-  std::optional<ReplayStart> replay_start;  ///< Unset if the journal has gaps.
+  std::optional<ReplayStart> replay_start;  ///< Where replay begins. Unset if the journal is missing batches.
 };
 
 /// Runs startup checks before recovery writes anything, so that a failure leaves the directory unchanged.
@@ -114,7 +114,7 @@ Result<Recovered> recover_and_log(Disk& disk, const RecoveryOptions& options) {
 Result<Recovered> recover_journal(Disk& disk, const RecoveryOptions& options) {
   if (auto found = recover_and_log(disk, options); !found || std::ranges::all_of(found->gaps, &Gap::lacks_batches))
     return found;
-  // `found` has released the directory lock, which the repair needs.
+  // The result above has been destroyed, which released the directory lock that repair_journal() needs.
   const auto report = LOCKSTEP_TRY(repair_journal(disk, options.directory, false));
   for (const std::string& done : report.done) log(LogLevel::warning, "journal", "{}/{}", options.directory, done);
   return recover_and_log(disk, options);

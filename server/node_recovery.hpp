@@ -13,12 +13,12 @@
 
 namespace lockstep {
 
-/// The mode is fixed until the node is reopened.
+/// How a node runs. Chosen at startup and fixed until the node is reopened.
 enum class NodeMode {
   standalone,
-  halted,  ///< A standalone node that stopped executing before a message that crashes it. It serves only queries.
+  halted,  ///< A standalone node that serves only queries, because its next message keeps crashing the program.
   member,
-  log_only,   ///< A fenced or halted member. It stores the log and votes, but does not execute, lead or prune.
+  log_only,   ///< A member that only stores the log and votes, after a state mismatch or repeated handler crashes.
   repairing,  ///< A member with gaps in its journal. It only fetches the missing batches.
 };
 
@@ -26,9 +26,9 @@ struct RecoveredNode {
   NodeMode mode;
   Recovered journal;
   Genesis genesis;
-  bool was_fenced;                                   ///< Whether the member was already fenced before replay.
-  std::unique_ptr<cluster::ClusterServices> member;  ///< Null if standalone or halted.
-  std::unique_ptr<StateMachine> state;               ///< Null if repairing.
+  bool was_fenced;                                   ///< True if an earlier run had already recorded a state mismatch.
+  std::unique_ptr<cluster::ClusterServices> member;  ///< Cluster components; null on a standalone node.
+  std::unique_ptr<StateMachine> state;               ///< The replayed state; null if the journal needs repair.
 };
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.

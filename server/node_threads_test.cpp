@@ -51,7 +51,7 @@ NodeConfig threaded_config(const std::string& data) {
   return config;
 }
 
-/// Sends transfers across branches so that executors exchange messages. Returns the number of replies.
+/// Sends money transfers between bank branches so that executors exchange messages. Returns the number of replies.
 std::uint64_t drive_bank(std::uint16_t port, std::uint64_t seed) {
   auto client = Client::connect({.port = port, .request_timeout = std::chrono::seconds(30)});
   if (!client) return 0;

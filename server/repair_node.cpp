@@ -18,7 +18,7 @@ namespace {
 
 class RepairNode final : public Node {
  public:
-  /// `member` must have begun the repair.
+  /// The caller must already have called `member->repair()`.
   RepairNode(const NodeEnvironment& env, const HardState& identity, bool fenced,
              std::unique_ptr<cluster::ClusterServices> member)
       : env_(env),

@@ -2,7 +2,7 @@
 #pragma once
 
 /// RepairNode is a member whose journal has gaps. It fetches the missing batches from peers and must then be reopened.
-/// It has one thread and an admin server, but no executors or perimeters.
+/// It has one thread and an admin server, but runs no actors and serves no clients.
 
 #include <memory>
 

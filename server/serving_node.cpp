@@ -37,7 +37,7 @@ class ServingNode final : public Node {
         log_(std::move(commit_log)),
         member_(log_->member()) {}
   ~ServingNode() override { (void)stop(); }
-  /// Binds the client and admin ports and creates the runners.
+  /// Binds the client and admin ports and sets up the threads without starting them.
   Result<void> prepare();
 
   int poll_once() override {
@@ -78,13 +78,13 @@ class ServingNode final : public Node {
   io::Endpoint native_;
   io::Endpoint resp_;
   bool started_ = false;
-  Result<void> journal_closed_;  // Written by runners_[0]; read after join.
+  Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices* member_;                // Null on a standalone node.
-  std::vector<std::unique_ptr<ByteRing>> inbound_;  // From additional perimeters to the sequencer.
+  std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::vector<std::unique_ptr<Runner>> runners_;
   std::unique_ptr<AdminServer> admin_;
@@ -131,7 +131,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.codec.reply_window = state_->genesis().reply_window;
   options.codec.session_expiry_ms =
       static_cast<std::uint32_t>(std::min<std::int64_t>(state_->genesis().session_expiry_ns / 1'000'000, UINT32_MAX));
-  // Every member computes every reply, so connection IDs include the member ID to be unique across the cluster.
+  // Put the member ID in connection IDs. All members compute each reply, but only the client's member may send it.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);
   options.schema_id = env_.application.schema_id();
@@ -143,7 +143,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
     perimeters_.back()->add_replies(state_->execution().replies(i, index));
 }
 
-/// The first perimeter binds the configured address. The others share the port it obtained.
+/// The first client I/O thread binds the configured address. The other threads listen on the same port.
 Result<void> ServingNode::listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec,
                                  io::Endpoint& bound) {
   auto at = LOCKSTEP_TRY(parse_endpoint(wanted));
@@ -175,7 +175,7 @@ Result<void> ServingNode::stop() {
   if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
-  // A halted node has no writer; recovery already made its batches durable.
+  // In halted mode the journal is read-only and has no writer. Recovery has already synced all its batches.
   const std::uint64_t durable_index =
       mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
@@ -198,7 +198,7 @@ void ServingNode::log_unfinished_work(std::uint64_t unwritten) const {
   std::uint64_t outstanding = 0;
   for (const auto& perimeter : perimeters_) outstanding += perimeter->metrics().outstanding_total.value();
   if (outstanding == 0 && (unwritten == 0 || env_.is_member()))
-    return;  // A member gets missing batches from its peers.
+    return;  // A cluster member can fetch unwritten batches from its peers after a restart.
   log(LogLevel::warning, "node",
       "shutdown_timeout_ms expired with {} requests unanswered and {} batches unwritten{}; {}", outstanding, unwritten,
       log_->lacks_space() ? " because the disk is full" : "",

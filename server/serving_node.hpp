@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ServingNode is a node in any mode except repairing. It connects the perimeters to the commit log and the state
+/// ServingNode is the Node used unless the journal needs repair. It connects client I/O to the commit log and the state
 /// machine, and starts and stops their threads.
 
 #include <memory>

@@ -31,13 +31,13 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
   if (halted_before_) return {};
-  // Clear the crash markers. A member keeps those of messages it has not replayed, because the leader will resend them.
+  // Reset the per-message crash counts. A cluster member keeps the counts of messages that it has yet to execute.
   crash_markers_->forget(env_.is_member() ? replayed_.end.seq : UINT64_MAX);
   make_snapshots(plan.start.position.index);
   return open_actor_log();
 }
 
-/// Builds the executor options. Halts execution before a message that keeps crashing the program and is not skipped.
+/// Builds the executor options. Sets halted_before_ if a message keeps crashing the program and has not been skipped.
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   Disk& disk = env_.disk();
   crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
@@ -73,7 +73,7 @@ Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& pla
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
 }
 
-/// Opens the hash log and truncates entries after `last_index`. Recovery has checked that none is marked durable.
+/// Opens the hash log and drops entries after batch `last_index`. Recovery has checked that none is for a synced batch.
 Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
   auto opened =
       LOCKSTEP_TRY(HashLog::open(env_.disk(), config_.data, identity_.cluster_id, identity_.replica_id, last_index));
@@ -122,7 +122,7 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
     LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
     checkpoints_->remember(checkpoint);
-    // Recovery has already synced these batches.
+    // Mark the entry as durable, because recovery has synced every replayed batch.
     return hash_log_->append(hash_entry(checkpoint, HashKind::checkpoint, true));
   };
   if (plan.progress) options.on_progress = [&](std::uint64_t seq) { return plan.progress(seq, plan.journal_end.seq); };
@@ -132,19 +132,19 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   return run;
 }
 
-/// Handles a hash mismatch during replay: writes the divergence report, then repeats startup as a fenced member.
+/// Handles a state hash mismatch during replay: writes a report, then repeats startup with execution disabled.
 Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& difference) {
   log(LogLevel::error, "cluster", "{}: {}", config_.data, difference.message);
   LOCKSTEP_TRY(
       cluster::write_evidence(env_.disk(), config_.data, cluster::first_line(*fence_) + difference.message + "\n"));
-  watchdog_.reset();  // It reads the crash markers, which are about to be reopened.
+  watchdog_.reset();  // The watchdog reads crash_markers_, which restore() replaces.
   checkpoints_.reset();
   hash_log_.reset();
   execution_.reset();
   return restore(plan);
 }
 
-/// Creates idle executors for a fenced member. The recorded hashes stay readable, but none are added.
+/// Starts without replay after a state mismatch. The executors stay idle, and the recorded hashes stay readable.
 Result<void> StateMachine::open_fenced(const JournalPosition& end, const Execution::Options& options) {
   LOCKSTEP_TRY(Execution::require_capacity(env_.application, genesis_, options));
   execution_ = std::make_unique<Execution>(env_.application, genesis_, options);
@@ -170,7 +170,7 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.newest_index = newest_index;
   options.keep = config_.snapshots_kept;
   options.retention = {config_.journal_kept_bytes, static_cast<std::int64_t>(config_.journal_kept_hours) * hour_ns};
-  // A dedicated thread can use blocking I/O. The single-threaded layout shares the reactor's disk.
+  // A dedicated snapshot thread can use blocking I/O. Without one, snapshots use the event loop's Disk.
   if (env_.layout.own_threads()) snapshot_disk_ = std::make_unique<PosixDisk>();
   Disk& disk = env_.layout.own_threads() ? *snapshot_disk_ : env_.disk();
   snapshots_ = std::make_unique<SnapshotAgent>(disk, *execution_, *checkpoints_, std::move(options));
@@ -186,7 +186,7 @@ Result<void> StateMachine::open_actor_log() {
 }
 
 Result<void> StateMachine::close_hash_log(std::uint64_t durable_index) {
-  if (fence_ || checkpoints_->log_failed()) return {};  // A fenced member's hash log is kept for diagnosis.
+  if (fence_ || checkpoints_->log_failed()) return {};  // After a state mismatch, keep the log as is for diagnosis.
   BatchPool& pool = execution_->pool();
   const std::uint64_t last = pool.sealed();
   if (pool.executed_by_all() == last && last != hash_log_->last_index()) {

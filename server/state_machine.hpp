@@ -30,13 +30,13 @@ class StateMachine {
   struct ReplayPlan {
     ReplayStart start;
     JournalPosition journal_end;
-    std::uint64_t commit_index = UINT64_MAX;  ///< Later batches are not executed.
-    std::optional<cluster::Fence> fence;      ///< If set, nothing is executed.
-    StartProgress progress;                   ///< May be empty.
+    std::uint64_t commit_index = UINT64_MAX;  ///< Last batch to replay.
+    std::optional<cluster::Fence> fence;      ///< A previously recorded state mismatch. If set, nothing is replayed.
+    StartProgress progress;                   ///< Optional progress callback.
   };
 
-  /// Replays the journal, stopping before a poison message, and compares the state hashes with the hash log. A mismatch
-  /// fences a member and is an error on a standalone node.
+  /// Replays the journal, stopping before any message that keeps crashing the program, and checks the state against the
+  /// hash log. On a mismatch, a standalone node fails to open and a cluster member opens with execution disabled.
   [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
                                                                   const Genesis& genesis, ReplayPlan plan);
 
@@ -52,7 +52,7 @@ class StateMachine {
 
   [[nodiscard]] Execution& execution() { return *execution_; }
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
-  /// Returns null if fenced or halted.
+  /// Returns null if execution has stopped after a state mismatch or repeated handler crashes.
   [[nodiscard]] SnapshotAgent* snapshots() { return snapshots_.get(); }
   /// Returns null if Context::log() output is discarded.
   [[nodiscard]] ActorLog* actor_log() { return actor_log_.get(); }
@@ -72,7 +72,7 @@ class StateMachine {
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;
-  HardState identity_;  // As of startup.
+  HardState identity_;  // Copy taken at startup; never updated.
   Genesis genesis_;
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
@@ -85,7 +85,7 @@ class StateMachine {
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;
   std::unique_ptr<CheckpointAgent> checkpoints_;
-  std::unique_ptr<Disk> snapshot_disk_;  // For the snapshot thread, if any.
+  std::unique_ptr<Disk> snapshot_disk_;  // Blocking I/O for the snapshot thread; null without that thread.
   std::unique_ptr<SnapshotAgent> snapshots_;
 };
 

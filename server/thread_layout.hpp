@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Assigns a node's agents to threads. Immutable.
+/// Decides which thread polls each of a node's components (agents). Immutable.
 
 #include <cstdint>
 #include <memory>
@@ -15,9 +15,9 @@ namespace lockstep {
 
 struct NodeAgents {
   std::vector<Agent*> perimeters;
-  std::vector<Agent*> storage;  ///< Polled in order, after the first perimeter and on its thread.
+  std::vector<Agent*> storage;  ///< Components that order and store batches; polled in order on the first I/O thread.
   std::vector<Agent*> executors;
-  Agent* snapshots = nullptr;  ///< May be null.
+  Agent* snapshots = nullptr;  ///< Writes snapshots; null if they are disabled.
 };
 
 class ThreadLayout {
@@ -29,7 +29,7 @@ class ThreadLayout {
   /// Returns true if each executor and the snapshot agent has its own thread; otherwise they share the I/O thread.
   [[nodiscard]] bool own_threads() const { return own_threads_; }
 
-  /// Creates one runner per thread. Runner i polls perimeter i and sleeps in reactor i.
+  /// Creates one Runner (polling loop) per thread. Client I/O thread i is at index i and waits on `reactors[i]`.
   [[nodiscard]] std::vector<std::unique_ptr<Runner>> make_runners(
       const NodeAgents& agents, Clock& clock, std::span<const std::unique_ptr<io::Reactor>> reactors) const;
 

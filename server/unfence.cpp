@@ -31,7 +31,7 @@ std::string choose_folder(Disk& disk, const std::string& directory, std::uint64_
   return folder;
 }
 
-/// Writes a new hash log with trusted entries only, since startup verifies against it. Safe to repeat after a crash.
+/// Writes a new hash log that holds only hashes confirmed by a majority. Safe to repeat after a crash.
 Result<void> begin_hash_log(Disk& disk, const std::string& directory, const HardState& state,
                             const std::vector<HashEntry>& old_entries, const Fence& fence) {
   auto log = LOCKSTEP_TRY(HashLog::open(disk, directory, state.cluster_id, state.replica_id, UINT64_MAX));

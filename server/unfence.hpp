@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Lets a member execute again after a divergence (with or without a majority) or a poison message. The journal is
+/// Lets a member apply the log again after a state hash mismatch or repeated handler crashes stopped it. The journal is
 /// intact, so nothing is fetched. The next start replays from the newest snapshot confirmed by a majority and compares
-/// the result with the majority's hash. The diverged state is archived:
+/// the result with the majority's hash, if known. The mismatching state is archived:
 ///
 ///     diverged-64/hashlog           the old hash log
 ///     diverged-64/snap-*.snp        snapshots not confirmed by a majority
@@ -21,13 +21,13 @@ namespace lockstep::cluster {
 
 struct Unfenced {
   std::uint64_t diverged_at = 0;    ///< Batch at which the state diverged, or 0.
-  std::uint64_t crashed_at = 0;     ///< Sequence number of the poison message, or 0.
+  std::uint64_t crashed_at = 0;     ///< Sequence number of the message that kept crashing the program, or 0.
   std::uint64_t from_snapshot = 0;  ///< Batch of the snapshot to replay from, or 0.
-  bool is_compared = false;         ///< The next start verifies against the majority's hash.
-  std::string evidence;             ///< Archive folder, or empty.
+  bool is_compared = false;         ///< True if the next start will check its state against the majority's hash.
+  std::string evidence;             ///< Folder to which the mismatching state was moved, or empty.
 };
 
-/// Fails if the directory is in use, belongs to a standalone node, or needs no unfencing.
+/// Fails if the directory is in use, belongs to a standalone node, or records no state mismatch or crashing message.
 [[nodiscard]] Result<Unfenced> unfence(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep::cluster

@@ -27,7 +27,7 @@ struct Address {
 };
 static_assert(sizeof(Address) == 16);
 
-/// A typed actor address. Sends to it are checked at compile time.
+/// The address of an actor of type `Actor`. Sending it a message that it does not handle is a compile error.
 template <class Actor>
 struct Ref {
   std::uint64_t key = 0;

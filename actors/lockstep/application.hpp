@@ -16,12 +16,12 @@ namespace lockstep {
 
 class Application {
  public:
-  /// `actors` and the data they reference must outlive this object. `schemas` are .bfbs buffers.
+  /// `actors` and the data they reference must outlive this object. `schemas` are binary FlatBuffers schemas (.bfbs).
   Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas);
 
   /// Returns null if the actor type is unknown.
   [[nodiscard]] const ActorType* actor(std::uint32_t actor_type) const;
-  /// Returns null if the actor type is unknown or does not receive this message.
+  /// Returns the actor type's handler for a message type, or null if there is none.
   [[nodiscard]] const Handler* find(std::uint32_t actor_type, std::uint32_t message_type) const {
     std::uint32_t at = slot(actor_type, message_type);
     while (true) {
@@ -33,7 +33,7 @@ class Application {
   }
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
-  /// Returns true if any actor type sends to actors. If none does, executor threads need not wait for each other.
+  /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
   /// Returns the schemas as stored in the journal. Each .bfbs follows a 16-byte header (little-endian u64 length, 8
   /// zero bytes) and is zero-padded to a multiple of 16 bytes.

@@ -3,7 +3,7 @@
 
 /// Context is a handler's only interface to the world outside its actor. Every value it returns derives from the
 /// journal, so it is the same on every replica and in every replay. Replies, sends and timers are called effects. They
-/// are applied after the handler returns and discarded if it traps.
+/// are applied after the handler returns and discarded if it fails.
 ///
 /// A Context is valid only during one handler call, on the executor's thread. Do not store it.
 
@@ -32,7 +32,7 @@ using Duration = std::chrono::nanoseconds;
 /// The executor's inputs to one handler call.
 struct Invocation {
   EffectHeader effect;                      ///< Header template for the handler's replies and sends.
-  Address sender;                           ///< Has type 0 for a client request. For a timer, the actor itself.
+  Address sender;                           ///< The value that Context::sender() returns.
   std::uint64_t cluster_seed = 0;           ///< Seed for random().
   std::span<const std::uint32_t> may_send;  ///< Ids of the message types that this actor may send.
   const char* actor_name = "";
@@ -64,7 +64,7 @@ class Context {
   /// Returns the sequence number of the journal record that led to this call.
   [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
   [[nodiscard]] Address self() const { return header_.self; }
-  /// Returns the sending actor, an address of type 0 for a client request, or self() for a timer.
+  /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
   [[nodiscard]] Address sender() const { return invocation_.sender; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, its invocation
@@ -80,7 +80,7 @@ class Context {
   /// Returns a uniform random number in [0, bound). `bound` must not be 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
     LOCKSTEP_ASSERT(bound != 0, "random_below() requires a nonzero bound");
-    const std::uint64_t threshold = (UINT64_MAX % bound + 1) % bound;  // Rejecting 2^64 mod bound values avoids bias.
+    const std::uint64_t threshold = (UINT64_MAX % bound + 1) % bound;  // Redraw below this to avoid modulo bias.
     std::uint64_t value = random();
     while (value < threshold) value = random();
     return value % bound;
@@ -93,7 +93,7 @@ class Context {
   void reply(const Args&... fields) {
     EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
     effect.counter = header_.sends;
-    header_.sends += 1;  // The executor has already saved header_ in the undo log.
+    header_.sends += 1;  // No before_write() needed: header_ is already in the undo log.
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
@@ -105,7 +105,7 @@ class Context {
       effect.kind = EffectKind::send;
       effect.set_target(to.address());
       effect.counter = header_.sends;
-      header_.sends += 1;  // The executor has already saved header_ in the undo log.
+      header_.sends += 1;  // No before_write() needed: header_ is already in the undo log.
     }
   }
 
@@ -127,7 +127,7 @@ class Context {
   /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
   ///
   /// Logging is best effort and is not journaled. Lines are dropped if the disk is slow, and none are written during
-  /// startup replay. If the handler traps, its lines are kept and an extra line reports the trap.
+  /// startup replay. If the handler fails, its lines are kept and an extra line reports the failure.
   template <class... Args>
   void log(fmt::format_string<Args...> format, Args&&... args) const {
     if (invocation_.log == nullptr) return;

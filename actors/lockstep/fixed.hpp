@@ -3,7 +3,7 @@
 
 /// Fixed<D> is a fixed-point number with D decimal places, for money, prices and rates. It stores an int64 count of
 /// 10^-D units, so the range is about +-92 billion for D = 8. Each operation is exact or takes a rounding mode.
-/// Overflow throws std::overflow_error and division by zero throws std::domain_error; both trap the handler. Only
+/// Overflow throws std::overflow_error and division by zero throws std::domain_error; both abort the handler. Only
 /// to_string() allocates.
 ///
 ///     using Money = lockstep::Fixed<2>;
@@ -81,7 +81,7 @@ class Fixed {
 
  public:
   static constexpr unsigned digits = Digits;
-  static constexpr std::int64_t one = detail::power_of_ten(Digits);  ///< Number of units in 1.0.
+  static constexpr std::int64_t one = detail::power_of_ten(Digits);  ///< The stored integer that represents 1.0.
 
   constexpr Fixed() = default;
   [[nodiscard]] static constexpr Fixed of_units(std::int64_t units) { return Fixed(units); }
@@ -165,7 +165,7 @@ constexpr std::optional<Fixed<Digits>> Fixed<Digits>::parse(std::string_view tex
   std::int64_t units = 0;
   unsigned after_point = 0;
   bool point = false;
-  const auto append = [&units](int digit) {  // Accumulates negatively so that INT64_MIN fits.
+  const auto append = [&units](int digit) {  // Builds the negated value, so that INT64_MIN does not overflow.
     return !__builtin_mul_overflow(units, 10, &units) && !__builtin_sub_overflow(units, digit, &units);
   };
   for (const char c : text) {

@@ -126,7 +126,7 @@ class alignas(8) HashMap {
     K key;
     V value;
   };
-  static constexpr std::uint32_t group = 8;  // Control bytes per load; also the minimum capacity.
+  static constexpr std::uint32_t group = 8;  // Slots that a probe checks at once; also the minimum capacity.
   static constexpr std::uint64_t high_bits = 0x8080808080808080ULL;
   static constexpr std::uint64_t low_bits = 0x0101010101010101ULL;
 
@@ -178,7 +178,7 @@ class alignas(8) HashMap {
     return found ? &slots_at()[slot].value : nullptr;
   }
 
-  /// Returns the value for `key`, ready for writing, and whether it was inserted.
+  /// Returns the value for `key`, already saved in the undo log, and whether it was newly inserted.
   std::pair<V*, bool> find_or_insert(Key key) {
     const std::uint64_t hash = Traits::hash(key);
     std::uint64_t slot = 0;

@@ -18,7 +18,7 @@ using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
 struct Numbers {
-  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // These types leave padding in each slot.
+  using Model = std::unordered_map<std::uint64_t, std::uint32_t>;  // Key and value sizes differ, to test slot padding.
   HashMap<std::uint64_t, std::uint32_t> map;
   static std::uint64_t key(std::uint64_t n) { return n << 32; }
   static std::uint32_t value(std::uint64_t n) { return static_cast<std::uint32_t>(n); }
@@ -114,10 +114,10 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
 }
 
 TEST_SUITE("hash_map") {
-  TEST_CASE("random operations on integer keys match std::unordered_map despite rollbacks and arena moves") {
+  TEST_CASE("random operations on integer keys match std::unordered_map, with rollbacks and memory relocation") {
     run_random_operations<Numbers>(7, 1000, 500);
   }
-  TEST_CASE("random operations on string keys match std::unordered_map despite rollbacks and arena moves") {
+  TEST_CASE("random operations on string keys match std::unordered_map, with rollbacks and memory relocation") {
     run_random_operations<Strings>(8, 600, 300);
   }
 
@@ -146,7 +146,7 @@ TEST_SUITE("hash_map") {
     CHECK(fixture.has_image(before));
   }
 
-  TEST_CASE("patterned keys hash evenly in both low and high bits") {
+  TEST_CASE("regularly spaced keys are spread evenly over both the low and the high bits of the hash") {
     using Traits = lockstep::detail::KeyTraits<std::uint64_t>;
     for (const unsigned shift : {0U, 8U, 20U, 32U, 44U, 52U}) {
       std::array<int, 256> low{};

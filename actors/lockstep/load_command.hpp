@@ -24,7 +24,7 @@ class LoadCommand {
  public:
   explicit LoadCommand(MessageBuilder& builder) : builder_(builder) {}
 
-  /// Sends an `M` built from one argument per field; as a query if the handler is read-only. Call once per request.
+  /// Sets the request to an `M` with the given fields. It is sent as a query if the handler is read-only. Call it once.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
     static_assert(Actor::Receives::template contains<M>,

@@ -207,7 +207,7 @@ class alignas(8) Map {
     return {leaf, Layout::template rank<or_equal>(Layout::keys(leaf), leaf->count, key)};
   }
 
-  /// Returns the value for `key`, ready for writing, and whether it was inserted.
+  /// Returns the value for `key`, already saved in the undo log, and whether it was newly inserted.
   std::pair<V*, bool> find_or_insert(Key key) {
     if (root_.is_null()) root_ = first_ = last_ = Layout::make(0);
     Node* leaf = leaf_of(key);
@@ -229,8 +229,8 @@ class alignas(8) Map {
     return {value, true};
   }
 
-  /// Splits the full leaf in which `key` belongs at `index` and returns the new insertion point. An append to the last
-  /// leaf leaves it full, so ascending keys pack densely.
+  /// Splits a full leaf to make room for `key` at `index`, and returns the leaf and index to insert at. If `key` is the
+  /// largest in the map, it starts an empty leaf instead, so that ascending inserts fill every leaf.
   [[gnu::noinline]] std::pair<Node*, std::uint32_t> split_leaf(Key key, std::uint32_t index) {
     Path path;
     Node* const left = descend(key, path);
@@ -257,7 +257,8 @@ class alignas(8) Map {
     return {left, index};
   }
 
-  /// Inserts `right` after the child on `path`, splitting parents as needed. Its keys must be >= `separator`.
+  /// Adds `right` as the next sibling of the node at the end of `path`, splitting parents as needed. All keys in
+  /// `right` must be >= `separator`.
   void add_child(Path& path, Separator separator, Link right) {
     while (path.depth != 0) {
       --path.depth;
@@ -372,7 +373,7 @@ class alignas(8) Map {
   }
 
   Link root_;
-  Link first_;  // First and last leaf.
+  Link first_;  // first_ and last_ are the leftmost and rightmost leaves.
   Link last_;
   std::uint32_t size_ = 0;
 };

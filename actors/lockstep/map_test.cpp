@@ -38,13 +38,13 @@ struct Strings {  // Covers inline and allocated string keys.
   static std::string key(std::uint64_t n) { return std::to_string(n * 7919) + std::string(n % 3 * 10, 'k'); }
   static String value(std::uint64_t n) { return String(std::to_string(n)); }
 };
-struct Levels {  // Few entries per leaf.
+struct Levels {  // Large values, so each B+tree leaf holds few entries.
   using Model = std::map<Price, Wide>;
   Map<Price, Wide> map;
   static Price key(std::uint64_t n) { return {-static_cast<std::int64_t>(n / 4), n}; }
   static Wide value(std::uint64_t n) { return {{n, n + 1}}; }
 };
-struct Sides {  // Many entries per leaf.
+struct Sides {  // One-byte keys and values, so each B+tree leaf holds many entries.
   using Model = std::map<std::uint8_t, bool>;
   Map<std::uint8_t, bool> map;
   static std::uint8_t key(std::uint64_t n) { return static_cast<std::uint8_t>(n); }
@@ -145,10 +145,10 @@ void run_random_operations(std::uint64_t seed, int steps, std::uint64_t keys) {
 }
 
 TEST_SUITE("map") {
-  TEST_CASE("random operations on integer keys match std::map despite rollbacks and arena moves") {
+  TEST_CASE("random operations on integer keys match std::map, with rollbacks and memory relocation") {
     run_random_operations<Numbers>(3, 600, 2000);
   }
-  TEST_CASE("random operations on string keys match std::map despite rollbacks and arena moves") {
+  TEST_CASE("random operations on string keys match std::map, with rollbacks and memory relocation") {
     run_random_operations<Strings>(4, 600, 1000);
   }
   TEST_CASE("random operations on aggregate keys and large values match std::map") {

@@ -80,7 +80,7 @@ class Optional {
   }
 
   alignas(T) std::byte storage_[sizeof(T)] = {};
-  std::uint8_t engaged_[alignof(T)] = {};  // Sized to avoid padding.
+  std::uint8_t engaged_[alignof(T)] = {};  // Nonzero if there is a value. An array, to avoid padding.
 };
 static_assert(sizeof(Optional<std::uint64_t>) == 16 && sizeof(Optional<std::uint8_t>) == 2);
 

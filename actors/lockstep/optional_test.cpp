@@ -27,7 +27,7 @@ std::string name_of(std::uint64_t value) {
 }
 
 TEST_SUITE("optional and array") {
-  TEST_CASE("random operations match std::optional despite rollbacks and arena moves") {
+  TEST_CASE("random operations match std::optional, with rollbacks and memory relocation") {
     std::mt19937_64 random(11);
     TwinState<Slots> twins;
     std::array<std::optional<std::string>, 4> names;

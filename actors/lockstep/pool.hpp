@@ -186,7 +186,7 @@ class alignas(8) Pool {
                             std::to_string(handle.generation) + "; the handle is stale or invalid");
   }
 
-  /// Appends a slot that is ready for writing.
+  /// Appends a slot. The caller can write to it without calling before_write().
   Slot* append_slot() {
     const std::uint32_t chunk = chunk_of(high_);
     if (directory_.is_null()) directory_ = detail::allocate_block(max_chunks * sizeof(Link));
@@ -227,7 +227,7 @@ class alignas(8) Pool {
   std::uint32_t high_ = 0;  // Number of slots ever used.
   std::uint32_t free_ = 0;  // Index + 1 of the first free slot, or 0.
   std::uint32_t size_ = 0;
-  std::uint32_t base_generation_ = 0;  // Initial generation of new slots; always even.
+  std::uint32_t base_generation_ = 0;  // Initial generation of new slots. Always even, which marks a slot as free.
   [[maybe_unused]] std::uint32_t zero_ = 0;
 };
 static_assert(sizeof(Pool<std::uint64_t>) == 24);

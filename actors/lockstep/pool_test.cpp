@@ -31,7 +31,7 @@ struct ModelOrder {
 using Model = std::map<std::pair<std::uint32_t, std::uint32_t>, ModelOrder>;
 
 TEST_SUITE("pool") {
-  TEST_CASE("random operations on live and stale handles match a reference model despite rollbacks and arena moves") {
+  TEST_CASE("random operations on live and stale handles match a simple model, with rollbacks and memory relocation") {
     std::mt19937_64 random(10);
     TwinState<Book> twins;
     Model model;

@@ -14,7 +14,7 @@
 ///       if (const auto* bulk = reply.as<Bulk>()) out.bulk(bulk->value()->string_view());
 ///     }
 ///
-/// Both functions run on the perimeter thread. They must not block and should leave application logic to the actor.
+/// Both functions run on a client I/O thread. They must not block and should leave application logic to the actor.
 
 #include <charconv>
 #include <cstdint>
@@ -64,8 +64,8 @@ class Writer {
   std::string& output_;
 };
 
-/// A client command, valid during one call to translate(). Call ask() to forward it to an actor, or reply() to reply
-/// immediately. Otherwise the codec handles it as a built-in or unknown command.
+/// A Redis command, valid during one call to translate(). Call ask() to forward it to an actor, or reply() to reply
+/// immediately. If neither is called, the server treats it as a built-in or unknown command.
 class Command {
  public:
   /// `arguments[0]` is the command name as sent. `name` is its upper-case form.

@@ -63,7 +63,7 @@ void run(State& queues, const Op& op) {
 }
 
 TEST_SUITE("ring") {
-  TEST_CASE("random operations match std::deque despite rollbacks and arena moves") {
+  TEST_CASE("random operations match std::deque, with rollbacks and memory relocation") {
     std::mt19937_64 random(9);
     TwinState<Queues> twins;
     Model model;

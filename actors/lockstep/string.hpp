@@ -79,7 +79,7 @@ class alignas(8) String {
 
  private:
   static constexpr std::size_t inline_bytes = 12;
-  struct Block {  // Stored in bytes_ when size_ > inline_bytes.
+  struct Block {  // Describes a long string's allocation. Stored in bytes_ in place of the inline text.
     Link link;
     std::uint32_t capacity_bytes;
     std::uint32_t zero;
@@ -106,7 +106,7 @@ class alignas(8) String {
     detail::record_write(to, text.size());
     std::memmove(to, text.data(), text.size());
   }
-  /// Sets the size and zeroes any removed bytes. Must not switch between inline and block storage.
+  /// Sets the size and zeroes any removed bytes. The old and new sizes must both fit inline, or both not fit.
   void set_size(std::size_t size) {
     if (size < size_) {
       detail::record_write(chars() + size, size_ - size);

@@ -43,7 +43,7 @@ void run(Target& text, const Op& op) {
 }
 
 TEST_SUITE("string") {
-  TEST_CASE("random operations match std::string despite rollbacks and arena moves") {
+  TEST_CASE("random operations match std::string, with rollbacks and memory relocation") {
     std::mt19937_64 random(2);
     TwinState<Text> twins;
     std::string model;

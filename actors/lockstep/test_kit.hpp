@@ -10,7 +10,7 @@
 ///     kit.advance(48h);
 ///
 /// Every test also checks determinism. The destructor replays all input at different addresses on three executors and
-/// compares the state, effects and chain hashes.
+/// checks that the hashes of the state and the output are the same.
 ///
 /// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
 /// overrides both. Not thread-safe.
@@ -55,7 +55,7 @@ class TestKitCore {
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
-  /// Calls `sends` and executes all the requests it sends as one batch.
+  /// Runs the callback `sends`, then executes all the requests that it sent as one batch.
   template <class Sends>
   void together(Sends&& sends) {
     open_batch();
@@ -82,7 +82,7 @@ class TestKitCore {
   bool expect() {
     return expect<M>([](const M&) {});
   }
-  /// Expects that the next request's handler failed with `kind`. expect_no_reply() expects success without a reply.
+  /// Expects that the oldest unchecked request failed with `kind`. expect_no_reply() expects success without a reply.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
   /// Expects that no replies are pending.

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A trap aborts a handler, rolls back its writes and discards its effects. Every replica must reach the same outcome,
-/// so traps depend only on logical limits and never on host resources.
+/// A trap is a handler failure: the handler's writes are rolled back and its output is discarded. Every replica must
+/// reach the same outcome, so traps depend only on configured limits and never on the host's available resources.
 
 #include <cstdint>
 #include <string_view>
@@ -19,7 +19,7 @@ enum class TrapKind : std::uint16_t {
   write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends`.
-  no_actor = 9,          ///< The target actor does not exist. Queries only.
+  no_actor = 9,          ///< A query was sent to an actor that does not exist.
   skipped = 10,          ///< An operator skipped the message.
 };
 

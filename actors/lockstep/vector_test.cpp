@@ -17,7 +17,7 @@ using lockstep::testing::Op;
 using lockstep::testing::TwinState;
 
 struct Row {
-  std::uint64_t id = 7;  // Tests a nonzero default.
+  std::uint64_t id = 7;  // Nonzero, to check that new elements are constructed and not just zeroed.
   String name;
   bool operator==(const Row&) const = default;
 };
@@ -104,7 +104,7 @@ void check_equal(const Table& table, const Model& model) {
 }
 
 TEST_SUITE("vector") {
-  TEST_CASE("random operations match std::vector despite rollbacks and arena moves") {
+  TEST_CASE("random operations match std::vector, with rollbacks and memory relocation") {
     std::mt19937_64 random(1);
     TwinState<Table> twins;
     Model model;

@@ -58,7 +58,7 @@ struct FrameHeader {
   /// Lets the node discard cached replies numbered below `request - ack_distance`. A value of 0 acknowledges all
   /// earlier requests. Must be 0 in frames other than requests.
   std::uint16_t ack_distance = 0;
-  std::uint64_t request = 0;  ///< Chosen by the client; increasing and unique within a session.
+  std::uint64_t request = 0;  ///< Request number, chosen by the client; increasing and unique within a session.
   std::uint32_t message_type = 0;
   std::uint32_t actor_type = 0;
   std::uint64_t key = 0;
@@ -78,7 +78,7 @@ inline constexpr std::uint16_t protocol_version = 1;
 /// Optional features. A feature is used only if both sides advertise it.
 enum Capability : std::uint32_t {
   capability_queries = 1U << 0,
-  /// Opens or resumes a session. Without this flag, the client can only query until it sends a hello with the flag.
+  /// Requests a new or resumed session. A client without a session can only send queries or another hello.
   capability_sessions = 1U << 1,
 };
 
@@ -102,11 +102,11 @@ struct HelloOk {
   std::uint16_t version = wire::protocol_version;  ///< The negotiated version.
   std::uint16_t zero = 0;
   std::uint32_t capabilities = 0;
-  std::uint64_t session = 0;         ///< 0 for a query-only connection.
+  std::uint64_t session = 0;         ///< Session id, or 0 for a query-only connection.
   std::uint64_t session_secret = 0;  ///< Required to resume the session.
   std::uint64_t schema_id = 0;       ///< Schema id of the node's application.
   std::uint32_t max_payload_bytes = 0;
-  std::uint32_t max_in_flight = 0;      ///< The node stops reading at this many outstanding requests.
+  std::uint32_t max_in_flight = 0;      ///< The node stops reading the connection at this many unanswered requests.
   std::uint32_t reply_window = 0;       ///< Limit on unacknowledged replies: ack_distance must be below it.
   std::uint32_t session_expiry_ms = 0;  ///< Idle time after which the session expires.
 };
@@ -126,13 +126,13 @@ enum class WireError : std::uint32_t {
   unsupported = 7,          ///< The node does not support this operation.
   trapped = 8,              ///< The handler failed and was rolled back. `detail` is the TrapKind.
   stopping = 9,             ///< The node is shutting down.
-  halted = 10,              ///< The node has stopped executing because the next message crashes it.
+  halted = 10,              ///< The node has stopped applying the log because a handler keeps crashing.
   window = 11,              ///< Not executed: too many unacknowledged replies (see HelloOk::reply_window).
-  stale = 12,               ///< Not executed: the client has already acknowledged this request number.
+  stale = 12,               ///< Not executed: the client already acknowledged the reply to this request number.
   no_session = 13,          ///< The session is unknown or ended, or the secret is wrong. Closes the connection.
   reply_lost = 14,          ///< The request already ran, but its reply did not fit in the reply cache.
   session_moved = 15,       ///< Another connection resumed the session. Closes this connection.
-  not_leader = 16,          ///< `detail` is the leader's id, or 0 if unknown. Closes the connection.
+  not_leader = 16,          ///< Not the leader. `detail` is the leader's id (0 if unknown). Closes the connection.
 };
 inline constexpr std::size_t wire_error_count = 17;
 

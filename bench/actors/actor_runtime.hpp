@@ -75,11 +75,11 @@ class ActorRuntime {
   ActorRuntime& operator=(const ActorRuntime&) = delete;
   virtual ~ActorRuntime() = default;
 
-  /// Returns false under backpressure.
+  /// Sends a transaction to the actor. Returns false, without sending, if the runtime's queue is full.
   virtual bool send(const Transaction& transaction) = 0;
   /// Lets the runtime do pending work, such as reading replies, on the sending thread. Call between sends.
   virtual void poll_once() = 0;
-  /// Returns all balances. No transaction may be in flight.
+  /// Returns all account balances. Call only when no transaction is in flight.
   virtual std::vector<std::int64_t> balances() = 0;
 };
 

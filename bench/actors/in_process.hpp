@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A node without network or disk. Bank deposits pass through the sequencer, the executor and the reply ring, including
+/// Runs bank deposits through a node's request path, without network or disk: ordering, execution and reply, including
 /// batch and state hashing. One thread runs all stages, so the result excludes cross-thread costs.
 ///
-/// With sessions, requests are deduplicated and replies are cached, as for a native client. Without sessions, requests
-/// are handled like RESP commands.
+/// If `sessions` is nonzero, requests are deduplicated and replies are cached, as for lockstep's own clients. Otherwise
+/// both steps are skipped, as for Redis clients.
 
 #include <algorithm>
 #include <array>

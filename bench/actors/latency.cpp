@@ -28,12 +28,12 @@ constexpr std::array percentile_names{"p50", "p90", "p99", "p99.9", "p99.99", "m
 constexpr double goal_rate_per_s = 100e3;
 constexpr double goal_ratio = 40;
 
-/// The samples of one runtime at one rate.
+/// The measurements of one actor runtime at one request rate.
 struct RateSamples {
-  std::array<std::vector<double>, percentiles.size()> us;  ///< One value per sample.
+  std::array<std::vector<double>, percentiles.size()> us;  ///< Latencies, indexed by percentile, then by sample.
   std::vector<double> replies_per_s;
   Histogram all_ns;
-  std::string regimes;  ///< Inter-core latency class of each sample (see regime.hpp), or ~ if it changed.
+  std::string regimes;  ///< One letter per sample: the inter-core latency class, or ~ if it changed mid-sample.
   int overloaded = 0;
 };
 

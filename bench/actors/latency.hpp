@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares the latency of the actor runtimes at increasing open-loop rates and in a closed loop.
+/// Compares the latency of the actor runtimes at several fixed request rates and at full speed.
 
 #include "bench/support/results.hpp"
 #include "bench/support/table.hpp"

@@ -21,7 +21,7 @@ namespace {
 
 constexpr std::uint64_t warm_up_transactions = 4'000;
 constexpr std::uint64_t warm_up_window = 64;
-/// Due transactions are sent in groups, so that a runtime can batch them.
+/// Maximum transactions sent between two polls. Sending several at once lets the runtime batch them.
 constexpr int sends_per_poll = 64;
 constexpr double reply_timeout_s = 20;
 constexpr std::chrono::milliseconds cooldown{60};
@@ -49,7 +49,7 @@ class Load final : public Replies {
 
   void take(std::uint64_t number, bool) override {
     const std::uint64_t now = ticks();
-    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // The runtime serializes calls.
+    const std::uint64_t taken = replied_.load(std::memory_order_relaxed);  // Calls to take() never overlap.
     if (contestant_.actors == 1 && number != taken) reordered_ = true;
     numbers_ += number;
     if (number >= warm_up_transactions) {
@@ -157,7 +157,7 @@ class Load final : public Replies {
   double interval_ticks_ = 0;
   SendTimes sent_at_;
 
-  // Written by take().
+  // The fields below are written by take() when a reply arrives.
   bool reordered_ = false;
   std::uint64_t numbers_ = 0;
   std::uint64_t last_reply_ = 0;

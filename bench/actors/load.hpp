@@ -24,14 +24,14 @@ struct Contestant {
 };
 
 struct LoadPlan {
-  double rate_per_s = 0;     ///< If 0, sending is limited only by `window` (closed loop).
-  std::uint64_t window = 0;  ///< In-flight limit of the closed loop.
+  double rate_per_s = 0;     ///< Transactions per second, or 0 to send as fast as `window` allows.
+  std::uint64_t window = 0;  ///< Maximum transactions in flight. Applies only if rate_per_s is 0.
   double seconds = 0;        ///< Time spent sending.
 };
 
 struct LoadRun {
   Histogram latency_ns;
-  double replies_per_s = 0;  ///< From the start to the last reply.
+  double replies_per_s = 0;  ///< Average throughput from the end of warm-up to the last reply.
   bool overloaded = false;   ///< Sending took at least 25% longer than scheduled.
 };
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorRuntime on lockstep, without network or disk. The sending thread runs the sequencer and reads the reply rings.
-/// Each executor runs on its own pinned thread, with state hashing enabled.
+/// Implements ActorRuntime with lockstep, without network or disk. The sending thread also orders the requests and
+/// reads the replies. Each executor runs its actors on its own pinned thread, with state hashing enabled.
 
 #include <memory>
 
@@ -12,8 +12,8 @@ namespace lockstep::bench {
 
 struct LockstepShape {
   unsigned executors = 1;
-  /// Transaction n goes to actor n % actors. Each actor has its own accounts. Replies are ordered only within an
-  /// executor.
+  /// Number of actors, each with its own accounts. Transaction n goes to actor n % actors. Replies from different
+  /// executor threads can arrive out of order.
   unsigned actors = 1;
 };
 

@@ -16,7 +16,7 @@ namespace {
 
 struct Message {
   Transaction transaction;
-  bool accepted = false;  ///< Set in replies.
+  bool accepted = false;  ///< In a reply, true if the transaction was applied. Unused in a request.
 };
 
 class Actor {
@@ -31,7 +31,7 @@ class Actor {
   friend class Pool;
   std::mutex mutex_;
   std::deque<Message> mailbox_;
-  bool is_scheduled_ = false;  // Running or in the ready queue.
+  bool is_scheduled_ = false;  // True while the actor is running or waiting in the ready queue.
 };
 
 class Pool {

@@ -23,7 +23,7 @@ constexpr double sample_seconds = 0.1;
 constexpr unsigned scaled_actors = 256;
 constexpr std::uint64_t window_per_executor = 1024;
 
-/// The rates measured at one degree of concurrency.
+/// The benchmark configuration for concurrency level `n`, and the throughput measured with it.
 struct Degree {
   unsigned n = 1;
   Contestant contestant;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures throughput by in-flight transactions and by executor count, and fits the Universal Scalability Law to each.
+/// Measures how throughput scales with the number of in-flight transactions and with the number of executor threads.
 
 #include "bench/support/results.hpp"
 #include "bench/support/table.hpp"

@@ -18,7 +18,7 @@ namespace {
 
 struct Message {
   Transaction transaction;
-  bool accepted = false;  ///< Set in replies.
+  bool accepted = false;  ///< In a reply, true if the transaction was applied. Unused in a request.
 };
 
 /// Runs `handler` for each message, on one thread at a time.

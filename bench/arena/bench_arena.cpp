@@ -44,7 +44,7 @@ class Buffer {
 
 // In each allocator below, take() returns a block and end_tick() frees all blocks.
 
-/// The lower bound: an unchecked pointer increment.
+/// The fastest possible allocator, used as a baseline: increments a pointer without a bounds check.
 class BareStore {
  public:
   explicit BareStore(std::uint32_t blocks) : buffer_(blocks), next_(buffer_.span().data()) {}
@@ -71,7 +71,7 @@ class Tick {
   TickArena arena_;
 };
 
-/// A fixed buffer without heap fallback. Calls use the concrete type, so the compiler can devirtualize them.
+/// Allocates from a fixed buffer with std::pmr. Calls use the concrete type, so the compiler can devirtualize them.
 class Monotonic {
  public:
   explicit Monotonic(std::uint32_t blocks)
@@ -84,7 +84,7 @@ class Monotonic {
   std::pmr::monotonic_buffer_resource resource_;
 };
 
-/// Calls through an opaque base pointer, as std::pmr containers do.
+/// Like Monotonic, but allocates through a virtual call, as std::pmr containers do.
 class VirtualMonotonic : public Monotonic {
  public:
   explicit VirtualMonotonic(std::uint32_t blocks) : Monotonic(blocks), hidden_(&resource_) {
@@ -137,7 +137,7 @@ void check(Source& source, std::uint32_t blocks_per_tick) {
   std::exit(1);
 }
 
-/// Not inlined, so that all allocators are measured in the same loop.
+/// Runs the timed allocation loop. Not inlined, so that the calling code cannot affect how the loop is compiled.
 template <class Source>
 [[gnu::noinline]] void run_ticks(Source& source, std::uint32_t blocks_per_tick) {
   for (std::uint32_t taken = 0; taken < blocks_per_sample; taken += blocks_per_tick) {

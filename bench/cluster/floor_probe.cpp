@@ -47,7 +47,7 @@ void set_no_delay(const Descriptor& socket) {
   check_call(::setsockopt(socket.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on) == 0, "TCP_NODELAY");
 }
 
-/// Returns false at the end of the stream.
+/// Reads one complete message. Returns false if the peer closed the connection.
 bool receive_whole(const Descriptor& socket, Message& message) {
   const ssize_t got = ::recv(socket.get(), message.data(), message.size(), MSG_WAITALL);
   check_call(got >= 0, "recv");

@@ -23,7 +23,7 @@ namespace {
 
 constexpr std::uint64_t account = 2'000'000'003;
 constexpr auto branch = ref<::bank::Branch>(account % ::bank::branches);
-constexpr std::chrono::milliseconds pause{20};  // Between deposits. Longer than the heartbeat interval.
+constexpr std::chrono::milliseconds pause{20};  // Delay between deposits. Longer than the heartbeat interval.
 constexpr std::int64_t timeout_ns = 5'000'000'000;
 
 Client connect(const char* port) {

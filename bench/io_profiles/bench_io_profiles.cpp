@@ -29,7 +29,7 @@ const std::vector<Load> loads{
     {.connections = 32, .depth = 8, .work_ns = 1000, .rate = 100'000},
 };
 
-/// Omits SQPOLL unless its spinning kernel thread can have a dedicated CPU.
+/// Returns the I/O strategies to measure. Includes SQPOLL only if forced or if its kernel thread can have its own CPU.
 std::vector<Profile> profiles_for(const Placement& placement, bool force_sqpoll) {
   std::vector<Profile> profiles(all_profiles.begin(), all_profiles.end());
   if (placement.submitter || force_sqpoll) return profiles;

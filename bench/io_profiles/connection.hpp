@@ -50,7 +50,7 @@ class Connection {
   /// Returns true if replies are pending, no send is in flight and another buffer is free.
   [[nodiscard]] bool can_send() const { return replied_ > 0 && !sending_ && held_ + 1 < buffers; }
   [[nodiscard]] bool is_sending() const { return sending_; }
-  /// Returns all pending replies, which stay valid until released(). Requires can_send().
+  /// Starts a send and returns the reply bytes to write, which stay valid until released(). Requires can_send().
   [[nodiscard]] std::span<const std::byte> start_send();
   /// Marks the current send as complete.
   void sent() { sending_ = false; }
@@ -64,8 +64,8 @@ class Connection {
   std::byte* memory_;
   std::size_t current_ = 0;  // Index of the buffer being filled.
   std::size_t filled_ = 0;   // Bytes in the current buffer.
-  std::size_t replied_ = 0;  // Bytes already converted to replies.
-  std::size_t held_ = 0;     // Sent buffers not yet released.
+  std::size_t replied_ = 0;  // Bytes of the current buffer in which replies have overwritten the requests.
+  std::size_t held_ = 0;     // Number of send buffers that the kernel may still be using.
   bool sending_ = false;
 };
 

@@ -35,7 +35,7 @@ std::optional<std::uint64_t> tracepoint(const char* name) {
   return id;
 }
 
-/// Opens a disabled event that new threads of `task` inherit. Returns a closed descriptor on failure.
+/// Opens a disabled perf counter for `task` and the threads it later creates. Returns a closed descriptor on failure.
 Descriptor open_event(std::uint32_t type, std::uint64_t config, const std::string& filter, pid_t task) {
   perf_event_attr attributes{};
   attributes.size = sizeof attributes;
@@ -139,7 +139,7 @@ MachineTotals read_machine_totals() {
   }
   std::ifstream stat("/proc/stat");
   std::string name;
-  // proc(5): user nice system idle iowait irq softirq steal
+  // The columns of /proc/stat are: user nice system idle iowait irq softirq steal. See proc(5).
   std::uint64_t ticks[8]{};
   stat >> name;
   for (std::uint64_t& each : ticks) stat >> each;

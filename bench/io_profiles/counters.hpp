@@ -19,12 +19,12 @@ namespace lockstep::bench {
 /// Returns the current thread ids of a process.
 [[nodiscard]] std::vector<pid_t> threads_of(pid_t process);
 
-/// A field is empty if its event is unsupported or not permitted.
+/// The totals of the perf counters. A field is empty if the kernel does not support or permit that counter.
 struct EventCounts {
-  std::optional<std::uint64_t> system_calls;   ///< Made by the server.
+  std::optional<std::uint64_t> system_calls;   ///< System calls made by the server.
   std::optional<std::uint64_t> ipis;           ///< Inter-processor interrupts sent by server or client.
   std::optional<std::uint64_t> io_uring_ipis;  ///< Interrupts in `ipis` that deliver io_uring completions.
-  std::optional<std::uint64_t> l1d_misses;     ///< Load misses in the server.
+  std::optional<std::uint64_t> l1d_misses;     ///< L1 data cache read misses in the server.
 };
 
 /// Counts events between start() and stop(). Not thread-safe.
@@ -46,11 +46,11 @@ class EventCounters {
     std::uint64_t config = 0;
     std::string filter;  ///< Optional tracepoint filter.
   };
-  /// An event counted in several threads.
+  /// Counts one perf event in several threads and sums the results.
   struct Counter {
-    std::optional<Event> event;  ///< Empty if unavailable.
+    std::optional<Event> event;  ///< The perf event to count. Empty if unavailable on this machine.
     std::vector<Descriptor> threads;
-    bool complete = false;  ///< True if every thread is counted.
+    bool complete = false;  ///< True if counting succeeded in every thread.
 
     void open(std::span<const pid_t> tasks);
     [[nodiscard]] std::optional<std::uint64_t> close();
@@ -66,9 +66,9 @@ class EventCounters {
 struct MachineTotals {
   std::uint64_t reschedule_interrupts = 0;  ///< RES in /proc/interrupts.
   std::uint64_t call_interrupts = 0;        ///< CAL in /proc/interrupts.
-  double busy_seconds = 0;                  ///< Summed over all CPUs.
-  double stolen_seconds = 0;                ///< Taken by the hypervisor.
-  double all_seconds = 0;                   ///< Busy, stolen and idle.
+  double busy_seconds = 0;                  ///< Time spent running code, summed over all CPUs.
+  double stolen_seconds = 0;                ///< CPU time taken by the hypervisor.
+  double all_seconds = 0;                   ///< Sum of busy, stolen and idle CPU time.
 };
 [[nodiscard]] MachineTotals read_machine_totals();
 

@@ -21,15 +21,15 @@ struct Measurement {
   double p50_us = 0;
   double p99_us = 0;
   double p999_us = 0;
-  double voluntary_per_1000 = 0;  ///< Server context switches.
+  double voluntary_per_1000 = 0;  ///< Voluntary context switches in the server.
   double involuntary_per_1000 = 0;
-  double server_cpu_us = 0;  ///< Per request.
+  double server_cpu_us = 0;  ///< Server CPU time per request.
   double res_per_1000 = 0;   ///< Rescheduling interrupts, system-wide.
   double cal_per_1000 = 0;
   std::optional<double> ipis_per_1000;           ///< Inter-processor interrupts.
   std::optional<double> io_uring_ipis_per_1000;  ///< Inter-processor interrupts caused by io_uring.
-  std::optional<double> l1d_misses;              ///< Per request.
-  double system_calls = 0;                       ///< Per request.
+  std::optional<double> l1d_misses;              ///< L1 data cache misses in the server, per request.
+  double system_calls = 0;                       ///< System calls made by the server, per request.
   double foreign_share = 0;                      ///< CPU time used by other processes.
   double stolen_share = 0;
   Histogram latencies_ns;

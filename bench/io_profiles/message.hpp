@@ -20,10 +20,10 @@ namespace lockstep::bench {
 enum class MessageKind : std::uint32_t { request = 1, reply = 2 };
 
 struct Message {
-  std::uint32_t length;  ///< Bytes after this field: 60.
+  std::uint32_t length;  ///< Number of bytes after this field; always 60.
   MessageKind kind;
   std::uint64_t number;  ///< Identifies the request.
-  std::uint64_t digest;  ///< 0 in a request.
+  std::uint64_t digest;  ///< In a reply, the hash of the request. In a request, 0.
   std::array<std::uint64_t, 5> payload;
 };
 inline constexpr std::size_t message_bytes = 64;

@@ -14,7 +14,7 @@ namespace lockstep::bench {
 enum class Profile {
   epoll_pool,   ///< Workers share one epoll descriptor (ONESHOT | ET).
   shared_ring,  ///< Workers share one io_uring, with a lock for each of its queues.
-  own_ring,     ///< Each pinned worker has a SINGLE_ISSUER ring.
+  own_ring,     ///< Each worker has its own io_uring, created with SINGLE_ISSUER.
   deferred,     ///< Like `own_ring`, plus DEFER_TASKRUN.
   send_zc,      ///< Like `deferred`, plus zero-copy sends (SEND_ZC) from registered buffers.
   sqpoll,       ///< Like `own_ring`, plus one shared SQPOLL thread. SQPOLL cannot use DEFER_TASKRUN.
@@ -26,8 +26,8 @@ inline constexpr std::array all_profiles{Profile::epoll_pool, Profile::shared_ri
 
 /// The CPU assigned to each thread. All I/O strategies use the same assignment, to keep the comparison fair.
 struct Placement {
-  std::vector<int> workers;      ///< One thread per entry.
-  std::optional<int> client;     ///< Empty if the client is not pinned.
+  std::vector<int> workers;      ///< CPU of each worker thread.
+  std::optional<int> client;     ///< CPU of the client. Empty if the client is not pinned.
   std::optional<int> submitter;  ///< CPU of the SQPOLL thread. Empty if no CPU is left.
 };
 

@@ -19,8 +19,8 @@ constexpr double quiet_share = 0.2;
 using Value = std::function<std::optional<double>(const Measurement&)>;
 
 struct Figure {
-  const char* heading;  ///< Used in printed tables.
-  const char* name;     ///< Used in the CSV file.
+  const char* heading;  ///< Column heading in printed tables.
+  const char* name;     ///< Name of the metric in the CSV file.
   const char* unit;
   int decimals;
   bool higher_is_better;
@@ -82,7 +82,7 @@ std::string cell(std::optional<double> value, int decimals) {
   return value ? fmt::format("{:.{}f}", *value, decimals) : "n/a";
 }
 
-/// Returns the median throughput of `samples` relative to `first`, comparing the i-th sample of each.
+/// Divides each throughput in `samples` by that of `first` in the same round, and returns the median ratio.
 std::optional<double> paired_ratio(const Samples& samples, const Samples& first) {
   std::vector<double> ratios;
   for (std::size_t i = 0; i < std::min(samples.rounds.size(), first.rounds.size()); ++i) {

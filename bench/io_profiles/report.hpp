@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Formats the samples as tables and plots. A closed-loop sample is dropped if other processes used over 20% of the
-/// CPUs and a quieter sample exists. Open-loop samples are always kept, because they leave CPU time unused.
+/// Formats the samples as tables and plots. A sample taken at full speed is dropped if other processes used over 20% of
+/// the CPUs, unless that would drop all samples. Fixed-rate samples are always kept, because they leave spare CPU time.
 
 #include <string>
 #include <vector>
@@ -33,7 +33,7 @@ struct LoadSamples {
 [[nodiscard]] Table cost_table(const LoadSamples& samples);
 /// Describes the inter-core latency and the CPU use of other processes during the measurements.
 [[nodiscard]] std::string describe_conditions(const LoadSamples& samples);
-/// Merges the latencies of the retained samples.
+/// Merges the samples' latency histograms, skipping samples that were dropped because the machine was busy.
 [[nodiscard]] Histogram latencies_of(const Samples& samples);
 [[nodiscard]] Plot latency_plot(const LoadSamples& samples);
 /// Returns the CSV table, with one row per load, profile and metric.

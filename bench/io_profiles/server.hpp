@@ -15,7 +15,7 @@
 
 namespace lockstep::bench {
 
-/// The server's configuration, sent by the parent process as raw bytes, because both run the same binary.
+/// The server's configuration. The parent sends it as raw bytes, which is safe because both run the same binary.
 struct ServerPlan {
   static constexpr std::uint32_t max_workers = 64;
   Profile profile = Profile::epoll_pool;
@@ -29,7 +29,7 @@ struct ServerPlan {
 /// Totals since the server started.
 struct ServerUsage {
   std::uint64_t requests = 0;
-  std::uint64_t system_calls = 0;  ///< Counted by the workers.
+  std::uint64_t system_calls = 0;  ///< System calls as counted by the workers themselves, without perf.
   std::int64_t voluntary_switches = 0;
   std::int64_t involuntary_switches = 0;
   std::int64_t cpu_ns = 0;

@@ -17,7 +17,7 @@
 
 namespace lockstep::bench {
 
-/// Written by one worker and read by the control thread. Relaxed, because the counts publish no other data.
+/// One worker's counters, which the server's main thread reads. Relaxed ordering suffices: they guard no other data.
 struct alignas(64) WorkerCounts {
   std::atomic<std::uint64_t> requests{0};
   std::atomic<std::uint64_t> system_calls{0};
@@ -47,8 +47,8 @@ class Service {
   Service(const Service&) = delete;
   Service& operator=(const Service&) = delete;
 
-  /// Runs a worker on the calling thread and never returns. Calls `ready` after setup; the next worker starts only
-  /// then.
+  /// Runs a worker on the calling thread and never returns. Calls `ready` once the worker is set up. The server waits
+  /// for that call before it starts the next worker.
   virtual void run(std::size_t worker, const std::function<void()>& ready) = 0;
 };
 

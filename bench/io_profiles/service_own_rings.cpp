@@ -16,7 +16,7 @@ constexpr unsigned completions = 8192;
 constexpr unsigned submitter_idle_ms = 1000;
 constexpr std::uint64_t send_mark = 1;  // user_data is 2 * connection index, plus this bit for a send.
 
-/// An io_uring provided buffer ring. Buffers are recycled one by one and published in batches.
+/// The receive buffers provided to io_uring. recycle() queues a used buffer; publish() returns them all to the kernel.
 class ProvidedBuffers {
  public:
   static constexpr unsigned count = 512;
@@ -66,7 +66,7 @@ class WorkerRing {
         zero_copy_(state.plan.profile == Profile::send_zc),
         polled_(state.plan.profile == Profile::sqpoll) {}
 
-  /// `shared_submitter` is the descriptor of a ring whose SQPOLL thread is shared, or -1.
+  /// Creates the io_uring. Unless `shared_submitter` is -1, reuses the SQPOLL thread of the ring with that descriptor.
   void open(unsigned flags, int shared_submitter) {
     io_uring_params params{};
     params.flags = flags | IORING_SETUP_CQSIZE | IORING_SETUP_SUBMIT_ALL;
@@ -147,7 +147,7 @@ class WorkerRing {
       buffers_.recycle(buffer);
       if (connection.can_send()) send(index);
     }
-    // A multishot receive also stops when buffers run out or the completion queue is full.
+    // Restart the multishot receive if it stopped because buffers ran out or the completion queue was full.
     const bool still_armed = (entry.flags & IORING_CQE_F_MORE) != 0;
     if (!still_armed && (entry.res > 0 || entry.res == -ENOBUFS)) arm(index);
   }
@@ -177,7 +177,7 @@ class WorkerRing {
 
   io_uring_sqe* next_entry() {
     io_uring_sqe* entry = io_uring_get_sqe(&ring_);
-    // With SQPOLL, the kernel may not have consumed the submitted entries yet.
+    // Retry while the submission queue is full. With SQPOLL, the kernel empties the queue asynchronously.
     while (entry == nullptr) {
       if (const int result = polled_ ? io_uring_sqring_wait(&ring_) : io_uring_submit(&ring_); result < 0)
         server_failed("io_uring_submit", -result);
@@ -222,7 +222,7 @@ class OwnRings final : public Service {
 
  private:
   ServiceState& state_;
-  int first_ring_ = -1;  // Written before the second worker starts.
+  int first_ring_ = -1;  // Descriptor of worker 0's io_uring. Set before the other workers start.
 };
 
 }  // namespace

@@ -71,11 +71,11 @@ class SharedRing final : public Service {
     return count;
   }
 
-  /// Returns false if the connection closed or its send failed, which cancels the linked receive.
+  /// Processes the requests of a completed receive. Returns false if the connection closed or the previous send failed.
   bool serve(const Completion& completion, WorkerCounts& counts) {
     if (completion.result <= 0) return false;
     Connection& connection = state_.connections[completion.connection];
-    if (connection.is_sending()) {  // The linked send completed before this receive started.
+    if (connection.is_sending()) {  // That send is complete: the kernel starts a receive only after the previous send.
       connection.sent();
       connection.released();
     }

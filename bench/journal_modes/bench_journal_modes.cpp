@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Measures the cost to a matching engine's thread of logging 200,000 execution reports of 128 bytes. Compares
-/// write(2), RecordLog with each writer, and the journal, both unpaced and at one report per microsecond. Then compares
-/// durable journal writes with the raw disk.
+/// Measures how much logging delays an application thread. The data is 200,000 trade execution reports of 128 bytes.
+/// Compares write(2), each RecordLog mode and the journal, both at full speed and at one report per microsecond. Then
+/// compares durable journal writes with the raw disk.
 
 #include <fmt/format.h>
 
@@ -31,8 +31,8 @@ using WhenFull = RecordLogOptions::WhenFull;
 
 constexpr std::size_t reports_per_run = 200'000;
 constexpr std::uint64_t flow_seed = 42;
-constexpr std::size_t shared_cpu_writes = 500;       // With SQPOLL on a shared CPU, a write can take milliseconds.
-constexpr std::size_t large_ring_bytes = 32 << 20;   // Holds a whole run, including 16-byte frame headers.
+constexpr std::size_t shared_cpu_writes = 500;       // Few, because SQPOLL on a shared CPU can take ms per write.
+constexpr std::size_t large_ring_bytes = 32 << 20;   // Holds all reports of a run and their 16-byte headers.
 constexpr std::size_t small_ring_bytes = 128 << 10;  // Holds about 900 reports.
 
 /// A logging mode and its results.

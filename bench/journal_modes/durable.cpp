@@ -22,11 +22,11 @@
 namespace lockstep::bench {
 namespace {
 
-constexpr std::uint32_t in_flight = 8;  // The journal's default.
+constexpr std::uint32_t in_flight = 8;  // Maximum blocks being written at once. Matches the journal's default.
 constexpr std::uint64_t segment_bytes = 64 << 20;
 constexpr std::uint32_t record_payload_bytes = 128;
 
-/// Returns record lengths that fill exactly one block.
+/// Returns the payload lengths of the records for one journal block of `block_bytes`.
 std::vector<std::uint32_t> lengths_for(std::uint32_t block_bytes) {
   if (block_bytes == disk_block_bytes) return {record_payload_bytes};
   const std::uint32_t payload_bytes = block_bytes - block_header_bytes(block_bytes - disk_block_bytes);
@@ -55,7 +55,7 @@ class FreshJournal {
             reactor_->disk(), or_exit(recover(reactor_->disk(), {.directory = directory})),
             {.segment_bytes = segment_bytes, .max_inflight = in_flight, .preallocated_segments = 1}, {}))) {
     constexpr std::int64_t quiet_ns = 20'000'000;
-    // Wait until the second segment exists and the writer is idle. It saves the hard state after creating a segment.
+    // Wait until the second segment exists and the writer has been idle for quiet_ns, so that its setup I/O is over.
     for (std::int64_t busy_ns = now_ns(); now_ns() - busy_ns < quiet_ns || !writer_->can_append();)
       if (poll_or_wait(1'000'000) != 0 || segments_in(directory_) < 2) busy_ns = now_ns();
   }
@@ -201,7 +201,7 @@ double DurableLoad::raw_seconds(const std::string& directory) const {
   const auto blocks = static_cast<std::uint32_t>(blocks_->batches.size());
   std::uint32_t submitted = 0;
   std::uint32_t durable = 0;
-  std::uint32_t covered = 0;  // Writes covered by the sync in flight.
+  std::uint32_t covered = 0;  // Number of writes that are durable once the latest sync completes.
   std::uint32_t syncs = 0;
   const std::int64_t began_ns = SystemClock{}.steady_ns();
   while (durable < blocks) {

@@ -13,10 +13,10 @@
 
 namespace lockstep::bench {
 
-/// Batches that each fill one block. Every measurement writes them to a new journal or file.
+/// Benchmark data: prebuilt batches of one journal block each. Every measurement writes them to a new journal or file.
 class DurableLoad {
  public:
-  /// `block_bytes` must be a multiple of 4096. A 4096-byte block holds a single 128-byte record.
+  /// `block_bytes` must be a multiple of 4096. Blocks are filled with records, except that 4096 selects just one.
   DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks);
   ~DurableLoad();
   DurableLoad(const DurableLoad&) = delete;

@@ -20,7 +20,7 @@ double ms_since(std::int64_t began_ns) {
   return static_cast<double>(SystemClock{}.steady_ns() - began_ns) / 1e6;
 }
 
-/// Verifies and removes the file. `dropped_numbers` lists the dropped report numbers in ascending order.
+/// Exits unless the file holds exactly `reports`, minus those in the sorted `dropped_numbers`. Then deletes the file.
 void check_file(const std::string& path, std::span<const ExecutionReport> reports,
                 std::span<const std::uint64_t> dropped_numbers) {
   const Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));

@@ -29,7 +29,7 @@ struct HotRun {
   std::uint64_t dropped = 0;
 };
 
-/// Reports to append, one every `period_ns`. A period of 0 disables pacing.
+/// The reports to append to the log, one every `period_ns`, or as fast as possible if the period is 0.
 struct Load {
   std::span<const ExecutionReport> reports;
   double period_ns = 0;
@@ -41,7 +41,7 @@ struct Load {
 /// Calls write(2) for each report.
 [[nodiscard]] HotRun run_naive_write(const Load& load, const std::string& directory);
 
-/// Appends to a RecordLog. Overrides `options.path`.
+/// Appends each report to a RecordLog in `directory`. Ignores `options.path`.
 [[nodiscard]] HotRun run_record_log(const Load& load, const std::string& directory, RecordLogOptions options);
 
 /// Appends to the journal with fsync durability. The calling thread checksums, timestamps and batches each report, as a

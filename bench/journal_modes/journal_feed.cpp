@@ -21,10 +21,10 @@
 namespace lockstep::bench {
 namespace {
 
-/// Sleep under backpressure, as RecordLog does. At real-time priority, yielding would not let other threads run.
+/// How long to sleep when the journal's buffers are full. At real-time priority, yielding would starve other threads.
 constexpr auto stall_backoff = std::chrono::microseconds(50);
 
-/// Runs a JournalAgent on its own thread. Committed batches are marked as executed immediately.
+/// Writes the journal on its own thread. No actors run, so batches are marked as executed as soon as they commit.
 class JournalThread {
  public:
   explicit JournalThread(const std::string& directory)

@@ -31,7 +31,7 @@ void check_http2(std::int64_t code, const char* what) {
 
 void append_field(std::string& out, char tag, std::string_view bytes) {
   out += tag;
-  out += static_cast<char>(bytes.size());  // A one-byte varint.
+  out += static_cast<char>(bytes.size());  // The field length. It is below 128, so its varint is one byte.
   out += bytes;
 }
 
@@ -146,7 +146,7 @@ class EtcdGrpc final : public Protocol {
 
   std::string_view value_;
   nghttp2_session* session_ = nullptr;
-  std::deque<Put> puts_;  ///< Indexed by slot. nghttp2 needs stable addresses.
+  std::deque<Put> puts_;  ///< The request in each slot. A deque, because nghttp2 keeps pointers to the elements.
   Slots* completed_ = nullptr;
 };
 

@@ -91,7 +91,7 @@ class ProtocolAdapter final : public LoadAdapter {
   client::ClientSocket socket_;
   std::unique_ptr<Protocol> protocol_;
   Pipelining pipelining_;
-  std::vector<std::optional<std::int64_t>> planned_ns_;  ///< Indexed by slot. Empty if the slot is free.
+  std::vector<std::optional<std::int64_t>> planned_ns_;  ///< Scheduled send time per request slot; empty if unused.
   Protocol::Slots free_;
   Protocol::Slots completed_;
   std::string input_;

@@ -31,15 +31,15 @@ class Protocol {
   [[nodiscard]] virtual bool is_ready() const { return true; }
 
   virtual void encode(std::uint32_t slot, std::uint64_t index, std::string& out) = 0;
-  /// Parses a prefix of `input` and adds acknowledged slots to `completed`. Returns the bytes consumed, or 0 if more
-  /// input is needed.
+  /// Parses replies from the start of `input` and adds the slots of the answered requests to `completed`. Returns the
+  /// bytes consumed, or 0 if more input is needed.
   virtual std::size_t decode(std::string_view input, Slots& completed, std::string& out) = 0;
 };
 using ProtocolFactory = std::function<std::unique_ptr<Protocol>(std::uint32_t connection)>;
 
 enum class Pipelining : std::uint8_t {
-  sliding,  ///< Each reply allows another request.
-  batched,  ///< The pipeline drains before it is refilled, as in redis-benchmark.
+  sliding,  ///< A new request can be sent as soon as any reply arrives.
+  batched,  ///< New requests wait until all earlier ones are answered, as in redis-benchmark.
 };
 
 /// Opens the connections for run_load_on() and completes their handshakes. Exits on failure.

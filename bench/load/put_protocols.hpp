@@ -18,7 +18,7 @@ namespace lockstep::bench {
 inline constexpr std::size_t key_bytes = 16;
 inline constexpr std::size_t max_value_bytes = 127;
 
-/// Scatters request indexes over 100,000 keys.
+/// Maps a request index pseudo-randomly to one of 100,000 keys.
 [[nodiscard]] inline std::string key_of(std::uint64_t index) {
   return fmt::format("key:{:012}", index * 0x9E3779B97F4A7C15U % 100'000);
 }

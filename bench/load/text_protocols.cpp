@@ -100,7 +100,7 @@ class EtcdHttp final : public Protocol {
 
  private:
   std::string value_;
-  std::queue<std::uint32_t> pending_;  ///< Replies arrive in request order.
+  std::queue<std::uint32_t> pending_;  ///< Slots of the unanswered requests, in the order their replies will arrive.
 };
 
 }  // namespace

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Measures node startup from a snapshot and the journal after it, with a cold page cache. Compares it with two lower
-/// bounds: reading the files sequentially with O_DIRECT, and executing the batches from memory. The goal is defined for
-/// --mib 4096.
+/// Measures how long a node takes to load a snapshot and replay the later journal, with a cold page cache. Compares
+/// that time with two lower bounds: reading the files sequentially with O_DIRECT, and executing the batches from
+/// memory. The printed performance goal applies to a 4 GiB journal (--mib 4096).
 
 #include <fmt/format.h>
 #include <unistd.h>

@@ -12,10 +12,10 @@ namespace lockstep::bench {
 
 struct SnapshotWritten {
   std::uint64_t bytes = 0;
-  double seconds = 0;  ///< From request to completion, under light load.
+  double seconds = 0;  ///< Time from requesting the snapshot until it was complete, under light load.
 };
 
-/// Writes the directory: some messages, a snapshot, then `bytes` of journal.
+/// Creates a data directory: journals some messages, takes a snapshot, then appends `bytes` more to the journal.
 SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes);
 
 /// Returns the sorted paths of the segments and snapshots.
@@ -24,7 +24,7 @@ SnapshotWritten make_journal(const std::string& directory, std::uint64_t bytes);
 /// Evicts the segments and snapshots from the page cache.
 void drop_from_cache(const std::string& directory);
 
-/// Opens a node on the directory, which recovers its state, and closes it.
+/// Starts a node that recovers its state from `directory`, then shuts the node down.
 void start_node(const std::string& directory);
 
 }  // namespace lockstep::bench

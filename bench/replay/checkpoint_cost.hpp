@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures checkpoint hashing time by state size and dirty page count, and as a share of the cost per message.
+/// Measures how long state hashing takes for various state sizes and dirty page counts, and its overhead per message.
 
 #include "bench/support/results.hpp"
 #include "bench/support/table.hpp"

@@ -42,7 +42,7 @@ struct Prepared {
   alignas(16) std::array<std::byte, 80> payload{};
 };
 
-/// Funds every account, then alternates deposits and transfers. A transfer also sends a message to a second branch.
+/// Encodes one deposit per account, then alternating deposits and transfers. Transfers cause actor-to-actor messages.
 std::vector<Prepared> prepare_messages() {
   std::vector<Prepared> messages(16'384);
   MessageBuilder builder(4096);

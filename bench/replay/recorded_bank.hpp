@@ -9,17 +9,17 @@
 namespace lockstep::bench {
 
 struct Recording {
-  std::uint64_t messages = 0;  ///< Client requests only.
+  std::uint64_t messages = 0;  ///< Number of client requests. Messages between actors are not counted.
   std::uint64_t bytes = 0;     ///< Journal size.
   double seconds = 0;          ///< From the first request to the last reply.
 };
 
-/// Creates `directory` with about `bytes` of journal from pre-encoded requests. One thread sequences, writes the
-/// journal and reads replies. The executor has its own thread.
+/// Runs the bank until it has written about `bytes` of journal to the new `directory`. The calling thread orders the
+/// pre-encoded requests, writes the journal and reads replies. A second thread runs the actors.
 [[nodiscard]] Recording record_bank(const std::string& directory, std::uint64_t bytes);
 
 /// Replays the journal with one thread per executor and returns the elapsed seconds. With 0 executors, runs on the
-/// calling thread. Exits if a checkpoint differs from the hash log.
+/// calling thread. Exits if a state hash differs from the one recorded in the original run.
 [[nodiscard]] double replay_bank(const std::string& directory, std::uint32_t executors, const Recording& recording);
 
 }  // namespace lockstep::bench

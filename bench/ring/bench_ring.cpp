@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Compares SpscRing with other queues for throughput and round-trip time, and measures the effect of each optimization.
-// Items are 8 or 64 bytes and are published singly, lazily or in batches. lockstep accesses batches in place, while
-// Boost copies them. All queues hold 4,096 items and run in the same loops.
+// Items are 8 or 64 bytes. They become visible to the consumer one by one, at intervals ("lazy") or in batches.
+// SpscRing accesses batches in place, while Boost copies them. All queues hold 4,096 items and run in the same loops.
 
 #include <fmt/format.h>
 
@@ -42,7 +42,7 @@ class SampleSize {
   std::uint64_t items_ = 100'000;
 };
 
-/// Returns a case that measures million items per second.
+/// Returns a benchmark case that measures throughput in millions of items per second.
 template <class Queue, class Produce, class Consume>
 Case throughput_case(std::string name, Produce produce, Consume consume) {
   return {std::move(name), [queue = std::make_shared<Queue>(), size = SampleSize(), produce, consume]() mutable {

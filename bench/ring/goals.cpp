@@ -20,7 +20,7 @@ struct Goal {
   double at_least;
 };
 
-/// Formats the ratio of lockstep's median to that of the best other queue.
+/// Formats the ratio of lockstep's median throughput to the fastest other queue's, and whether it meets the goal.
 std::string check_goal(const Series& series, const Goal& goal) {
   const auto ratio_in = [&](Regime regime) -> std::optional<double> {
     const auto ours = series.of(goal.ours).median(regime);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares ring benchmark results with their goals, as ratios of medians. The goals assume two cores that share a
-/// cache (Regime::close). Without such samples, the most common inter-core latency class is reported.
+/// Compares the ring benchmark's medians with its performance goals. The goals assume two cores that share a cache. If
+/// no sample ran on such cores, the report uses the samples from the most common inter-core latency class (Regime).
 
 #include <string>
 
@@ -14,12 +14,12 @@ namespace lockstep::bench {
 /// Compares lockstep with the best other queue. `at_least` is the target ratio.
 [[nodiscard]] std::string compare_throughput(const Series& series, double at_least);
 
-/// Compares each queue's round trip with that of two bare atomic flags.
+/// Compares each queue's round-trip time with the minimum: two threads signalling each other through atomic flags.
 [[nodiscard]] std::string compare_round_trips(const Series& series);
 
-/// The name of the reference case.
+/// The name of the benchmark case with every optimization enabled, against which the others are compared.
 inline constexpr const char* all_optimizations = "all optimizations";
-/// Reports the relative throughput with each optimization disabled.
+/// Reports how throughput changes when the optimizations are disabled one at a time.
 [[nodiscard]] std::string compare_optimizations(const Series& series);
 
 /// Plots throughput by batch size.

@@ -107,7 +107,7 @@ struct LockstepBatch {
   }
 };
 
-/// ByteRing with one item per frame, which adds 16 bytes of header and padding. Publishes once per batch.
+/// Sends each item as a ByteRing frame, with 16 bytes of overhead. The consumer sees the items a batch at a time.
 struct LockstepFrames {
   ByteRing ring{capacity_items * (sizeof(Line) + ByteRing::frame_alignment)};
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The baseline: a textbook single-producer, single-consumer ring. Each side keeps its index and a cached copy of the
-/// other index on one cache line, and publishes after every item.
+/// The baseline: a textbook single-producer, single-consumer ring. Each thread keeps its index and a cached copy of the
+/// other thread's index on one cache line. Every push or pop is immediately visible to the other thread.
 
 #include <atomic>
 #include <cstddef>

@@ -14,11 +14,11 @@ namespace lockstep::bench {
 struct Optimizations {
   /// Each side caches the other's position and reloads it only when the ring appears full or empty.
   bool cache_positions = true;
-  /// Private state and published positions are on separate cache lines.
+  /// Keeps each thread's private fields on a different cache line from the position that the other thread reads.
   bool pad_private = true;
   /// The producer and the consumer use separate cache lines.
   bool pad_sides = true;
-  /// Uses acquire and release, which are free on x86. A sequentially consistent store is a full fence.
+  /// Uses acquire/release ordering, which is free on x86, instead of seq_cst, which makes each store a full fence.
   bool acquire_release = true;
   /// Each side updates its shared position only every 64 items or when idle, instead of after every item.
   bool lazy = true;
@@ -71,11 +71,11 @@ class TunableRing {
     std::uint64_t seen = 0;  ///< Cached position of the other side.
   };
 
-  /// Pairs with the other side's refresh().
+  /// Makes this thread's position visible to the other thread. Pairs with the load in refresh().
   static void publish(std::atomic<std::uint64_t>& position, const Side& side) {
     position.store(side.next, store_order);
   }
-  /// Pairs with the other side's publish().
+  /// Reloads the cached copy of the other thread's position. Pairs with the store in publish().
   static void refresh(const std::atomic<std::uint64_t>& other, Side& side) { side.seen = other.load(load_order); }
 
   bool is_full() {

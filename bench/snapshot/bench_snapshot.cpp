@@ -59,7 +59,7 @@ class Bench {
     writer_.set_peers({&executor_});
     executor_.start();
     writer_.start();
-    for (std::uint64_t i = 0; i < 2'000'000; ++i) {  // Almost certainly touches every page.
+    for (std::uint64_t i = 0; i < 2'000'000; ++i) {  // Warm up with enough random writes to touch every page.
       while (!node_.send(0, 0)) poll_once();
     }
     while (node_.replied() < node_.sent()) poll_once();
@@ -75,7 +75,7 @@ class Bench {
     const std::uint64_t abandoned = snapshots_.metrics().abandoned_total.value();
     std::uint64_t last_request = 0;
     const std::int64_t started_ns = clock_.steady_ns();
-    std::int64_t planned = 0;  // Messages sent.
+    std::int64_t planned = 0;  // Number of messages sent so far in this round.
     const std::int64_t count = round_ns / interval_ns;
     while (planned < count || node_.replied() < node_.sent()) {
       const std::int64_t now_ns = clock_.steady_ns() - started_ns;

@@ -14,7 +14,7 @@
 namespace lockstep::bench {
 
 inline constexpr std::uint64_t ledgers = 16;
-inline constexpr std::uint32_t ledger_bytes = 16U << 20U;  ///< Per actor; 256 MiB in total.
+inline constexpr std::uint32_t ledger_bytes = 16U << 20U;  ///< State size of each actor; 256 MiB for all 16.
 
 struct Ledger {
   static constexpr auto name = "ledger";

@@ -61,7 +61,7 @@ PairTiming run_pair(const std::function<void()>& first, const std::function<void
     work();
     ended[index] = clock::now();
     if (involuntary_switches() != switches_before)
-      preempted.store(true, std::memory_order_relaxed);  // Read after join.
+      preempted.store(true, std::memory_order_relaxed);  // Relaxed, because it is read only after join().
   };
   std::thread other(side, 1, std::cref(second));
   std::thread one(side, 0, std::cref(first));

@@ -10,7 +10,7 @@
 
 namespace lockstep::bench {
 
-/// Returns the CPUs in the affinity mask. The first call must precede any pinning.
+/// Returns the CPUs that the process may use. The result is cached, so make the first call before pinning any thread.
 [[nodiscard]] const std::vector<int>& allowed_cpus();
 
 /// Returns how often the calling thread has been preempted.
@@ -28,7 +28,7 @@ class Spinner {
   Spinner& operator=(const Spinner&) = delete;
 
  private:
-  std::atomic<bool> stop_{false};  ///< Relaxed; publishes no other data.
+  std::atomic<bool> stop_{false};  ///< Stops the thread. Relaxed ordering suffices, as it guards no other data.
   std::thread thread_;
 };
 

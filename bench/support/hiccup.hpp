@@ -9,12 +9,12 @@
 namespace lockstep::bench {
 
 struct Hiccups {
-  Histogram gaps_ns;   ///< Between consecutive clock readings.
+  Histogram gaps_ns;   ///< Time between consecutive clock readings.
   double seconds = 0;  ///< Duration of the measurement.
   double over_1us_per_s = 0;
 };
 
-/// Spins on the calling thread for `seconds`.
+/// Measures jitter by reading the clock in a loop on the calling thread for `seconds`.
 [[nodiscard]] Hiccups measure_hiccups(double seconds, double ticks_per_ns);
 
 }  // namespace lockstep::bench

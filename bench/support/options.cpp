@@ -12,7 +12,7 @@ namespace lockstep::bench {
 
 namespace {
 
-/// Replaces CLI::PositiveNumber, which accepts NaN and prints a 309-digit upper bound.
+/// Accepts finite positive numbers. CLI::PositiveNumber also accepts NaN, and its error text has a 309-digit number.
 CLI::Validator positive() {
   return {[](const std::string& text) {
             double number = 0;

@@ -16,7 +16,7 @@ struct Options {
 
 /// A benchmark-specific flag.
 struct Switch {
-  std::string name;  ///< Includes the leading dashes.
+  std::string name;  ///< The flag as typed, such as "--force-sqpoll".
   std::string help;
   bool* on = nullptr;
 };

@@ -70,7 +70,7 @@ Plot percentile_plot(std::string title) {
 PlotLine percentile_line(std::string name, const Histogram& values_ns) {
   PlotLine line{.name = std::move(name), .points = {}};
   if (values_ns.count() == 0) return line;
-  // Plot ten points per decade, up to the highest percentile that the sample count supports.
+  // x = 10 is p90, x = 100 is p99, and so on. Plot ten points per factor of 10, until x exceeds the sample count.
   const double farthest = static_cast<double>(values_ns.count());
   for (double x = 1; x <= farthest; x *= std::pow(10.0, 0.1)) {
     line.points.emplace_back(x, static_cast<double>(values_ns.percentile(100 * (1 - 1 / x))) / 1000);

@@ -14,7 +14,7 @@ namespace lockstep::bench {
 struct PlotLine {
   std::string name;
   std::vector<std::pair<double, double>> points;
-  bool fitted = false;  ///< A model curve, drawn without point markers.
+  bool fitted = false;  ///< True for a computed curve, which is drawn without point markers.
 };
 
 struct Plot {
@@ -24,7 +24,7 @@ struct Plot {
   bool logarithmic_x = false;
   bool logarithmic_y = false;
   std::vector<PlotLine> lines;
-  /// x is 1 / (1 - percentile), labelled as percentiles; set by percentile_plot().
+  /// If true, the x axis is labelled with percentiles: x = 10 is p90, x = 100 is p99, and so on.
   bool percentiles = false;
 };
 

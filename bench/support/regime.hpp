@@ -11,14 +11,14 @@
 namespace lockstep::bench {
 
 enum class Regime {
-  siblings,  ///< S: hardware threads of one core; round trip under 85 ns.
-  close,     ///< C: cores that share a cache; 85 to 200 ns.
-  far,       ///< F: distant cores or a busy machine; over 200 ns.
+  siblings,  ///< Two hardware threads of one core: round trip under 85 ns. Printed as "S".
+  close,     ///< Cores that share a cache: round trip of 85 to 200 ns. Printed as "C".
+  far,       ///< Distant cores or a busy machine: round trip over 200 ns. Printed as "F".
   one_cpu,   ///< Inter-core latency was not measured, as in single-threaded benchmarks.
 };
 inline constexpr std::array all_regimes{Regime::siblings, Regime::close, Regime::far, Regime::one_cpu};
 
-/// Returns "S", "C", "F" or "-".
+/// Returns the letter used in reports: "S" (siblings), "C" (close), "F" (far) or "-" (not measured).
 [[nodiscard]] std::string_view regime_name(Regime regime);
 
 struct Probe {

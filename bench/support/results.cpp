@@ -14,7 +14,7 @@ namespace lockstep::bench {
 
 namespace {
 
-/// "CAF, 2 threads" -> "caf-2-threads".
+/// Converts a label for use in a file name: "CAF, 2 threads" becomes "caf-2-threads".
 std::string file_part(const std::string& text) {
   std::string part;
   for (const char each : text) {

@@ -28,7 +28,7 @@ struct Case {
   std::function<Sample()> run;
 };
 
-/// The retained samples of one case.
+/// The samples of one benchmark case, grouped by the latency between the two CPUs at the time (see regime.hpp).
 struct Outcome {
   std::string name;
   std::array<std::vector<double>, all_regimes.size()> samples;
@@ -41,7 +41,7 @@ struct Outcome {
 };
 
 struct Series {
-  std::vector<Outcome> outcomes;                                       ///< In case order.
+  std::vector<Outcome> outcomes;                                       ///< One per benchmark case, in order.
   std::array<std::vector<double>, all_regimes.size()> round_trips_ns;  ///< Measured inter-core latencies.
   double seconds = 0;
 
@@ -52,7 +52,7 @@ struct Series {
   [[nodiscard]] Regime most_common() const;
 };
 
-/// Returns the upper median, or nullopt if there are no values.
+/// Returns the median (for an even count, the larger middle value), or nullopt if there are no values.
 [[nodiscard]] std::optional<double> median_of(std::vector<double> values);
 
 /// Samples two-thread cases for `seconds`, and measures inter-core latency before and after each sample.

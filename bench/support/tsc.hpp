@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The CPU timestamp counter, calibrated against CLOCK_MONOTONIC_RAW. Its resolution and overhead limit accuracy to 10
-/// to 40 ns on virtual machines, so time shorter events in bulk. Thread-safe.
+/// Reads the CPU timestamp counter, calibrated against CLOCK_MONOTONIC_RAW. On virtual machines it is accurate only to
+/// within 10 to 40 ns. To measure a shorter operation, time many repetitions together. Thread-safe.
 
 #include <chrono>
 #include <cstdint>
@@ -23,7 +23,7 @@ namespace lockstep::bench {
 
 struct TickCalibration {
   double ticks_per_ns = 1;
-  std::uint64_t step_ticks = 1;  ///< Observed resolution.
+  std::uint64_t step_ticks = 1;  ///< Smallest observed increment of the counter.
   double overhead_ns = 0;        ///< Median time between back-to-back readings.
 };
 

@@ -48,14 +48,14 @@ TEST_CASE("fitting the scalability model to rates with 2% noise approximates its
   CHECK(fit.worst_error < 0.06);
 }
 
-TEST_CASE("a negative coefficient is fixed at 0 and the others are refitted") {
-  SUBCASE("superlinear scaling") {
+TEST_CASE("fitting the scalability model sets a negative coefficient to 0 and refits the others") {
+  SUBCASE("better-than-linear scaling gives a contention coefficient of 0") {
     const auto fit = must(fit_usl(measured({.gamma = 1e6, .alpha = -0.004, .beta = 0}, 0)));
     CHECK(fit.alpha == 0);
     CHECK(fit.beta >= 0);
     CHECK(fit.gamma > 0.9e6);
   }
-  SUBCASE("a negative beta becomes 0, so throughput has no peak") {
+  SUBCASE("a negative coherence coefficient becomes 0, so the fitted throughput has no peak") {
     const auto fit = must(fit_usl(measured({.gamma = 1e6, .alpha = 0.1, .beta = -1e-6}, 0)));
     CHECK(fit.beta == 0);
     CHECK(fit.alpha == doctest::Approx(0.1).epsilon(0.05));
@@ -72,7 +72,7 @@ TEST_CASE("fitting the scalability model requires six distinct concurrency level
   CHECK(describe_usl(fit_usl(points), points) == "universal scalability law: not fitted: 2 points, 6 are needed\n");
 }
 
-TEST_CASE("the plot contains the points, the fitted curve and a clipped linear-scaling line") {
+TEST_CASE("the scalability plot shows the measurements, the fitted curve and an ideal-scaling line cut off to fit") {
   const auto points = measured({.gamma = 1, .alpha = 0.05, .beta = 0.001}, 0);
   const Plot plot = usl_plot("t", "x", "y", points, fit_usl(points));
   REQUIRE(plot.lines.size() == 3);

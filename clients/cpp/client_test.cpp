@@ -53,7 +53,7 @@ TEST_CASE("a request returns a typed reply") {
   }
 }
 
-TEST_CASE("request() supports struct messages and queries") {
+TEST_CASE("request() can send a FlatBuffers struct and a read-only query") {
   ServedFixture node;
   Client client = connected(node);
   const auto bumped = must(client.request<Bump>(ref<Teller>(1), std::int64_t{-3}));
@@ -100,7 +100,7 @@ TEST_CASE("a message over the payload limit is not sent") {
   CHECK(client.in_flight() == 0);
 }
 
-TEST_CASE("collecting a request that is not in flight fails") {
+TEST_CASE("collect() fails for a request that was never sent") {
   ServedFixture node;
   Client client = connected(node);
   CHECK(client.collect(99).error().kind == Kind::misuse);
@@ -143,7 +143,7 @@ TEST_CASE("send() queues requests while the node is unreachable") {
   CHECK(client.in_flight() == queued);
 }
 
-TEST_CASE("a timed-out request can be collected later") {
+TEST_CASE("the reply can still be collected after collect() times out") {
   ServedFixture node;
   Client client = connected(node, std::chrono::milliseconds(50));
   node.set_silent(true);
@@ -275,7 +275,7 @@ TEST_CASE("the client fails over from an unresponsive node") {
   CHECK(reply.as<GetBalance>()->account() == 44);
 }
 
-TEST_CASE("a pause in the caller does not trigger failover") {
+TEST_CASE("a long pause between send() and collect() does not make the client switch nodes") {
   ServedFixture node;
   ServedFixture other;
   auto client = must(Client::connect({.port = node.port(),

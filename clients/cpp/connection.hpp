@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Drives a Session with a socket and the steady clock, and keeps responses until they are collected. Not thread-safe.
+/// Does the socket I/O and timekeeping for a Session, and keeps each response until collect(). Not thread-safe.
 
 #include <chrono>
 #include <cstdint>

@@ -48,7 +48,7 @@ class LeaderSearch {
       if (!searching_) return std::nullopt;
     }
     if (tried_ == 0) round_end_ = std::min(deadline, start + options_.connect_timeout);
-    // Split the remaining time among untried nodes. Resuming a session needs a commit, so it is allowed longer.
+    // Split the remaining time among untried nodes. A reconnect gets longer, as resuming a session needs a commit.
     const Instant share = start + (round_end_ - start) / static_cast<int>(options_.nodes - tried_++);
     const Instant resume_by = std::max(share, std::min(deadline, start + options_.silence_timeout));
     return ConnectAttempt{node_, start, share, has_connected_ ? resume_by : share};
@@ -59,7 +59,7 @@ class LeaderSearch {
     searching_ = false;
     has_connected_ = true;
   }
-  /// Handles not_leader after a handshake. Followers accept a handshake that does not ask for a session.
+  /// Moves to the next node when the current one accepted the handshake but later replied not_leader.
   void on_redirect(Instant now) {
     if (redirects_++ == 0) outage_since_ = now;
     skip_node();
@@ -79,7 +79,7 @@ class LeaderSearch {
   SearchOptions options_;
   std::size_t node_ = 0;
   std::size_t tried_ = 0;      ///< Nodes tried in the current pass over the node list.
-  std::size_t redirects_ = 0;  ///< Redirects since the last reply.
+  std::size_t redirects_ = 0;  ///< Number of not_leader errors since the last reply.
   bool searching_ = false;
   bool has_connected_ = false;
   Instant outage_since_;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Numbers requests and queries consecutively from 1 and keeps them for resending until they are erased. Storage is
-/// reused, so a steady workload does not allocate. Not thread-safe.
+/// Keeps a copy of each unanswered request or query for resending, and assigns them consecutive numbers from 1. Storage
+/// is reused, so a steady workload does not allocate. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -33,7 +33,7 @@ class PendingRequests {
     advance_oldest_request();
     return header.request;
   }
-  /// Returns true if `number` was pending.
+  /// Removes request `number`. Returns false if it was not pending.
   bool erase(std::uint64_t number) {
     if (!contains(number)) return false;
     entries_[number - first_].erased = true;
@@ -43,7 +43,7 @@ class PendingRequests {
     if (oldest_ - first_ > 3 * (next_ - oldest_)) compact();
     return true;
   }
-  /// Appends pending frame `number` to `output`. A request acknowledges all numbers below oldest_request().
+  /// Appends pending frame `number` to `output`. A request frame also acknowledges the replies before oldest_request().
   void append_to(std::string& output, std::uint64_t number) const {
     wire::FrameHeader header = at(number).header;
     if (header.kind == wire::FrameKind::request)
@@ -57,11 +57,11 @@ class PendingRequests {
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t size() const { return size_; }
   [[nodiscard]] std::uint64_t next_number() const { return next_; }
-  /// Returns the lowest pending number that is not a query, or next_number() if there is none.
+  /// Returns the number of the oldest pending request, ignoring queries, or next_number() if there is none.
   [[nodiscard]] std::uint64_t oldest_request() const { return oldest_request_; }
   /// Returns the distance from the oldest pending request number to the next number, or 0 if no request is pending.
   [[nodiscard]] std::uint64_t window_used() const { return next_ - oldest_request_; }
-  /// Returns the pending numbers in ascending order.
+  /// Returns the numbers of all pending requests and queries in ascending order.
   [[nodiscard]] std::vector<std::uint64_t> numbers() const {
     std::vector<std::uint64_t> found;
     for (const Entry& entry : entries_)

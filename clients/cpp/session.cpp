@@ -169,7 +169,7 @@ void Session::on_connection_error(ClientError cause) {
       while (pending_.window_used() != 0) pending_.erase(expired_.emplace_back(pending_.oldest_request()));
       break;
     case WireError::not_leader:
-      // silent_since_ is the time at which this error was read.
+      // Use silent_since_ as the current time: on_read() set it when this error arrived.
       if (state_ == State::ready && !search_.is_active()) search_.on_redirect(silent_since_);
       break;
     case WireError::overload:

@@ -63,19 +63,19 @@ class Session {
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
   void prepare_request(Instant now);
-  /// Returns true if the node has answered prepare_request() and the reply window has room. A halted node grants no
-  /// session and reports the error in its reply to the request.
+  /// Returns true if the node has answered prepare_request() and the limit on requests in flight is not reached. A node
+  /// that has stopped executing grants no session, but the request is still sent so that the node can return an error.
   [[nodiscard]] bool can_request() const {
     return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
            pending_.window_used() < std::max(node_.reply_window, 1U);
   }
-  /// Queues a request or query and returns its number. A request requires can_request().
+  /// Queues a request or query and returns its number. For a request, can_request() must be true.
   std::uint64_t send(const wire::FrameHeader& header, std::span<const std::byte> payload);
   void abandon(std::uint64_t request) { pending_.erase(request); }
   /// Processes input up to the next response.
   [[nodiscard]] std::optional<Response> next_response();
-  /// Returns true if the driver should close() the session. Otherwise the next request could race with the expiry and
-  /// have an unknown outcome.
+  /// Returns true if the session has been unused for half its expiry time. The caller should then close() it, because
+  /// it could expire during the next request and leave the outcome unknown.
   [[nodiscard]] bool is_idle(Instant now) const;
   /// Queues a frame that closes the session and clears the session ID. The caller then writes output() and disconnects.
   void close();
@@ -103,7 +103,7 @@ class Session {
   [[nodiscard]] bool is_connected() const { return state_ != State::disconnected && state_ != State::failed; }
   /// Returns the cause of the latest disconnect or failure.
   [[nodiscard]] const ClientError& error() const { return error_; }
-  /// Returns the session to resume, or 0.
+  /// Returns the session ID, or 0 if there is no session.
   [[nodiscard]] std::uint64_t id() const { return id_; }
   /// Returns the latest handshake reply.
   [[nodiscard]] const wire::HelloOk& node() const { return node_; }
@@ -133,7 +133,7 @@ class Session {
   std::string output_;
   std::size_t written_ = 0;  ///< Bytes of output_ already sent.
   bool session_requested_ = false;
-  bool awaiting_reply_ = false;  ///< A written frame still needs a reply.
+  bool awaiting_reply_ = false;  ///< True if a frame has been sent and a reply is expected.
   Instant silent_since_;
 };
 

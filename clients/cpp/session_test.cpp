@@ -71,15 +71,15 @@ struct Fixture {
   wire::Hello hello;
 };
 
-TEST_CASE_FIXTURE(Fixture, "the first request opens a session without resending queries") {
+TEST_CASE_FIXTURE(Fixture, "opening a session for the first request does not resend a pending query") {
   dial();
   CHECK(hello.capabilities == wire::capability_queries);
   send("q", FrameKind::query);
-  SUBCASE("during the handshake") {
+  SUBCASE("the request is made during the handshake") {
     session.prepare_request(now);
     accept(0);
   }
-  SUBCASE("after the handshake") {
+  SUBCASE("the request is made after the handshake") {
     accept(0);
     session.prepare_request(now);
   }
@@ -102,7 +102,7 @@ TEST_CASE_FIXTURE(Fixture, "the limit on requests in flight counts from the olde
   CHECK(session.can_request());
 }
 
-TEST_CASE_FIXTURE(Fixture, "a reconnect resumes the session and resends whole pending requests") {
+TEST_CASE_FIXTURE(Fixture, "a reconnect resumes the session and resends unanswered requests from their first byte") {
   open();
   for (std::uint64_t number = 1; number <= 50; ++number) {
     send(std::to_string(number));

@@ -22,8 +22,8 @@ class ClientSocket {
   [[nodiscard]] static std::expected<ClientSocket, std::string> connect(const std::string& host, std::uint16_t port,
                                                                         Deadline deadline);
 
-  /// Both return the bytes transferred, or 0 if the call would block. After an error, including EOF, the socket is
-  /// unusable.
+  /// write() and read() return the number of bytes transferred, or 0 if the call would block. After an error, including
+  /// EOF, the socket is unusable.
   [[nodiscard]] std::expected<std::size_t, std::string> write(std::span<const std::byte> bytes);
   [[nodiscard]] std::expected<std::size_t, std::string> read(std::span<std::byte> into);
 

@@ -22,7 +22,7 @@ class StoresNoVote final : public ForwardingEngine {
   void after(std::uint64_t /*now_ms*/, Update& update) override { update.vote.reset(); }
 };
 
-/// Sends the vote reply immediately but stores the vote only in the next call.
+/// Injected bug: sends the vote reply immediately but stores the vote only in the next engine call.
 class RepliesBeforeVoteIsStored final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void after(std::uint64_t /*now_ms*/, Update& update) override { std::swap(update.vote, late_); }
@@ -52,7 +52,7 @@ class AcknowledgesBeforeDurable final : public ForwardingEngine {
   }
 };
 
-/// Acknowledges its whole durable log instead of the prefix that matches the leader.
+/// Injected bug: a follower acknowledges its whole durable log instead of the prefix that matches the leader.
 class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void after(std::uint64_t /*now_ms*/, Update& update) override {
@@ -62,7 +62,7 @@ class AcknowledgesUnmatchedEntries final : public ForwardingEngine {
   }
 };
 
-/// Base for buggy engines that report too high a commit index. Caps applied() at the wrapped engine's commit index.
+/// Base for buggy engines that report too high a commit index. Hides the extra applied entries from the real engine.
 class InflatesCommitIndex : public ForwardingEngine {
  protected:
   using ForwardingEngine::ForwardingEngine;
@@ -92,7 +92,7 @@ class FollowerCommitsOnReceipt final : public InflatesCommitIndex {
   Index sent_ = 0;
 };
 
-/// Adopts the leader's commit index without checking that the logs match.
+/// Injected bug: a follower adopts the leader's commit index without checking that the logs match.
 class CommitsUnmatchedEntries final : public InflatesCommitIndex {
   using InflatesCommitIndex::InflatesCommitIndex;
   void before_receive(Message& message) override {
@@ -105,7 +105,7 @@ class CommitsUnmatchedEntries final : public InflatesCommitIndex {
   Index leader_commit_ = 0;
 };
 
-/// Commits any entry stored on a quorum, regardless of its term.
+/// Injected bug: the leader commits any entry stored on a quorum, regardless of the entry's term.
 class CommitsOldTermsByCounting final : public InflatesCommitIndex {
   using InflatesCommitIndex::InflatesCommitIndex;
   void before_receive(Message& message) override {
@@ -127,7 +127,7 @@ class CommitsOldTermsByCounting final : public InflatesCommitIndex {
   Term term_ = 0;
 };
 
-/// Commits only when a quorum has the entire log, so it stalls under continuous load.
+/// Injected bug: the leader commits only when a quorum has the entire log, so it stalls under continuous load.
 class CommitsAllOrNothing final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void adjust(Status& status) override {
@@ -137,7 +137,7 @@ class CommitsAllOrNothing final : public ForwardingEngine {
   Index committed_ = 0;
 };
 
-/// Accepts requests before applying an entry of its own term.
+/// Injected bug: a new leader accepts requests before applying an entry of its own term.
 class SettledTooEarly final : public ForwardingEngine {
   using ForwardingEngine::ForwardingEngine;
   void adjust(Status& status) override { status.settled = status.role == Role::leader; }

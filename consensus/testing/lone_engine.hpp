@@ -49,7 +49,7 @@ class LoneEngine {
   [[nodiscard]] const Status& status() const { return engine_->status(); }
   [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
 
-  /// These methods return the Update produced by the call.
+  /// Each method below calls the engine and returns the resulting disk writes and messages.
   template <class Body>
   Update receive(NodeId from, Body body) {
     return of(engine_->receive(now_ms_, {from, std::move(body)}, update_));

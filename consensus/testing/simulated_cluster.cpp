@@ -73,7 +73,7 @@ void SimulatedCluster::run_event(const Event& event) {
   }
   Node& node = *nodes_[event.node - 1];
   if (!node.up) return;
-  if (event.what == EventKind::message) {  // Messages can arrive after a restart.
+  if (event.what == EventKind::message) {  // Unlike other events, messages survive a restart of their target.
     if (std::holds_alternative<InstallRequest>(event.message->body))
       return push(now_us_ + below(50'000), EventKind::fetched, node.id, event.message);
     return process_update(node, node.engine->receive(now_ms(), *event.message, node.update));
@@ -158,7 +158,7 @@ void SimulatedCluster::chaos() {
   push(now_us_ + 20'000 + below(400'000), EventKind::chaos);
 }
 
-/// Requests a random leadership transfer or membership change. Rejections are expected.
+/// Requests a random leadership transfer or membership change. The leader is allowed to reject it.
 void SimulatedCluster::operate() {
   if (!faults_) return;
   Node* const leading = leader();

@@ -2,7 +2,8 @@
 #pragma once
 
 /// Seeded, single-threaded simulation of Raft engines. Injects message delay, loss, duplication and reordering,
-/// partitions (including one-way), crashes with partial writes, slow disks, lost log tails and campaign bans. Checks:
+/// partitions (including one-way), crashes with partial writes, slow disks and lost log tails. Also forbids random
+/// nodes to start elections. Checks:
 ///   * Each term has at most one leader and one vote per node.
 ///   * All nodes apply the same entry at each index.
 ///   * Entries reported as durable are on disk.
@@ -77,7 +78,7 @@ class SimulatedCluster {
     std::uint64_t order;
     EventKind what;
     NodeId node;
-    std::uint64_t incarnation;  ///< Used to discard events scheduled before a restart.
+    std::uint64_t incarnation;  ///< Identifies the run of the node, so that events from before a crash are dropped.
     std::shared_ptr<Message> message;
   };
 

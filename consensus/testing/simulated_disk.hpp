@@ -18,7 +18,7 @@ class SimulatedDisk {
  public:
   struct Write {
     std::uint64_t done_us = 0;
-    std::variant<HardVote, Append, Snapshot> what;  ///< A Snapshot replaces the log.
+    std::variant<HardVote, Append, Snapshot> what;  ///< The data to write. Writing a Snapshot also clears the log.
   };
 
   [[nodiscard]] const HardVote& vote() const { return vote_; }

@@ -204,7 +204,8 @@ void SimulatedCluster::disk_event(Node& node) {
     const SimulatedDisk::Write write = node.disk.finish();
     if (!node.disk.fault().empty()) return violate(fmt::format("node {}: {}", node.id, node.disk.fault()));
     if (const auto* const append = std::get_if<Append>(&write.what)) {
-      if (node.disk.is_done(now_us_) && node.disk.next_is_append() && chance(0.5)) continue;  // Coalesce completions.
+      // Sometimes report several completed appends with one persisted() call.
+      if (node.disk.is_done(now_us_) && node.disk.next_is_append() && chance(0.5)) continue;
       process_update(node, node.engine->persisted(now_ms(), append->ticket, node.update));
     } else if (const auto* const snapshot = std::get_if<Snapshot>(&write.what)) {
       ++stats_.installs;

@@ -13,7 +13,7 @@ struct SimulatedCluster::Node {
   bool up = false;
   bool may_lead = true;
   SimulatedDisk disk;
-  Index recovery_target_index = 0;  ///< Survives crashes.
+  Index recovery_target_index = 0;  ///< Last log index before the disk lost entries, or 0. Survives crashes.
   std::uint64_t slow_us = 0;
   std::uint64_t disk_busy_until_us = 0;
 
@@ -21,8 +21,8 @@ struct SimulatedCluster::Node {
   std::unique_ptr<Engine> engine;
   Update update;
   DescriptorLog log;
-  std::vector<std::pair<Index, Membership>> memberships;  ///< From the snapshot and the log.
-  std::deque<Message> outbox;                             ///< Held until the vote is durable.
+  std::vector<std::pair<Index, Membership>> memberships;  ///< Each membership in the snapshot or log, by index.
+  std::deque<Message> outbox;                             ///< Messages to send once the node's vote is durable.
   Index applied = 0;
   std::uint64_t chain = 0;
   Index seen_commit = 0;

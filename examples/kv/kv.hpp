@@ -22,13 +22,13 @@ namespace kv {
 
 using lockstep::Context;
 
-/// An entry with expires_ns == 0 never expires.
+/// A stored value and its expiry time. An expires_ns of 0 means that it never expires.
 struct Entry {
   lockstep::String value;
   std::int64_t expires_ns = 0;
 };
 
-/// Ordered by time. The serial number breaks ties.
+/// Key of the `expiries` map, ordered by expiry time. The serial number breaks ties.
 struct Expiry {
   std::int64_t at_ns = 0;
   std::uint64_t serial = 0;
@@ -43,7 +43,7 @@ struct Database {
   using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;
-  lockstep::Map<Expiry, lockstep::String> expiries;  // May be stale; `entries` is authoritative.
+  lockstep::Map<Expiry, lockstep::String> expiries;  // Keys by expiry time. May include outdated entries.
   std::uint64_t next_serial = 0;
   std::uint64_t sweeping = 0;  // 1 while a Sweep timer is pending.
 
@@ -170,7 +170,7 @@ struct Database {
   }
 
  private:
-  static constexpr int sweep_keys = 256;  ///< Keys checked per Sweep, so that mass expiry cannot stall requests.
+  static constexpr int sweep_keys = 256;  ///< Maximum keys expired per timer call, to avoid stalling requests.
 
   static std::int64_t now_ns(const Context& cx) { return cx.now().time_since_epoch().count(); }
 

@@ -39,7 +39,7 @@ std::optional<std::int64_t> positive_ttl_ms(Command& command, std::size_t index,
   return std::nullopt;
 }
 
-/// SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]
+/// Translates the Redis command `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | KEEPTTL]`.
 void set(Command& command) {
   if (!command.has_arguments(2, 8)) return;
   auto condition = Condition::Always;
@@ -69,7 +69,7 @@ void set(Command& command) {
   command.ask<Set>(database(command), command.argument(0), command.argument(1), ttl_ms, keep_ttl, condition, want_old);
 }
 
-/// SETEX key seconds value, PSETEX key milliseconds value
+/// Translates the Redis commands `SETEX key seconds value` and `PSETEX key milliseconds value`.
 void set_with_ttl(Command& command, std::int64_t unit_ms) {
   if (!command.has_arguments(3)) return;
   if (const auto ttl_ms = positive_ttl_ms(command, 1, unit_ms))

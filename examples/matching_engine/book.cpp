@@ -19,7 +19,7 @@ struct Book::Subject {
     return {order.key, order.side(), OrderKind::Limit, order.price(), order.remaining, order.executed};
   }
   [[nodiscard]] std::int64_t rank() const { return side == Side::Buy ? -price : price; }
-  /// Returns the worst opposite-side price that this order accepts, as a rank (the price, negated for buy orders).
+  /// Returns the highest rank that this order can trade against. An ask's rank is its price; a bid's is -price.
   [[nodiscard]] std::int64_t limit() const {
     return kind == OrderKind::Market ? std::numeric_limits<std::int64_t>::max() : -rank();
   }
@@ -124,7 +124,7 @@ bool Book::can_fill(const Subject& incoming) const {
   return false;
 }
 
-/// Matches against the oldest order at `level`. Erases the level if it becomes empty.
+/// Trades `incoming` against the oldest order at a price level. Erases the level if it becomes empty.
 void Book::trade(Subject& incoming, Level& level, const MessageContext& context, ReportList& reports) {
   const lockstep::Handle<Order> handle = level.first;
   Order& resting = orders[handle];

@@ -26,7 +26,7 @@
 
 namespace matching {
 
-inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< In ticks.
+inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< Highest valid order price, in ticks.
 inline constexpr std::uint32_t largest_quantity = 1'000'000'000;
 /// Maximum orders per book: 3/4 of a hash table with 2^17 slots. The limit bounds the pause for rehashing.
 inline constexpr std::uint32_t max_orders = 98'304;
@@ -57,7 +57,7 @@ struct MessageContext {
   std::int64_t time_ns = 0;
 };
 
-/// A resting order. Its rank is its price, negated for buy orders.
+/// An order waiting in the book. Its rank (sort key) is its price, negated for buy orders so that the best sorts first.
 struct Order {
   OrderKey key;
   std::int64_t rank = 0;
@@ -93,7 +93,7 @@ struct Book {
   void set_halted(bool now_halted, const MessageContext& context, ReportList& reports);
 
   [[nodiscard]] const Levels& side(Side side) const { return levels[static_cast<std::size_t>(side)]; }
-  /// Returns 0 if the side is empty.
+  /// Returns the highest bid or the lowest ask, or 0 if that side has no orders.
   [[nodiscard]] std::int64_t best_price(Side of) const;
   /// Returns null if the order is not in the book.
   [[nodiscard]] const Order* find(const OrderKey& key) const;

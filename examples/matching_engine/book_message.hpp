@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A book operation as a value, produced by OrderFlow and the importer. It can be applied to a local book or sent to a
-/// node. Call apply() only on the book's thread.
+/// BookMessage describes one order book operation, such as a new order or a cancel. It can be applied to a local book
+/// or sent to a node. Call apply() only on the book's thread.
 
 #include <cstdint>
 
@@ -14,7 +14,7 @@ namespace matching {
 struct BookMessage {
   enum class Kind : std::uint8_t { enter, cancel, reduce, halt, resume };
   Kind kind = Kind::enter;
-  Entry entry = {};      ///< Cancel and reduce use only the key.
+  Entry entry = {};      ///< The new order. A cancel or reduce uses only entry.key.
   std::uint32_t by = 0;  ///< Quantity to subtract, for Kind::reduce.
 };
 

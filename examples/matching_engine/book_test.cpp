@@ -170,7 +170,7 @@ TEST_CASE_FIXTURE(Empty, "the order book agrees with the reference implementatio
   both.check();
 }
 
-TEST_CASE("entered quantity equals resting plus executed plus cancelled quantity") {
+TEST_CASE("the total quantity submitted equals the quantity in the book plus the quantities traded and cancelled") {
   StandaloneArena arena(arena_bytes);
   std::mt19937_64 random(11);
   Book book;
@@ -200,7 +200,7 @@ TEST_CASE("entered quantity equals resting plus executed plus cancelled quantity
   CHECK(asked == rests + 2 * traded + removed);
 }
 
-TEST_CASE("undo restores the arena exactly") {
+TEST_CASE("rolling back order book updates restores its memory byte for byte") {
   StandaloneArena arena(arena_bytes);
   std::mt19937_64 random(5);
   // The test must add the Book struct to the undo log itself. In an actor, the executor does this.
@@ -229,7 +229,7 @@ TEST_CASE("undo restores the arena exactly") {
   root->~Root();
 }
 
-TEST_CASE_FIXTURE(Empty, "orders match in price-time priority at the resting price") {
+TEST_CASE_FIXTURE(Empty, "orders match in price-time priority at the price of the order already in the book") {
   both.apply(order(1, Side::Sell, 102, 10));
   both.apply(order(2, Side::Sell, 101, 10));
   both.apply(order(3, Side::Sell, 101, 10));

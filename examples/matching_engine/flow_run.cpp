@@ -7,7 +7,7 @@ namespace matching {
 
 std::span<const ExecutionReport> FlowRun::next() {
   constexpr std::uint64_t symbol = 1;
-  constexpr std::int64_t opening_ns = 34'200'000'000'000;  // 9:30, as in LOBSTER files.
+  constexpr std::int64_t opening_ns = 34'200'000'000'000;  // Market open (9:30), in nanoseconds since midnight.
   constexpr std::int64_t message_ns = 1'000;
   arena_.use();
   reports_.clear();

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs an OrderFlow through a Book without a node. Timestamps advance by one microsecond per message. Not thread-safe.
+/// Applies synthetic orders to a local Book. Timestamps advance by one microsecond per message. Not thread-safe.
 
 #include <lockstep/detail/standalone_arena.hpp>
 
@@ -35,7 +35,7 @@ class FlowRun {
   std::uint64_t messages_ = 0;
 };
 
-/// Returns the first `count` reports for `seed`.
+/// Returns the first `count` execution reports produced by the synthetic orders for `seed`.
 [[nodiscard]] std::vector<ExecutionReport> execution_reports(std::uint64_t seed, std::size_t count);
 
 }  // namespace matching

@@ -25,9 +25,9 @@ struct Tally {
 
 struct Summary {
   Tally by_type[8];                   ///< Indexed by message type.
-  std::uint64_t named = 0;            ///< Executions that matched only the order named in the file.
-  std::uint64_t others = 0;           ///< Executions that matched an order other than the one in the file.
-  std::uint64_t none = 0;             ///< Executions that matched nothing.
+  std::uint64_t named = 0;            ///< Imported trades that matched only the order that the file specifies.
+  std::uint64_t others = 0;           ///< Imported trades that matched a different order than the file specifies.
+  std::uint64_t none = 0;             ///< Imported trades that matched no order in the book.
   std::uint64_t traded_at_entry = 0;  ///< New orders that traded immediately here but not on the real exchange.
 
   [[nodiscard]] Tally& of(Type type) { return by_type[static_cast<std::size_t>(type)]; }
@@ -103,7 +103,7 @@ class Importer {
     count(messages[oldest.message], *reports, summary_);
     return {};
   }
-  /// `open` is the first unacknowledged message. `last_sent` is the last message that may have reached the node.
+  /// Returns the error for a failed import. Messages `open` to `last_sent` got no reply but may have been applied.
   static std::unexpected<lockstep::Error> failed(std::size_t message, std::size_t open, std::size_t last_sent,
                                                  const lockstep::ClientError& error) {
     return lockstep::fail(

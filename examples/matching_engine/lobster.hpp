@@ -34,11 +34,11 @@ struct LobsterMessage {
     execution = 4,         ///< A visible order traded.
     hidden_execution = 5,  ///< A hidden order traded.
     cross = 6,             ///< Auction trade.
-    halt = 7,              ///< Price -1: trading halts; 0: quoting resumes; 1: trading resumes.
+    halt = 7,              ///< Trading status, given by `price`: -1 halted, 0 quoting resumes, 1 trading resumes.
   };
-  std::int64_t time_ns = 0;  ///< Since midnight.
+  std::int64_t time_ns = 0;  ///< Event time, in nanoseconds since midnight.
   Type type = Type::new_order;
-  std::int64_t order = 0;  ///< 0 or -1 if the event has no order id.
+  std::int64_t order = 0;  ///< Order id. It is 0 or -1 if the event has none.
   std::uint32_t size = 0;
   std::int64_t price = 0;
   std::int8_t direction = 1;
@@ -52,7 +52,7 @@ struct LobsterMessage {
 /// Reads a file. Message i comes from line i + 1. The error lists the first ten invalid lines.
 [[nodiscard]] lockstep::Result<std::vector<LobsterMessage>> read_lobster(const std::string& path);
 
-/// Accounts for the file's resting orders and for the orders generated to match them.
+/// Account ids for an import: one places the file's orders, and the other trades against them to reproduce its trades.
 inline constexpr std::uint64_t resting_account = 1;
 inline constexpr std::uint64_t trading_account = 2;
 

@@ -121,7 +121,7 @@ BookMessage OrderFlow::at(std::uint64_t index) const {
   const bool reduces = slot >= first_reduce_slot;
   const std::uint64_t target = reduces ? reduced_slots[slot - first_reduce_slot] : slot - limit_slots;
   const std::uint64_t age = reduces ? lifetimes[target] / 2 : lifetimes[target];
-  // Early in the stream this wraps around to an unknown order id, which the book rejects.
+  // Early in the stream, the subtraction underflows and gives an unknown order id, which the book rejects.
   const OrderKey key = key_of(block * block_messages + target - age * block_messages);
   return {reduces ? Kind::reduce : Kind::cancel, {.key = key}, reduces ? 10U : 0U};
 }

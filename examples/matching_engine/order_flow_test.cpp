@@ -10,7 +10,7 @@
 
 namespace matching::order_flow_test {
 
-TEST_CASE("an order flow is deterministic and has the documented message mix") {
+TEST_CASE("the order generator is deterministic and produces the documented mix of message types") {
   const OrderFlow flow(9);
   std::map<BookMessage::Kind, int> kinds;
   std::map<OrderKind, int> orders;
@@ -54,7 +54,7 @@ TEST_CASE("each order is cancelled once, after it was entered") {
   CHECK(unknown_cancels == 2'507);
 }
 
-TEST_CASE("an order flow keeps the book non-empty and bounded, and most cancels succeed") {
+TEST_CASE("generated orders keep the book non-empty and bounded in size, and most cancels succeed") {
   FlowRun run(1);
   std::uint64_t late = 0;
   std::uint64_t trades = 0;

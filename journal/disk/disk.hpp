@@ -28,8 +28,8 @@ namespace lockstep {
 enum class FileId : std::int32_t { none = -1 };
 
 enum class OpenMode {
-  read,           ///< Existing file; buffered.
-  write_direct,   ///< Existing file; direct read/write. Offset, length and address must be multiples of 4096.
+  read,           ///< Opens an existing file for buffered reads.
+  write_direct,   ///< Opens an existing file for O_DIRECT I/O. Offsets, lengths and buffers must be 4096-aligned.
   create_direct,  ///< Like write_direct, but creates the file. Fails if it exists.
   append,         ///< Buffered appends. Creates the file if it is missing.
 };
@@ -78,8 +78,8 @@ class Disk {
   virtual void submit_write(FileId file, std::uint64_t offset, std::span<const iovec> pieces, std::uint64_t token) = 0;
   /// Submits an fdatasync, which covers every write completed before this call.
   virtual void submit_sync(FileId file, std::uint64_t token) = 0;
-  /// Runs blocking work on another thread (preallocating a segment takes about 40 ms). `work` may use only blocking
-  /// calls. Completes with 0 or the -errno that matches its ErrorCode. The error message is discarded.
+  /// Runs `work`, such as preallocating a segment (about 40 ms), on another thread. `work` must use only the blocking
+  /// calls. The completion's result is 0 on success, or the error converted to -errno, without its message.
   virtual void submit_background(std::function<Result<void>(Disk&)> work, std::uint64_t token) = 0;
   /// Returns the completions since the last call. The span is valid until the next call.
   [[nodiscard]] virtual std::span<const DiskCompletion> poll() = 0;

@@ -46,7 +46,7 @@ class HeldLock {
   int file_;
 };
 
-TEST_CASE("the writer locks every segment it may write to") {
+TEST_CASE("the journal writer locks the active segment and all preallocated segments") {
   StoppedJournal stopped;
   auto run = must(JournalRun::start(stopped.disk, stopped.data, stopped.history, 2));
   REQUIRE(run->append_durable(1));

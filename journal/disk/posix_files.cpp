@@ -19,7 +19,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t zero_block_bytes = std::size_t{1} << 20;
-// Never written. It is non-const so that it goes into .bss and does not enlarge the executable.
+// Source of zeros, never modified. It is non-const so that it goes into .bss and does not enlarge the executable.
 alignas(4096) std::byte zero_block[zero_block_bytes];
 
 /// Returns the path of an open file, for error messages.

@@ -27,7 +27,7 @@ namespace lockstep {
 
 struct BatchHeader {
   std::uint64_t index = 0;         ///< Log index; contiguous from 1.
-  std::uint64_t first_seq = 0;     ///< Sequence number of the first record (if empty, of the next record).
+  std::uint64_t first_seq = 0;     ///< Sequence number of the first record. In an empty batch, the next unused number.
   std::int64_t first_time_ns = 0;  ///< Timestamp of the first record, or of the batch if it has no records.
   std::int64_t last_time_ns = 0;   ///< Timestamp of the last record, or of the batch if it has no records.
   std::uint32_t record_count = 0;
@@ -48,16 +48,16 @@ static_assert(offsetof(BatchHeader, payload_digest) == 48 && offsetof(BatchHeade
 
 /// A point between two batches. It holds the values that the next batch continues from.
 struct JournalPosition {
-  std::uint64_t index = 0;   ///< Last batch index; 0 for an empty journal.
-  std::uint64_t seq = 0;     ///< Last sequence number.
-  std::int64_t time_ns = 0;  ///< Last timestamp.
+  std::uint64_t index = 0;   ///< Index of the preceding batch; 0 at the start of the journal.
+  std::uint64_t seq = 0;     ///< Sequence number of the preceding record.
+  std::int64_t time_ns = 0;  ///< Last timestamp of the preceding batch.
   Digest chain;
 
   friend bool operator==(const JournalPosition&, const JournalPosition&) = default;
 };
 
 [[nodiscard]] JournalPosition position_after(const BatchHeader& batch);
-/// Returns an empty batch that ends at `position`, as a substitute when the real batch is unavailable.
+/// Returns a placeholder header, with no records, for the batch that ends at `position`.
 [[nodiscard]] BatchHeader batch_at(const JournalPosition& position);
 
 /// Input to seal_batch(): consecutive records with timestamps from `first_time_ns` to `last_time_ns`.
@@ -68,7 +68,7 @@ struct BatchContent {
   std::int64_t last_time_ns = 0;
   std::uint64_t schema_id = 0;
 };
-/// Returns the header of the batch that follows `after`.
+/// Builds the header, including its hashes, for a batch that holds `content` and follows position `after`.
 [[nodiscard]] BatchHeader seal_batch(const JournalPosition& after, const BatchContent& content);
 
 /// A non-owning view of a batch. A view into the sequencer's buffers is valid until every consumer has finished with

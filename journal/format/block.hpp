@@ -36,22 +36,22 @@ void build_block(BlockHeader header, std::span<const std::byte> payload, std::sp
 /// Extracts the batch header from a BATCH block.
 [[nodiscard]] BatchHeader batch_header_of(const BlockHeader& block);
 
-/// Returns a BATCH block header with the batch's fields set. The caller sets the location fields.
+/// Returns a block header filled in from `batch`. The caller sets the node-local fields, such as segment and offset.
 [[nodiscard]] BlockHeader batch_block(const BatchHeader& batch);
 
 enum class BlockVerdict {
   valid,
-  incomplete,   ///< Validation needs `wanted_bytes` from the start of the block.
-  old_content,  ///< Not fully written: each bad sector has 512 aligned zeros, or the block is from another segment.
-  garbage,      ///< Corrupt.
+  incomplete,   ///< The input is too short. Retry with the first `wanted_bytes` bytes of the block.
+  old_content,  ///< Not fully written: the disk still holds zeros, or a block left over from another segment.
+  garbage,      ///< Corrupt in a way that an interrupted write cannot explain.
   newer,        ///< Intact, but the version or type is unsupported.
 };
 
 struct BlockExamination {
   BlockVerdict verdict = BlockVerdict::garbage;
-  /// Set if the header is valid, even if the payload is not.
+  /// The block's header, or null if the header is invalid. An invalid payload does not make it null.
   const BlockHeader* header = nullptr;
-  std::span<const std::byte> payload;  ///< Set if the block is valid.
+  std::span<const std::byte> payload;  ///< The block's payload; empty unless the whole block is valid.
   std::size_t wanted_bytes = 0;
   std::uint64_t bad_offset = 0;  ///< File offset of the first bad sector.
   std::string_view cause;
@@ -78,7 +78,7 @@ struct SealView {
 };
 [[nodiscard]] std::optional<SealView> parse_seal(std::span<const std::byte> payload);
 
-/// Returns the target position of a TRUNCATE block, or nullopt if the payload has the wrong size.
+/// Returns the position that a TRUNCATE block rewinds the journal to, or nullopt if the payload has the wrong size.
 [[nodiscard]] std::optional<JournalPosition> parse_truncate(std::span<const std::byte> payload);
 [[nodiscard]] TruncateTarget truncate_target(const JournalPosition& position);
 

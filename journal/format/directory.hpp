@@ -25,7 +25,7 @@ struct JournalFiles {
   bool has_hard_state = false;
   bool has_snapshots = false;
 
-  /// Returns true if there are data files but no hard state, which is written last when a directory is created.
+  /// Returns true if data files exist without a hard state, as happens when creating the directory is interrupted.
   [[nodiscard]] bool is_incomplete() const { return !has_hard_state && (has_snapshots || !segments.empty()); }
 };
 [[nodiscard]] Result<JournalFiles> list_journal(Disk& disk, const std::string& directory);

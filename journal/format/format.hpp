@@ -81,20 +81,20 @@ struct SegmentHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = segment_magic;
   std::uint16_t version = journal_version;
-  std::uint16_t flags = 0;  ///< Must be 0.
+  std::uint16_t flags = 0;  ///< Reserved; must be 0.
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
   std::uint64_t replica_id = 0;
-  std::uint64_t segment_id = 0;     ///< Contiguous from 1.
-  std::uint64_t nonce = 0;          ///< Random; repeated in every block of the segment.
+  std::uint64_t segment_id = 0;     ///< Segments are numbered consecutively from 1.
+  std::uint64_t nonce = 0;          ///< Random value that every block repeats, which ties the blocks to this file.
   std::uint64_t prev_nonce = 0;     ///< Nonce of the previous segment; 0 for the first.
   std::uint64_t segment_bytes = 0;  ///< File size at creation.
   std::uint32_t block_bytes = disk_block_bytes;
-  std::uint32_t max_inflight = 0;  ///< Block n is submitted only after block n - max_inflight is durable.
+  std::uint32_t max_inflight = 0;  ///< In-flight block limit: block n waits until block n - max_inflight is durable.
   std::uint32_t max_batch_bytes = 0;
   std::uint32_t max_record_bytes = 0;
   std::uint64_t incarnation = 0;  ///< The node's startup count when it created the segment.
-  std::int64_t created_ns = 0;    ///< Informational only.
+  std::int64_t created_ns = 0;    ///< Creation time; informational only.
   std::uint8_t build_id[32] = {};
   std::uint8_t zero[disk_block_bytes - 152] = {};
 };
@@ -112,11 +112,11 @@ static_assert(offsetof(SegmentHeader, build_id) == 120 && offsetof(SegmentHeader
 enum class BlockType : std::uint8_t {
   batch = 1,     ///< Payload: the batch's records.
   mark = 2,      ///< No payload. Written when idle to record that all earlier blocks are durable.
-  truncate = 3,  ///< Payload: TruncateTarget. Discards an uncommitted suffix; cluster members only.
+  truncate = 3,  ///< Payload: TruncateTarget. Written by a cluster member to discard uncommitted batches.
   seal = 4,      ///< Payload: SealSummary and its entries. Ends a segment.
   schema = 5,    ///< Payload: the binary schema (.bfbs) of the following batches.
 };
-/// A reader may skip an unknown block type that has this bit set.
+/// Readers skip a block of unknown type, instead of failing, if the type has this bit set.
 inline constexpr std::uint8_t ignorable_block_bit = 0x80;
 
 inline constexpr std::uint32_t block_flag_inline = 1;
@@ -141,14 +141,14 @@ struct BlockHeader {
   std::uint16_t version = journal_version;
   BlockType type = BlockType::batch;
   std::uint8_t hash_algorithm = hash_xxh3;
-  std::uint32_t header_bytes = 0;  ///< A multiple of 4096.
+  std::uint32_t header_bytes = 0;  ///< Header size, including sector hashes and padding; a multiple of 4096.
   ClusterId cluster_id;
   std::uint64_t segment_id = 0;
   std::uint64_t nonce = 0;
   std::uint64_t file_offset = 0;  ///< The block's own offset; detects misdirected writes.
-  std::uint32_t block_no = 0;     ///< Contiguous from 1 within the segment.
-  std::uint32_t flags = 0;        ///< 0 or block_flag_inline.
-  std::uint32_t total_bytes = 0;  ///< A multiple of 4096.
+  std::uint32_t block_no = 0;     ///< A segment's blocks are numbered consecutively from 1.
+  std::uint32_t flags = 0;        ///< block_flag_inline if the payload is in the header's sector, otherwise 0.
+  std::uint32_t total_bytes = 0;  ///< Size of the whole block; a multiple of 4096.
   std::uint32_t payload_bytes = 0;
   std::uint64_t index = 0;
   std::uint64_t term = 0;  ///< Raft term; 0 on a standalone node.
@@ -188,7 +188,7 @@ inline constexpr std::size_t inline_payload_bytes = disk_block_bytes - sizeof(Bl
 /// one per 1/128 of the segment, so that a reader can seek close to any batch.
 struct SealSummary {
   std::uint64_t batches = 0;
-  std::uint64_t first_index = 0;  ///< Equals last_index + 1 if the segment has no batches.
+  std::uint64_t first_index = 0;  ///< Index of the segment's first batch, or last_index + 1 if there is none.
   std::uint64_t last_index = 0;
   std::uint64_t last_seq = 0;
   std::int64_t last_time_ns = 0;
@@ -198,8 +198,8 @@ struct SealSummary {
 };
 struct SealEntry {
   std::uint64_t index = 0;   ///< Index of the batch at `sector`.
-  std::uint32_t sector = 0;  ///< File offset of the block / 4096.
-  std::uint32_t count = 0;   ///< Number of batches up to the next entry.
+  std::uint32_t sector = 0;  ///< File offset of the batch's block, in 4096-byte sectors.
+  std::uint32_t count = 0;   ///< Number of batches from this SealEntry to the next.
 };
 static_assert(sizeof(SealSummary) == 64 && offsetof(SealSummary, last_chain) == 40);
 static_assert(offsetof(SealSummary, entry_count) == 56);

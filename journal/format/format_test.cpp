@@ -76,7 +76,7 @@ TEST_CASE("T56: the version 1 golden files are readable") {
   CHECK(recovered.schema_ids == std::vector{schema_id_of(example.schema)});
 }
 
-TEST_CASE("a batch header round-trips through a block") {
+TEST_CASE("a batch header can be rebuilt exactly from the journal block that stores the batch") {
   Example example;
   const auto segment = example.file(segment_name(1));
   std::uint64_t at = sizeof(SegmentHeader) + disk_block_bytes;  // Skip the SCHEMA block.

@@ -115,7 +115,7 @@ Result<HardStateFile> HardStateFile::open(Disk& disk, const std::string& directo
   const std::string path = directory + "/" + hard_state_name;
   auto file = LOCKSTEP_TRY(disk.open(path, OpenMode::write_direct));
   HardStateFile opened(disk, file);
-  // Sync first, so that no decision depends on data that is only in the page cache.
+  // Sync before reading, so that the node never acts on a value that a power cut could still undo.
   LOCKSTEP_TRY(disk.sync(file));
   auto value = LOCKSTEP_TRY(read_hard_state(disk, file, path));
   opened.value_ = value;

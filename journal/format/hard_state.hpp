@@ -2,9 +2,9 @@
 #pragma once
 
 /// The hard state is a node's durable metadata outside the log. The fixed-size file holds two copies of one sector, at
-/// offsets 0 and 65536. A store writes and syncs each copy in turn. The node acts on a new value (sends a vote, uses a
-/// preallocated segment) only after both copies hold it. Unlike with alternating slots, one torn or corrupt copy
-/// therefore cannot silently restore an older value.
+/// offsets 0 and 65536. An update writes and syncs each copy in turn. The node acts on a new value (sends a vote, uses
+/// a preallocated segment) only after both copies hold it. Losing one copy therefore cannot roll back a value that the
+/// node has acted on.
 ///
 ///      0         16      24       26    28     32          48       56        64      80    88         96
 ///     +---------+-------+--------+-----+------+-----------+--------+---------+-------+-----+----------+------------+
@@ -18,7 +18,7 @@
 ///     +---------------+------+------------+-------------+-----------+------+------------+------+
 ///      200             201    208          216           224         228    232          2280   4096
 ///
-/// The file also carries one of the two locks on a data directory. Not thread-safe.
+/// A running node locks this file as well as the data directory. Not thread-safe.
 
 #include <optional>
 #include <string>
@@ -35,7 +35,7 @@ inline constexpr std::uint64_t hard_state_file_bytes = hard_state_second_copy + 
 
 /// The journal contains an operator's instruction to skip a message (journal/repair/skips.hpp).
 inline constexpr std::uint32_t hard_state_has_skips = 1;
-/// The journal may contain TRUNCATE blocks, so readers must look ahead for them.
+/// Set if the journal might contain TRUNCATE blocks. Readers must then check whether a later block discards each batch.
 inline constexpr std::uint32_t hard_state_has_truncates = 2;
 inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | hard_state_has_truncates;
 
@@ -43,11 +43,11 @@ inline constexpr std::uint32_t hard_state_known_flags = hard_state_has_skips | h
 /// lead until it has received them again. Persists across restarts.
 enum class RecoveryState : std::uint8_t {
   normal = 0,
-  recovering = 1,  ///< Truncated tail or new member: batches up to recovery_target_index may be missing.
+  recovering = 1,  ///< The member is new or lost its log tail, so it might lack batches up to recovery_target_index.
   repairing = 2,   ///< Acknowledged batches are missing and must be fetched from peers.
 };
 
-/// The recovery_target_index of a joining member. It cannot know what an earlier member with its id acknowledged.
+/// The recovery_target_index of a new member, which cannot know what a previous node with the same id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
 struct HardState {
@@ -61,20 +61,20 @@ struct HardState {
   std::uint64_t sequence = 0;  ///< Incremented by each update.
   Digest parent;               ///< Checksum of the previously stored value.
   std::uint64_t term = 0;
-  std::uint64_t voted_for = 0;          ///< Replica id + 1; 0 means no vote.
+  std::uint64_t voted_for = 0;          ///< 1 + the id of the replica voted for in `term`; 0 means no vote.
   std::uint64_t incarnation = 0;        ///< Number of startups on this directory.
   std::uint64_t oldest_segment_id = 1;  ///< Segments with lower ids have been pruned.
-  std::uint64_t newest_segment_id = 0;  ///< All segments up to this id must exist.
+  std::uint64_t newest_segment_id = 0;  ///< All segments from oldest_segment_id up to this id must exist.
   std::uint64_t snapshot_index = 0;
   std::uint64_t snapshot_term = 0;
   Digest snapshot_chain;
   Digest snapshot_digest;
   std::uint64_t previous_snapshot_index = 0;
-  std::uint64_t durable_index = 0;  ///< Lower bound on the last durable batch.
+  std::uint64_t durable_index = 0;  ///< The journal is durable at least up to this batch index.
   Digest durable_chain;
   RecoveryState recovery_state = RecoveryState::normal;
   std::uint8_t zero0[7] = {};
-  std::uint64_t recovery_target_index = 0;  ///< Highest missing batch that may have been acknowledged.
+  std::uint64_t recovery_target_index = 0;  ///< Highest batch index that this member might have acknowledged and lost.
   std::uint64_t config_index = 0;
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
@@ -117,7 +117,7 @@ class HardStateFile {
   OwnedFile file_;
   AlignedBuffer sector_;
   HardState value_;
-  std::optional<std::uint16_t> lagging_copy_;  ///< The copy that did not match value_ at open().
+  std::optional<std::uint16_t> lagging_copy_;  ///< Which on-disk copy, if any, open() found stale or corrupt.
 };
 
 inline constexpr const char* hard_state_name = "hardstate";

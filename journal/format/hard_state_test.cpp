@@ -54,9 +54,9 @@ TEST_CASE("storing the hard state persists the value and increments its sequence
   CHECK(file.value().sequence == 2);
 }
 
-TEST_CASE("T42: an acknowledged value survives a power cut at any step plus one stale or corrupt copy") {
+TEST_CASE("T42: a completed hard state update survives a power cut even if one of its two copies is stale or corrupt") {
   std::uint64_t states = 0;
-  for (std::uint64_t nth = 1; nth <= 5; ++nth) {  // Steps 1-4: write, sync, write, sync. 5: no fault.
+  for (std::uint64_t nth = 1; nth <= 5; ++nth) {  // Power fails at write, sync, write, sync (1-4) or never (5).
     for (std::uint64_t seed = 0; seed < 20; ++seed) {
       MemoryDisk disk = new_disk();
       store_term(disk, 2);
@@ -105,7 +105,7 @@ TEST_CASE("T42: the hard state opens after repeated power cuts during updates") 
   }
 }
 
-TEST_CASE("T42: a corrupt copy is rewritten first, so a crash never leaves two invalid copies") {
+TEST_CASE("T42: a hard state update repairs a corrupt copy first, so a crash never leaves both copies invalid") {
   for (std::uint64_t corrupt = 0; corrupt < 2; ++corrupt) {
     for (std::uint64_t nth = 1; nth <= 7; ++nth) {
       for (std::uint64_t seed = 0; seed < 10; ++seed) {
@@ -129,7 +129,7 @@ TEST_CASE("T42: a corrupt copy is rewritten first, so a crash never leaves two i
   }
 }
 
-TEST_CASE("T43: two invalid copies, conflicting copies, a sequence gap and a wrong size are rejected as corrupt") {
+TEST_CASE("T43: a hard state file is corrupt if its size is wrong or its two copies are both invalid or inconsistent") {
   const auto rejected = [](MemoryDisk& disk) {
     const auto file = HardStateFile::open(disk, "data");
     return !file && file.error().code == ErrorCode::corrupt;
@@ -155,7 +155,7 @@ TEST_CASE("T43: two invalid copies, conflicting copies, a sequence gap and a wro
   CHECK(rejected(longer));
 }
 
-TEST_CASE("a newer version, unknown flags and nonzero reserved bytes are rejected as incompatible") {
+TEST_CASE("a hard state with a newer version, unknown flags or nonzero reserved bytes is rejected as incompatible") {
   for (const auto& change :
        std::vector<std::function<void(HardState&)>>{[](HardState& state) { state.version = journal_version + 1; },
                                                     [](HardState& state) { state.flags = hard_state_known_flags + 1; },

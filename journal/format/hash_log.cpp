@@ -39,7 +39,7 @@ Result<void> check_header(const HashLogHeader& header, const std::string& path) 
   return {};
 }
 
-/// Reconstructs a corrupt header if the checksum confirms the result. Only the cluster and replica ids vary.
+/// Rebuilds a corrupt header from its cluster and replica ids. Returns nullopt unless the checksum confirms the result.
 std::optional<HashLogHeader> restored(const HashLogHeader& corrupt) {
   HashLogHeader header;
   header.cluster_id = corrupt.cluster_id;
@@ -77,7 +77,7 @@ Result<std::optional<HashEntry>> last_entry_with(Disk& disk, FileId file, std::u
 }
 
 struct Beginning {
-  HashLogHeader header;  ///< Corrected, if it had a bit flip.
+  HashLogHeader header;  ///< The file's header, with any flipped bit corrected.
   bool empty = false;    ///< The file has no header and no entries.
 };
 
@@ -177,8 +177,8 @@ Result<void> HashLog::append(HashEntry entry) {
                               entry.index, what, path_, before.state_root.short_hex(), entry.state_root.short_hex(),
                               before.effects.short_hex(), entry.effects.short_hex()));
     }
-    // The batch precedes the last entry (the checkpoint interval changed or entries were lost). Do not append it,
-    // because the log must stay sorted.
+    // Later batches have entries but this one does not, because the checkpoint interval changed or entries were lost.
+    // Drop the new entry to keep the log sorted.
     return {};
   }
   entry.checksum = checksum_of(entry);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The hash log records the state and effect hashes that execution produced. It is the append-only file `hashlog` in
-/// the data directory: a header followed by fixed-size entries in batch order.
+/// The hash log records hashes of the actors' state and outputs (effects). It is the append-only file `hashlog` in the
+/// data directory: a header followed by fixed-size entries in batch order.
 ///
 ///      0         16      24       26    28      32          48        56           128
 ///     +---------+-------+--------+-----+-------+-----------+---------+------------+
@@ -13,8 +13,8 @@
 ///      0         16     20     24      32         40     48           64        80      96     128
 ///
 /// Replay can recompute every entry, so entries are not synced individually. open() truncates a torn tail and corrects
-/// a flipped header bit in memory. A recomputed entry is compared with the stored one; a mismatch is reported and never
-/// overwritten. If an entry is flagged durable, a journal that ends before its batch has lost data
+/// a flipped header bit in memory. If a recomputed entry differs from the stored one, the mismatch is reported and the
+/// stored entry is kept. Entries flagged hash_entry_durable also let recovery detect that the journal has lost batches
 /// (journal/read/anchors.hpp). Blocking; not thread-safe.
 
 #include <optional>
@@ -31,9 +31,9 @@ inline constexpr std::uint64_t hash_log_magic = magic("LKSTHASH");
 inline constexpr const char* hash_log_name = "hashlog";
 
 enum class HashKind : std::uint32_t {
-  checkpoint = 1,  ///< Written at each multiple of the checkpoint interval.
+  checkpoint = 1,  ///< Written periodically, once per checkpoint interval.
   closing = 2,     ///< Written for the last batch executed before a clean shutdown.
-  resumed = 3,     ///< Written for the snapshot loaded on startup. Earlier checkpoints may be missing.
+  resumed = 3,     ///< Written for the snapshot loaded on startup. Earlier batches might have no entries.
 };
 
 /// The local journal was durable up to the entry's batch before the entry was written. Older versions and nodes with
@@ -90,7 +90,7 @@ class HashLog {
   [[nodiscard]] std::uint64_t last_index() const { return last_index_; }
   /// Returns the number of torn or corrupt bytes that open() truncated.
   [[nodiscard]] std::uint64_t torn_bytes() const { return torn_bytes_; }
-  /// Returns the highest batch index that open() truncated for being past the end of the journal, or 0.
+  /// Returns the batch index of the newest entry that open() dropped because the journal lacks that batch; 0 if none.
   [[nodiscard]] std::uint64_t truncated_index() const { return truncated_index_; }
   /// Returns true if open() reinitialized an existing empty file.
   [[nodiscard]] bool recreated() const { return recreated_; }
@@ -133,7 +133,7 @@ struct HashLogContent {
 /// Fails with ErrorCode::incompatible if the log belongs to another cluster or replica.
 [[nodiscard]] Result<void> check_owner(const HashLogHeader& header, const std::string& path,
                                        const ClusterId& cluster_id, std::uint64_t replica_id);
-/// Returns the last valid entry with the durable flag. Returns nullopt if the log is missing or from another node.
+/// Returns the last valid entry that marks its batch as durable. Ignores a hash log that belongs to another node.
 [[nodiscard]] Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
                                                                  const ClusterId& cluster_id, std::uint64_t replica_id);
 /// Describes the log's corrupt tail in one line. Returns an empty string if there is none.

@@ -34,7 +34,7 @@ Result<HashLog> open_log(Disk& disk, std::uint64_t last_index = 1'000'000) {
   return HashLog::open(disk, "data", cluster, 0, last_index);
 }
 
-TEST_CASE("entries can be looked up by batch index after reopening") {
+TEST_CASE("hash log entries can be looked up by batch index after reopening") {
   MemoryDisk disk = new_disk();
   for (std::uint64_t run = 0; run < 3; ++run) {
     auto log = must(open_log(disk));
@@ -69,7 +69,7 @@ TEST_CASE("appending hashes for an already recorded batch compares them with the
   CHECK(read_hash_log(disk, "data")->entries.size() == 5);
 }
 
-TEST_CASE("open truncates a torn tail and entries past the end of the journal") {
+TEST_CASE("opening the hash log drops a torn tail and entries for batches past the end of the journal") {
   for (std::uint64_t seed = 1; seed < 100; ++seed) {
     MemoryDisk disk = new_disk();
     {
@@ -113,7 +113,7 @@ TEST_CASE("truncated entries do not reappear after a power cut") {
   }
 }
 
-TEST_CASE("a partially created log is recreated") {
+TEST_CASE("a hash log whose creation was interrupted is recreated") {
   for (std::size_t bytes : {std::size_t{0}, std::size_t{50}, sizeof(HashLogHeader)}) {
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
@@ -139,7 +139,7 @@ TEST_CASE("open rejects a hash log with another cluster id, a newer version or a
   CHECK(open_log(disk).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("a single flipped header bit is corrected") {
+TEST_CASE("a single flipped bit in the hash log header is corrected") {
   MemoryDisk whole = new_disk();
   {
     auto log = open_log(whole);
@@ -158,7 +158,7 @@ TEST_CASE("a single flipped header bit is corrected") {
   }
 }
 
-TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is corrupt") {
+TEST_CASE("an empty hash log is recreated, but one with entries after a zeroed header is rejected as corrupt") {
   for (const std::size_t bytes : {std::size_t{0}, std::size_t{100}, sizeof(HashLogHeader), std::size_t{4096}}) {
     MemoryDisk disk = new_disk();
     disk.put(path, std::vector<std::byte>(bytes));
@@ -178,7 +178,7 @@ TEST_CASE("an empty log is recreated, but a zeroed header followed by entries is
   check_error(open_log(disk), ErrorCode::corrupt, "batch 7");
 }
 
-TEST_CASE("the search for the last durable entry ignores corrupt entries, unflagged entries and other nodes' logs") {
+TEST_CASE("the last durable batch is taken only from intact entries that this node's hash log flags as durable") {
   MemoryDisk disk = new_disk();
   CHECK_FALSE(last_durable_root(disk, "data", cluster, 0).value());
   {
@@ -202,7 +202,7 @@ TEST_CASE("the search for the last durable entry ignores corrupt entries, unflag
   CHECK(check_hash_log(disk, "data", cluster, 0).error().code == ErrorCode::corrupt);
 }
 
-TEST_CASE("an unreadable sector does not hide durable entries elsewhere, and open truncates the log at that sector") {
+TEST_CASE("an unreadable hash log sector is skipped when finding the last durable batch, and truncated by open") {
   MemoryDisk disk = new_disk();
   {
     auto log = open_log(disk);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The log base is the index, term and membership of the batch that precedes a member's compacted Raft log. It is
-/// stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
-/// treats the membership as opaque bytes. `config_index` is the batch that set the membership.
+/// The log base is the Raft log's compaction point: the index, term and membership as of the last discarded batch. It
+/// is stored in HardState::config, so it changes atomically with the snapshot and oldest-segment fields. The journal
+/// treats the membership as opaque bytes. `config_index` is the index of the batch that set the membership.
 ///
 ///     config:   0        8       16                 config_bytes
 ///              +--------+-------+----------------------+
@@ -25,7 +25,7 @@ struct LogBaseHead {
 static_assert(sizeof(LogBaseHead) == 16 && offsetof(LogBaseHead, term) == 8);
 
 struct LogBase {
-  std::uint64_t index = 0;  ///< The log starts after this batch; 0 if it starts at batch 1.
+  std::uint64_t index = 0;  ///< Last batch discarded by log compaction; 0 if none.
   std::uint64_t term = 0;   ///< Term of batch `index`.
   std::uint64_t members_index = 0;
   std::vector<std::byte> members;  ///< Membership in effect at `index`, set by batch `members_index`.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A record is one sequenced message. Batches, the journal and actors all use the same bytes: a 64-byte header,
+/// A record is one message in the log. Batches, the journal and actors all use the same bytes: a 64-byte header,
 /// `length` bytes of payload, and zero padding to a multiple of 16. The padding aligns FlatBuffers and headers.
 ///
 ///      0        4      5      6        8            12            16       24        32        40            44
@@ -12,8 +12,8 @@
 ///     +--------+----------------+-------------------+
 ///      44       48               56                 64
 ///
-/// `check` protects the message end to end, from the perimeter to the actor. It excludes seq and timestamp, which are
-/// covered by continuity checks and the batch digest. Integers are little-endian. All functions are pure.
+/// The checksum `check` protects the message from the client I/O thread to the actor. It excludes seq and timestamp,
+/// which continuity checks and the batch digest cover. Integers are little-endian. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>
@@ -27,27 +27,27 @@ inline constexpr std::size_t record_alignment = 16;
 
 enum class RecordKind : std::uint8_t {
   message = 1,        ///< A client message to an actor.
-  genesis = 2,        ///< The configuration that the state depends on; always record 1.
+  genesis = 2,        ///< The initial configuration of the state machine; always record 1.
   session_open = 3,   ///< A client session starts.
   session_close = 4,  ///< A client session ends or expires.
   skip = 5,           ///< An operator's instruction not to execute the message with a given sequence number.
   barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
-  membership = 7,     ///< The new cluster membership. It is alone in its batch or follows the genesis record.
+  membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
 };
 
 struct RecordHeader {
   std::uint32_t length = 0;  ///< Payload size; may be 0.
   RecordKind kind = RecordKind::message;
-  std::uint8_t flags = 0;  ///< Must be 0.
+  std::uint8_t flags = 0;  ///< Reserved; must be 0.
   std::uint16_t zero = 0;
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.
   std::uint64_t key = 0;           ///< Identifies the actor within its type.
-  std::uint64_t session = 0;       ///< Client session; 0 for the node itself.
+  std::uint64_t session = 0;       ///< The sending client's session id; 0 if the node generated the record.
   std::uint64_t request = 0;       ///< Request number within the session.
   std::uint32_t ack_distance = 0;  ///< The client no longer needs replies to requests below request - ack_distance.
   std::uint32_t check = 0;         ///< Checksum; see record_check().
-  std::uint64_t seq = 0;           ///< Contiguous from 1 across the whole journal.
+  std::uint64_t seq = 0;           ///< Sequence number. The journal's records are numbered consecutively from 1.
   std::int64_t timestamp_ns = 0;   ///< Unix time assigned by the sequencer; never decreases.
 };
 static_assert(sizeof(RecordHeader) == 64 && alignof(RecordHeader) == 8);

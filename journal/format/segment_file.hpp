@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Creates segment files and builds the summary that ends each one. File operations block: avoid them when appending.
+/// Creates segment files and builds the summary that ends each one. Keep the blocking file calls off the append path.
 
 #include <string>
 

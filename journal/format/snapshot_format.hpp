@@ -42,18 +42,18 @@ struct SnapshotHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
   std::uint16_t version = snapshot_version;
-  std::uint16_t flags = 0;  ///< Must be 0.
+  std::uint16_t flags = 0;  ///< Reserved; must be 0.
   std::uint32_t endian = endian_marker;
   ClusterId cluster_id;
-  std::uint64_t index = 0;        ///< Last included batch.
+  std::uint64_t index = 0;        ///< Index of the last batch that the snapshot includes.
   std::uint64_t term = 0;         ///< Raft term; 0 on a standalone node.
-  std::uint64_t seq = 0;          ///< Last included sequence number.
-  std::int64_t time_ns = 0;       ///< Last included timestamp.
+  std::uint64_t seq = 0;          ///< Sequence number of the last record that the snapshot includes.
+  std::int64_t time_ns = 0;       ///< Last timestamp of batch `index`.
   Digest chain;                   ///< Chain hash of batch `index`.
   Digest root;                    ///< Root hash of the whole actor state.
   Digest effects;                 ///< Hash of all actor outputs up to `index`.
-  std::uint64_t image_bytes = 0;  ///< Total size of the arena memory images, each padded to 4096.
-  std::uint64_t table_bytes = 0;  ///< Excludes padding.
+  std::uint64_t image_bytes = 0;  ///< Total size of the saved actor memory, with each arena padded to 4096 bytes.
+  std::uint64_t table_bytes = 0;  ///< Size of the table of contents, without padding.
   std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
   std::uint32_t shard_count = 0;
@@ -82,10 +82,10 @@ struct SnapshotShard {
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 
 struct SnapshotArena {
-  std::uint32_t actor_type = 0;  ///< Type 0 with key 0 is the shard's own arena, which comes first.
+  std::uint32_t actor_type = 0;  ///< Type of the owning actor. Type and key are 0 for a shard's first, internal arena.
   std::uint32_t zero0 = 0;
   std::uint64_t actor_key = 0;
-  std::uint64_t image_bytes = 0;  ///< Excludes padding; never 0.
+  std::uint64_t image_bytes = 0;  ///< Size of the arena's saved memory, without padding; never 0.
   std::uint64_t zero1 = 0;
   Digest digest;  ///< Hash of the arena's memory pages.
 };
@@ -103,7 +103,7 @@ struct SnapshotFooter {
   std::uint16_t flags = 0;
   std::uint32_t endian = endian_marker;
   Digest header_checksum;
-  Digest table_digest;  ///< XXH3-128 of the unpadded table.
+  Digest table_digest;  ///< XXH3-128 of the table of contents, without padding.
   std::uint64_t total_bytes = 0;
   std::uint8_t zero[disk_block_bytes - 72] = {};
 };

@@ -21,11 +21,11 @@
 namespace lockstep {
 
 struct Anchor {
-  std::uint64_t index = 0;  ///< Index of the durable batch; 0 if the source records none.
+  std::uint64_t index = 0;  ///< Index of a batch recorded as durable; 0 if there is none.
   Digest chain;
   std::string_view source;
   std::optional<Digest> observed_chain = std::nullopt;  ///< The chain hash found in the journal at `index`.
-  bool may_be_replaced = false;  ///< A new leader may overwrite the batch, so a mismatch is allowed.
+  bool may_be_replaced = false;  ///< A new leader could overwrite the batch, so a different hash is not an error.
 
   /// Returns true if the journal has a conflicting batch at `index`.
   [[nodiscard]] bool is_contradicted() const {
@@ -33,15 +33,16 @@ struct Anchor {
   }
 };
 
-/// The information from outside the segments that a journal is validated against.
+/// The batches that the hard state, snapshot and hash log record as durable. The journal is validated against them.
 struct DurabilityEvidence {
-  HardState state;  ///< A copy whose durable_index also covers the hash log's last durable entry.
+  HardState state;  ///< The hard state, with durable_index raised if the hash log records a later batch as durable.
   std::array<Anchor, 3> anchors;
-  std::string_view durable_source = "the hard state";  ///< Source of known_durable(state), for messages.
+  std::string_view durable_source = "the hard state";  ///< Where the durable index came from, for error messages.
 };
 [[nodiscard]] DurabilityEvidence durability_evidence_of(const HardState& state,
                                                         const std::optional<HashEntry>& durable_root);
-/// Combines `state` with the hash log's last durable entry. On a live journal, call this before reading segments.
+/// Collects the batches that `state` and the hash log record as durable. If a node is still writing the journal, call
+/// this before reading segments.
 [[nodiscard]] Result<DurabilityEvidence> load_durability_evidence(Disk& disk, const std::string& directory,
                                                                   const HardState& state);
 

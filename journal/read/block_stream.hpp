@@ -27,7 +27,7 @@ class BlockStream {
 
   [[nodiscard]] const SegmentHeader& header() const { return header_; }
   [[nodiscard]] const std::optional<SegmentHeaderDefect>& header_defect() const { return header_defect_; }
-  /// Returns true if header() is usable: intact, restored or set by assume().
+  /// Returns true if header() is usable: it was intact, was corrected in memory or was supplied through assume().
   [[nodiscard]] bool header_known() const { return header_status_ != HeaderStatus::unknown; }
   /// Returns true if the header was corrupt and has been restored exactly.
   [[nodiscard]] bool header_restored() const { return header_status_ == HeaderStatus::restored; }
@@ -55,7 +55,7 @@ class BlockStream {
     std::uint64_t highest_index = 0;
   };
   [[nodiscard]] Remainder scan_after();
-  /// Returns the nonce of the first valid block header with these ids. Does not use the segment header.
+  /// Recovers the segment's nonce, without using the segment header, from the first valid block header with these ids.
   [[nodiscard]] std::optional<std::uint64_t> nonce_of_blocks(std::uint64_t segment_id, const ClusterId& cluster_id);
   /// Skips an invalid block and resumes at the next valid block header. Returns false if there is none.
   [[nodiscard]] bool resume_after();

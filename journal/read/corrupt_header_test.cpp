@@ -60,7 +60,7 @@ struct CrashedJournal {
   std::uint64_t last_used = 0;
 };
 
-TEST_CASE("a header is restored after any single bit flip, but not after several variable fields change") {
+TEST_CASE("a segment header is restored after any single bit flip, but not if both nonce and creation time change") {
   CrashedJournal journal;
   SegmentHeader header;
   std::memcpy(&header, journal.disk.bytes(segment_path(2)).data(), sizeof header);
@@ -130,7 +130,7 @@ TEST_CASE("recovery reports and tolerates a corrupt preallocated segment that fo
   }
 }
 
-TEST_CASE("a corrupt segment that follows a finished segment counts as unused only if its contents prove it") {
+TEST_CASE("recovery ignores corruption after the last finished segment only if the file provably never held batches") {
   const auto sealed = [](CrashedJournal& journal) {
     journal.run_writer(2, 0);  // Finishes the last segment and preallocates new ones.
     return journal.last_used + 1;
@@ -156,7 +156,7 @@ TEST_CASE("a corrupt segment that follows a finished segment counts as unused on
     CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
     journal.check_recovers_all();
   }
-  SUBCASE("a zeroed header makes a cluster member assume that it lost a full segment of acknowledged batches") {
+  SUBCASE("a zeroed segment header makes a cluster member assume that the segment was full of acknowledged batches") {
     CrashedJournal journal;
     journal.zero_header(sealed(journal));
     const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
@@ -180,7 +180,7 @@ TEST_CASE("a corrupt segment that follows a finished segment counts as unused on
     CHECK(journal.content(segment_path(id) + ".bad") == corrupt);
     journal.check_recovers_all();
   }
-  SUBCASE("corruption after an intact preallocated segment is tolerated") {
+  SUBCASE("a corrupt segment is tolerated if the segment before it is intact and unused") {
     CrashedJournal journal;
     const std::uint64_t id = sealed(journal) + 1;
     journal.disk.overwrite(segment_path(id), 4096, std::vector<std::byte>(512, std::byte{0xa7}));
@@ -276,7 +276,7 @@ TEST_CASE("a flipped bit in a used segment's header is reported and repair resto
   }
 }
 
-TEST_CASE("repeated repairs keep one copy of each distinct corrupt file") {
+TEST_CASE("repeated repairs keep one backup of each distinct corrupt version of a segment") {
   CrashedJournal journal;
   const std::string file = segment_path(journal.last_used);
   std::vector<std::vector<std::byte>> corrupt;
@@ -327,7 +327,7 @@ TEST_CASE("repairing a lost header does not discard possibly acknowledged data w
   journal.check_recovers_all();
 }
 
-TEST_CASE("a reader reports a corrupt header once and returns every batch from any start index") {
+TEST_CASE("a reader reports a corrupt segment header at most once and still returns every requested batch") {
   for (const std::uint64_t from : {1U, 15U, 39U}) {
     for (const bool gone : {false, true}) {
       CrashedJournal journal;

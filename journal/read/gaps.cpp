@@ -24,7 +24,7 @@ class GapSearch {
   Result<void> check_origin(const std::vector<std::uint64_t>& ids);
   Result<void> search(std::uint64_t id, bool last);
   Result<void> walk(std::uint64_t id, bool last, std::size_t gaps_before);
-  /// Advances over a valid block, which ends any current range of missing batches. Returns false if out of sequence.
+  /// Advances past a valid block and closes any open gap. Returns false if the block is out of sequence.
   bool take(std::uint64_t id, const BlockExamination& block);
   [[nodiscard]] TailClass tail_from_here(const BlockExamination& bad);
   void note_committed(std::uint64_t id, const BlockHeader& header);
@@ -34,10 +34,10 @@ class GapSearch {
 
   Disk& disk_;
   const std::string& directory_;
-  HardState hard_state_;  ///< Includes the durable index from the hash log.
+  HardState hard_state_;  ///< Its durable_index is raised if the hash log records a later batch as durable.
   std::array<Anchor, 3> anchors_;
   BlockStream segment_;
-  std::optional<JournalPosition> position_;  ///< Unset before the first block of a pruned journal.
+  std::optional<JournalPosition> position_;  ///< Scan position. In a pruned journal, unset until a block is read.
   bool sealed_ = true;                       ///< The last scanned segment has its final (SEAL) block; initially true.
   bool is_end_ambiguous_ = false;            ///< The journal ends in invalid data that may have been acknowledged.
   struct Place {
@@ -65,7 +65,7 @@ void GapSearch::close_gap(const JournalPosition& start) {
   open_->last_index = start.index;
   open_->chain = start.chain;
   gaps_.push_back(*std::exchange(open_, std::nullopt));
-  uncommitted_.clear();  // One of the lost blocks may have truncated these batches.
+  uncommitted_.clear();  // The gap might have contained a TRUNCATE block that discarded these batches.
 }
 
 /// Advances committed_ to the commit index recorded in the block. Committed batches are never truncated.
@@ -192,7 +192,7 @@ Result<std::vector<Gap>> GapSearch::run() {
   const std::uint64_t last_used = used == 0 ? hard_state_.oldest_segment_id - 1 : ids[used - 1];
   for (std::uint64_t id = hard_state_.oldest_segment_id; id <= last_used; ++id)
     LOCKSTEP_TRY(search(id, id == last_used));
-  // If the last used segment was finished, the writer may have put batches in the next one, so it must exist.
+  // The segment after a finished one might have held batches, so report a gap if that file is missing.
   const std::uint64_t next = last_used + 1;
   const bool is_next_missing = next <= hard_state_.newest_segment_id && !std::ranges::binary_search(ids, next);
   if (is_next_missing && sealed_) {

@@ -18,24 +18,24 @@ struct Gap {
   /// State of the segment header. The segment's blocks are validated separately.
   enum class Header : std::uint8_t {
     valid,
-    restored,  ///< Restored exactly; only the header must be rewritten.
-    derived,   ///< The whole segment must be rewritten, because block 1 holds the lost header's checksum.
+    restored,  ///< The header is corrupt but its original bytes are known. Repair rewrites only the header.
+    derived,   ///< The header is lost. Repair rewrites the whole segment, since block checksums chain from the header.
   };
 
   std::uint64_t segment_id = 0;  ///< The segment to repair.
   JournalPosition before;        ///< Position before the first missing batch.
-  std::uint64_t last_index = 0;  ///< Last missing batch; a lower bound if the end is unknown.
+  std::uint64_t last_index = 0;  ///< Index of the last missing batch; a lower bound if the gap's end is unknown.
   /// Chain hash at last_index, taken from the block after the gap. Unset if the gap extends to the end of the journal.
   std::optional<Digest> chain;
   std::uint64_t term_after = 0;  ///< Raft term of the first batch after the gap.
-  /// The last batch known to be committed from the blocks before the gap (index 0 if none), and its segment. Later
-  /// batches may have been truncated.
+  /// Position and segment of the last batch that the blocks before the gap record as committed (index 0 if none). A
+  /// lost TRUNCATE block might have discarded any later batch.
   JournalPosition committed;
   std::uint64_t committed_segment_id = 0;
   std::string cause;
   Header header = Header::valid;
-  /// The journal ends in invalid data that may have been acknowledged. It is reported as a gap because repairing an
-  /// earlier gap rewrites the segment and would silently drop that data.
+  /// True if this gap is an invalid journal tail that might have been acknowledged. Such a tail is reported because
+  /// repairing an earlier gap rewrites the segment and would silently drop it.
   bool is_uncertain = false;
 
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Determines whether a later TRUNCATE block discards a batch. It scans ahead until a block's commit index covers the
-/// batch, usually a few blocks. In a live journal, an uncommitted batch may still be truncated later. Single-threaded.
+/// Determines whether a later TRUNCATE block discards a batch, by scanning ahead (usually a few blocks) until a block
+/// records the batch as committed. A running node can still truncate an uncommitted batch afterwards. Single-threaded.
 
 #include <compare>
 #include <string>
@@ -26,13 +26,13 @@ class LookAhead {
 
   /// Returns true if batch `index`, stored at `batch`, was truncated. Calls must be in ascending journal order.
   [[nodiscard]] bool is_truncated(BlockLocation batch, std::uint64_t index);
-  /// Returns an error if a later block is corrupt and might have truncated the batch last passed to is_truncated().
+  /// Returns an error if the last is_truncated() result is unreliable because a corrupt block could hide a truncation.
   [[nodiscard]] const std::optional<Error>& corruption_ahead() const { return corruption_ahead_; }
 
  private:
   struct Truncate {
     BlockLocation at;
-    std::uint64_t last_index = 0;  ///< Earlier blocks with a higher batch index are discarded.
+    std::uint64_t last_index = 0;  ///< Index of the last batch that the truncation keeps.
   };
   struct Corruption {
     BlockLocation at;
@@ -49,7 +49,7 @@ class LookAhead {
   std::string directory_;
   BlockStream segment_;
   std::uint64_t segment_id_;
-  bool exhausted_ = true;  ///< The open segment is exhausted, or none is open.
+  bool exhausted_ = true;  ///< The open segment has no more blocks to read, or no segment is open.
   BlockLocation end_;      ///< Last known end of the journal; avoids rescanning the rest of the segment.
   std::uint64_t commit_index_ = 0;
   std::vector<Truncate> truncates_;

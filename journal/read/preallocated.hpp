@@ -23,12 +23,12 @@ struct PreallocationDefect {
   std::uint64_t segment_id = 0;
   std::string file;
   std::string cause;
-  /// Severity of the defect if the writer may have started this segment. `torn` (harmless) if it is provably unused.
+  /// Severity of the defect, judged from this file alone. It is `torn` (harmless) if the file provably held no batches.
   TailClass if_used = TailClass::corrupt;
 };
 
-/// Returns how many of the ascending `ids` were used: all up to the last segment with a block. The next segment also
-/// counts if it holds nonzero data and the writer may have finished its predecessor.
+/// Returns how many segments at the start of `ids` (ascending) were written to: all up to the last one that has a
+/// block. One more counts if it holds nonzero data and the writer might have finished the segment before it.
 [[nodiscard]] Result<std::size_t> count_used(Disk& disk, const std::string& directory,
                                              std::span<const std::uint64_t> ids, const HardState& state);
 
@@ -38,13 +38,13 @@ struct PreallocationDefect {
 [[nodiscard]] PreallocationDefect missing_preallocated(const std::string& directory, std::uint64_t id,
                                                        const HardState& state);
 
-/// The end of the used segments.
+/// Describes the last segment that was written to. Only preallocated segments follow it.
 struct UsedEnd {
-  std::uint64_t segment_id = 0;  ///< Last used segment.
+  std::uint64_t segment_id = 0;
   JournalPosition position;
-  bool unsealed = false;  ///< The segment's final (SEAL) block was certainly never durable.
+  bool unsealed = false;  ///< The writer provably never finished this segment, so it never used the next one.
 };
-/// Classifies the defects of the segments after `end`.
+/// Decides for each corrupt or missing preallocated segment whether data might have been lost.
 [[nodiscard]] std::vector<Finding> check_preallocated_segments(std::vector<PreallocationDefect> defects,
                                                                const HardState& state, const UsedEnd& end);
 

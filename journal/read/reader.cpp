@@ -179,7 +179,7 @@ Result<bool> JournalReader::skip_corruption() {
   }
   position_known_ = false;
   begins_journal_ = false;
-  if (std::exchange(gap_, false)) return true;  // The block itself is valid.
+  if (std::exchange(gap_, false)) return true;  // The block was out of sequence but intact, so resume at it.
   if (!sealed_ && segment_.resume_after()) return true;
   if (sealed_) ++segment_id_;  // Skip the segment that failed to open.
   sealed_ = true;

@@ -27,17 +27,17 @@ class JournalReader {
   /// or with ErrorCode::incomplete if the batch was pruned.
   [[nodiscard]] static Result<JournalReader> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t from_index = 1);
-  /// Opens like open(), but only finds the segment. Call pass() to seek within it incrementally.
+  /// Like open(), but stops at the start of the segment that holds `from_index`. Call pass() to finish the seek.
   [[nodiscard]] static Result<JournalReader> begin(Disk& disk, const std::string& directory, std::uint64_t from_index);
-  /// Reads roughly `bytes` bytes towards the batch requested in begin(). Returns true when the seek is complete.
+  /// Continues the seek that begin() started, reading about `bytes` bytes. Returns true when the seek is complete.
   [[nodiscard]] Result<bool> pass(std::uint64_t bytes);
 
   /// Returns the next batch, or nullopt at the end. The view is valid until the next call.
   [[nodiscard]] Result<std::optional<BatchView>> next();
 
-  /// Resumes at the next valid block after a corruption error and trusts the position in that block. Returns false if
-  /// nothing follows. The lost batches are those between position() at the error and the next batch returned. A
-  /// reconstructible segment header loses no batches.
+  /// Resumes at the next valid block after a corruption error, without checking that block's continuity. Returns false
+  /// if nothing follows. The lost batches are those between position() at the error and the next batch returned. None
+  /// are lost if only a segment header was corrupt and it can be reconstructed.
   [[nodiscard]] Result<bool> skip_corruption();
 
   /// Returns the index of the batch that next() is expected to return.
@@ -53,7 +53,7 @@ class JournalReader {
   /// Describes any invalid data at the end of the journal. Call it after next() has returned nullopt.
   [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
   [[nodiscard]] const HardState& hard_state() const { return hard_state_; }
-  /// Returns an error if a later block is corrupt and might have truncated the last batch returned.
+  /// Returns an error if a corrupt block further on could be a TRUNCATE block that discards the last batch returned.
   [[nodiscard]] std::optional<Error> corruption_ahead() const {
     return ahead_ ? ahead_->corruption_ahead() : std::nullopt;
   }
@@ -90,17 +90,17 @@ class JournalReader {
   std::uint64_t segment_id_ = 0;
   bool sealed_ = true;                    ///< The open segment's final block has been read, or no segment is open.
   std::uint64_t classified_offset_ = 0;   ///< Offset of the invalid block last examined; avoids rescanning from it.
-  bool begins_journal_ = false;           ///< The open or next segment is the oldest of a pruned journal.
+  bool begins_journal_ = false;           ///< The reader is at the oldest remaining segment of a pruned journal.
   std::uint64_t reported_header_id_ = 0;  ///< Segment whose corrupt header was already reported.
   std::optional<Error> pending_error_;    ///< Corruption found while seeking; next() returns it.
-  bool gap_ = false;                      ///< The last error was a valid block out of sequence.
+  bool gap_ = false;                      ///< The last error was caused by an intact block that was out of sequence.
   bool position_known_ = false;
   JournalPosition position_;
   BatchHeader batch_;
   std::uint64_t term_ = 0;
   std::uint64_t commit_index_ = 0;
   std::vector<Schema> schemas_;
-  std::optional<LookAhead> ahead_;  ///< Set if the journal may contain TRUNCATE blocks.
+  std::optional<LookAhead> ahead_;  ///< Detects truncated batches. Unset if the journal has no TRUNCATE blocks.
   std::optional<Finding> tail_;
 };
 

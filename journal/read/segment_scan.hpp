@@ -17,16 +17,16 @@
 namespace lockstep {
 
 struct ScanContext {
-  /// End position of the previous segment. If unset, it is taken from the first block, which must then exist.
+  /// Journal position at the start of the segment. If unset, the scan takes it from the first block, which must exist.
   std::optional<JournalPosition> before;
   std::uint64_t durable_index = 0;  ///< Highest batch known to be durable.
   std::string_view durable_source = "the hard state";
-  bool begins_journal = false;  ///< Oldest segment of a pruned journal; it must hold a durable block.
+  bool begins_journal = false;  ///< This is the oldest segment left after pruning, so an invalid block 1 is corruption.
   bool later_segment_has_blocks = false;
   bool from_middle = false;                     ///< The scan resumes after corruption, so its counts are partial.
   bool check_records = false;                   ///< Also verify each record's checksum.
-  UncommittedPositions* uncommitted = nullptr;  ///< Shared across segments; null forbids TRUNCATE blocks.
-  std::span<Anchor> anchors;                    ///< Updated with the chain hashes that the scan finds.
+  UncommittedPositions* uncommitted = nullptr;  ///< Validates TRUNCATE blocks across segments. If null, all are errors.
+  std::span<Anchor> anchors;                    ///< Known durable batches. The scan fills in their observed_chain.
 };
 
 struct SegmentScan {
@@ -34,7 +34,7 @@ struct SegmentScan {
   std::uint64_t batches = 0;
   std::uint64_t records = 0;
   std::uint64_t payload_bytes = 0;
-  std::uint64_t first_index = 0;  ///< 0 if there are no batches.
+  std::uint64_t first_index = 0;  ///< Index of the segment's first batch; 0 if there is none.
   bool sealed = false;
   bool blank = false;            ///< Only zeros follow the segment header.
   bool has_skips = false;        ///< The segment contains an operator's instruction to skip a message.
@@ -43,26 +43,25 @@ struct SegmentScan {
   Digest last_checksum;  ///< Checksum of the last valid block, or of the segment header.
   JournalPosition before;
   JournalPosition position;
-  SealBuilder seal;  ///< Summary for the block that would finish the segment at end_offset.
+  SealBuilder seal;  ///< Summary of the valid blocks, for writing the segment's final (SEAL) block.
   std::vector<std::uint64_t> schema_ids;
   TailClass tail = TailClass::clean;
-  std::optional<Finding> finding;  ///< Set if the tail is not clean.
+  std::optional<Finding> finding;  ///< Describes the torn or corrupt data after the last valid block, if any.
 };
 
-/// Scans an open segment with a known header. Fails only if a block is intact but incompatible.
+/// Scans an open segment, whose header must be usable. Fails only on an unsupported block, not on corruption.
 [[nodiscard]] Result<SegmentScan> scan_segment(BlockStream& segment, const ScanContext& context);
 
-/// Classification of a journal that ends at `position` because the block at segment.offset() is invalid.
+/// Result of classify_end(), which decides whether an invalid block is unused space, a torn write or corruption.
 struct EndClassification {
   TailClass tail = TailClass::clean;
   bool blank = false;              ///< The rest of the segment is all zero.
-  std::optional<Finding> finding;  ///< Set if the tail is not clean.
+  std::optional<Finding> finding;  ///< Describes the torn or corrupt data, if any.
 };
 [[nodiscard]] EndClassification classify_end(BlockStream& segment, const BlockExamination& bad,
                                              const JournalPosition& position, const ScanContext& context);
 
-/// Returns true if only zeros follow the header. journal/read/preallocated.hpp decides whether a blank segment with a
-/// corrupt header or a short file has lost data.
+/// Returns true if only zeros follow the header. That alone does not prove the segment unused; see preallocated.hpp.
 [[nodiscard]] bool is_blank(BlockStream& segment);
 /// Returns true if the segment has a valid block header anywhere, even after corruption.
 [[nodiscard]] bool holds_block(BlockStream& segment);
@@ -70,7 +69,7 @@ struct EndClassification {
 /// Returns an error if the segment belongs to another cluster or replica, or has an unsupported format.
 [[nodiscard]] std::optional<Error> segment_incompatibility(const BlockStream& segment, const HardState& state);
 
-/// Returns an error if the block has an unsupported format or is an unexpected TRUNCATE.
+/// Returns an error if the block has an unsupported format, or is a TRUNCATE block while `has_truncates` is false.
 [[nodiscard]] std::optional<Error> block_incompatibility(const BlockStream& segment, const BlockExamination& block,
                                                          bool has_truncates);
 

@@ -14,8 +14,8 @@ namespace lockstep {
 enum class TailClass {
   clean,      ///< The segment is finished, or only zeros follow the last valid block.
   torn,       ///< A crash interrupted unacknowledged writes. Safe to truncate.
-  ambiguous,  ///< Invalid data that may have been acknowledged. An operator must decide.
-  corrupt,    ///< Invalid data that was once durable. Repair needs another copy.
+  ambiguous,  ///< Invalid data that might have been acknowledged. An operator must decide whether to discard it.
+  corrupt,    ///< Invalid data that was once durable. Repair needs an intact copy from a peer or backup.
 };
 [[nodiscard]] const char* name_of(TailClass tail);
 
@@ -26,7 +26,7 @@ struct TailEvidence {
   std::uint64_t highest_durable = 0;  ///< Highest block number that any block header records as durable.
   std::uint64_t highest_block = 0;    ///< Highest block number with a valid header.
   bool later_segment_has_blocks = false;
-  bool hard_state_covers = false;  ///< The batch expected at bad_block is recorded elsewhere as durable.
+  bool hard_state_covers = false;  ///< The hard state or hash log records the batch expected at bad_block as durable.
   bool garbage = false;            ///< A sector is corrupt rather than unwritten.
   bool short_file = false;         ///< The file is shorter than its allocated size.
   bool data_follows = false;       ///< There are nonzero bytes at or after bad_block.

@@ -23,8 +23,8 @@ class UncommittedPositions {
   void rewind_to(const JournalPosition& target);
 
  private:
-  std::deque<JournalPosition> positions_;  // Ascending. The first is committed or starts the journal.
-  bool begins_open_ = false;  ///< Some pruned batches may be uncommitted, so truncating to before positions_ is valid.
+  std::deque<JournalPosition> positions_;  // Valid truncation targets, ascending.
+  bool begins_open_ = false;  ///< The commit index has not reached positions_.front(), so earlier targets are valid.
 };
 
 }  // namespace lockstep

@@ -42,7 +42,7 @@ class Inspection {
     info_.findings.push_back({path, 0, 0, info_.last.index + 1, TailClass::corrupt, std::move(evidence)});
   }
 
-  /// Disables the continuity check between the previous segment and the next.
+  /// Forgets where the previous segment ended, so that the next segment is not required to continue from there.
   void reset_position() {
     before_.reset();
     intact_ = false;
@@ -66,7 +66,7 @@ class Inspection {
   UncommittedPositions uncommitted_;
 };
 
-/// Must run before the segment scan. Otherwise a running node could log state hashes for batches that the scan missed.
+/// Reads the state hash log. Must precede the segment scan, or a running node could log hashes for unscanned batches.
 Result<void> Inspection::scan_hash_log() {
   known_ = LOCKSTEP_TRY(load_durability_evidence(disk_, directory_, info_.hard_state));
   if (!LOCKSTEP_TRY(has_hash_log(disk_, directory_))) return {};
@@ -88,7 +88,8 @@ Result<void> Inspection::scan_hash_log() {
   return {};
 }
 
-/// Reports state hashes past the journal end as a torn tail. Any marked durable were already reported as corruption.
+/// Adds the hash log's defects to the report. State hashes for batches beyond the journal end count as a torn tail,
+/// unless corruption was already reported.
 void Inspection::add_hash_log_findings() {
   const auto corrupt = [](const Finding& finding) { return finding.tail == TailClass::corrupt; };
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
@@ -103,7 +104,7 @@ void Inspection::add_hash_log_findings() {
 Result<void> Inspection::list_segments() {
   auto files = LOCKSTEP_TRY(list_journal(disk_, directory_));
   ids_ = std::move(files.segments);
-  // A running node may have pruned since the hard state was read. Other changes to the hard state are ignored.
+  // Reload the oldest segment id, because a running node may have pruned segments since the hard state was read.
   auto now = LOCKSTEP_TRY(load_hard_state(disk_, directory_));
   info_.hard_state.oldest_segment_id = now.oldest_segment_id;
   std::erase_if(ids_, [&](std::uint64_t id) { return id < info_.hard_state.oldest_segment_id; });
@@ -214,7 +215,7 @@ void Inspection::check_flags() {
        "hard state is stale: it does not record that a message was skipped; the next startup corrects this"});
 }
 
-/// Checks that the state can be rebuilt, either from a snapshot or from the first batch.
+/// Checks that the application state can be rebuilt, from a snapshot or by replaying the journal from batch 1.
 Result<void> Inspection::check_snapshots() {
   const auto choice = choose_snapshot(disk_, directory_);
   if (choice) return {};

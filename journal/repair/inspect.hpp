@@ -21,7 +21,7 @@ struct SegmentInfo {
   std::uint64_t batches = 0;
   std::uint64_t records = 0;
   std::uint64_t payload_bytes = 0;
-  std::uint64_t first_index = 0;  ///< 0 if the segment has no batches.
+  std::uint64_t first_index = 0;  ///< Index of the segment's first batch, or 0 if it has none.
   std::uint64_t last_index = 0;
   std::uint64_t incarnation = 0;
   bool sealed = false;
@@ -36,7 +36,7 @@ struct JournalInfo {
   JournalPosition last;  ///< End of the valid prefix of the journal.
   std::vector<std::uint64_t> schema_ids;
   std::vector<Finding> findings;
-  /// Returns true if startup can fix all findings automatically, such as a torn journal or hash log tail.
+  /// Returns true if the journal has no defects, or only defects that startup fixes itself, such as a torn tail.
   [[nodiscard]] bool valid() const;
 };
 

@@ -143,9 +143,9 @@ Result<void> GapFiller::collect_valid_blocks() {
   return {};
 }
 
-/// Returns the number of valid blocks before the gap. Batch indexes repeat after a truncation, so this looks for a
-/// block that ends at `gap_.before` and is not continued by the next block. If the chain hash at the end of the gap is
-/// unknown, the first block that ends at `gap_.before` is used.
+/// Returns the number of valid blocks before the gap. After a truncation, several blocks can end at the gap's start
+/// position (`gap_.before`). The gap follows the first such block whose successor does not continue from it. If the
+/// chain hash at the end of the gap is unknown, successors are not checked.
 std::size_t GapFiller::find_gap() const {
   if (gap_.header != Gap::Header::valid || (gap_.chain && !gap_.lacks_batches())) return kept_.size();
   for (std::size_t i = 1; i < kept_.size(); ++i)
@@ -246,8 +246,9 @@ std::string describe_repair(const Gap& gap) {
                            name, gap.cause);
 }
 
-/// Returns true if `gap` can be repaired without another copy of the data. A rebuilt segment ends at its last valid
-/// block. That must not hide missing batches, nor drop possibly acknowledged ones unless `accept_tail` is set.
+/// Returns true if `gap` can be repaired without another copy of the data. Rebuilding a segment discards everything
+/// after its last valid block. It is therefore not allowed if it would erase the evidence of missing batches or,
+/// without `accept_tail`, drop batches that may have been acknowledged.
 bool is_locally_repairable(std::span<const Gap> gaps, const Gap& gap, bool accept_tail) {
   if (gap.lacks_batches()) return false;
   if (gap.header == Gap::Header::restored) return true;

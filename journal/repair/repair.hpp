@@ -18,9 +18,9 @@
 
 namespace lockstep {
 
-/// Rewrites the gap's segment with `batches`, which start at the first missing index (empty if none is missing).
-/// Returns how many fit; find_gaps() then reports the rest as a gap in a later segment. Fails with ErrorCode::diverged,
-/// changing nothing, if a batch does not match the gap.
+/// Rewrites the segment that contains `gap`, inserting `batches`. They must start at the first missing index; pass none
+/// if only metadata was lost. Returns how many batches fit in the segment; find_gaps() reports the rest as a new gap.
+/// Fails with ErrorCode::diverged and changes nothing if a batch is inconsistent with the blocks around the gap.
 [[nodiscard]] Result<std::size_t> fill_gap(Disk& disk, const std::string& directory, const Gap& gap,
                                            std::span<const StoredBatch> batches);
 
@@ -40,7 +40,7 @@ namespace lockstep {
 
 struct RepairReport {
   std::vector<std::string> done;  ///< One line per change made.
-  std::vector<Gap> left;          ///< Gaps that need another copy of the data.
+  std::vector<Gap> left;          ///< Unrepaired gaps, whose batches must come from a peer or a backup.
 };
 
 /// Performs the repairs that need no other copy of the data: rebuilds segments that lost only metadata and, with

@@ -65,7 +65,7 @@ struct JournalFixture {
     const std::byte was = disk.bytes(segment_path(id))[offset];
     disk.overwrite(segment_path(id), offset, std::vector(1, was ^ std::byte{0x10}));
   }
-  /// Fills all gaps. Returns the number of batches used.
+  /// Fills all gaps from the peer's copy. Returns the number of batches copied.
   std::size_t fill_all() {
     std::size_t taken = 0;
     for (int round = 0; round < 20; ++round) {
@@ -121,7 +121,7 @@ TEST_CASE("an unreadable sector is repaired, and the .bad copy keeps the readabl
   REQUIRE(gaps.size() == 1);
   const auto filled = fill_gap(journal.disk, directory, gaps.front(), journal.peer(header.index, header.index));
   REQUIRE_MESSAGE(filled, filled.error().message);
-  journal.disk.faults().clear_unreadable();  // The new file occupies other sectors.
+  journal.disk.faults().clear_unreadable();  // The repaired file does not use the unreadable sector.
   journal.check_repaired();
   const std::span kept = journal.disk.bytes(segment_path(2) + ".bad");
   REQUIRE(kept.size() == before.size());
@@ -201,7 +201,7 @@ void begin_recovering(MemoryDisk& disk, std::uint64_t recovery_target_index) {
   REQUIRE(state.store(next));
 }
 
-TEST_CASE("the journal stays repairable after a power cut at any step of end_before_gap") {
+TEST_CASE("the journal stays repairable after a power cut at any step of truncating it at a gap") {
   int ended = 0;
   int still_there = 0;
   for (std::uint64_t step = 1; ended == 0; ++step) {
@@ -281,7 +281,7 @@ TEST_CASE("corrupt metadata blocks are repaired without a peer, and the repair i
   journal.check_repaired();
 }
 
-TEST_CASE("a standalone repair reports missing batches and changes nothing") {
+TEST_CASE("a repair without a peer reports the missing batches and changes nothing") {
   JournalFixture journal;
   const auto [offset, header] = journal.block(2, BlockType::batch, 3);
   journal.flip(2, offset + 700);
@@ -306,7 +306,7 @@ struct AmbiguousTailFixture {
   std::vector<BatchHeader> history;
 };
 
-TEST_CASE("T44: a member that drops possibly acknowledged batches stays in the recovering state across restarts") {
+TEST_CASE("T44: a member's record that it may have lost acknowledged batches survives restarts") {
   AmbiguousTailFixture journal;
   for (int run_number = 0; run_number < 3; ++run_number) {
     const auto recovered = must(recover(journal.disk, {.directory = directory, .cluster = true}));
@@ -323,7 +323,7 @@ TEST_CASE("T44: a member that drops possibly acknowledged batches stays in the r
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
-TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted batch was replaced") {
+TEST_CASE("startup tolerates an outdated chain hash in the hard state only while a member recovers lost batches") {
   JournalFixture journal;
   const auto store = [&](RecoveryState recovery_state) {
     auto state = must(HardStateFile::open(journal.disk, directory));
@@ -348,7 +348,7 @@ TEST_CASE("a recovering member accepts a journal in which a durable, uncommitted
   CHECK(load_hard_state(journal.disk, directory)->recovery_state == RecoveryState::normal);
 }
 
-TEST_CASE("a member whose last batch is corrupt stays in the recovering state after an earlier gap is filled") {
+TEST_CASE("repairing an earlier gap does not clear the record that a member may have lost its last batch") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   {
@@ -399,7 +399,7 @@ TEST_CASE("a member that drops possibly acknowledged batches remembers the loss,
   CHECK(cut_logs > 0);
 }
 
-TEST_CASE("a repair with accept_tail leaves an intact journal unchanged") {
+TEST_CASE("a repair that is allowed to drop a corrupt tail leaves an intact journal unchanged") {
   MemoryDisk disk;
   std::vector<BatchHeader> history;
   bool closed = false;
@@ -418,7 +418,7 @@ TEST_CASE("a repair with accept_tail leaves an intact journal unchanged") {
   CHECK(left.has_files_of(before));
 }
 
-TEST_CASE("a standalone node whose last batch is corrupt starts only after a repair with accept_tail") {
+TEST_CASE("a standalone node whose last batch is corrupt starts only after a repair explicitly drops that batch") {
   AmbiguousTailFixture journal;
   CHECK_FALSE(recover(journal.disk, {.directory = directory}));
   CHECK(must(repair_journal(journal.disk, directory, false)).done.empty());

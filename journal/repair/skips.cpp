@@ -53,7 +53,7 @@ Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint
                 fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
                             directory, seq));
   if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is already skipped", directory, seq));
-  // The snapshot also proves that a message was executed, even if a power cut lost the end of the hash log.
+  // A message included in the snapshot was executed, even if a power cut lost the state hashes that would show this.
   if (found.batch <= found.snapshot_index)
     return fail(ErrorCode::usage,
                 fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}",

@@ -31,7 +31,7 @@ TEST_CASE("skipped messages are recorded in the journal and read back") {
   const auto history = write_ten_batches(disk);
   CHECK(read_skips(disk, "/j").value().empty());
   CHECK(must(append_skip(disk, "/j", 17, 17, history.back().last_time_ns + 5, small_journal)) == 21);
-  CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() == 22);  // Timestamps must not go backwards.
+  CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() == 22);  // Time 0 is raised to the last timestamp.
   CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{4, 17});
 
   auto reader = must(JournalReader::open(disk, "/j", 12));
@@ -49,7 +49,7 @@ TEST_CASE("skipping a message is rejected on a cluster member's journal") {
   CHECK(disk.has_files_of(before));
 }
 
-TEST_CASE("if the hard state lacks the flag for skipped messages, inspection reports it and recovery sets it") {
+TEST_CASE("inspection reports and recovery corrects a hard state that does not record that a message was skipped") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
   const auto bytes = disk.bytes("/j/hardstate");
@@ -142,7 +142,7 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
   CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
 }
 
-TEST_CASE("after a power cut while skipping a message, read_skips agrees with the journal's contents") {
+TEST_CASE("after a power cut, a message counts as skipped exactly if the record that skips it reached the journal") {
   for (std::uint64_t step = 1;; ++step) {
     MemoryDisk disk(step);
     const auto history = write_ten_batches(disk);

@@ -48,7 +48,7 @@ class SliceWriter {
   std::uint64_t schema_id_ = 0;  ///< Schema of the current segment.
   std::unique_ptr<SegmentBuilder> segment_;
   JournalPosition position_;
-  bool has_skips_ = false;  ///< A message was skipped. The source's hard state flag for this may be stale.
+  bool has_skips_ = false;  ///< The source's hard state or a copied batch shows that a message was skipped.
   Slice slice_;
 };
 
@@ -215,7 +215,7 @@ Result<Slice> SliceWriter::run() {
   LOCKSTEP_TRY(choose_start());
   NewDirectoryGuard directories(disk_, request_.to);
   LOCKSTEP_TRY(make_directory());
-  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Id 1 implies an unpruned journal.
+  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Only an unpruned journal starts at segment 1.
   auto filled = fill_directory();
   if (filled) {
     directories.keep();

@@ -18,8 +18,8 @@ namespace lockstep {
 
 struct SliceRequest {
   std::string from;
-  std::string to;               ///< Created if missing. Must be empty.
-  std::uint64_t first_seq = 1;  ///< The range is extended to whole batches.
+  std::string to;               ///< Destination directory. Must be empty or not exist yet.
+  std::uint64_t first_seq = 1;  ///< First sequence number to copy. Only whole batches are copied.
   std::uint64_t last_seq = UINT64_MAX;
   bool with_snapshot = false;  ///< Copy the newest snapshot before first_seq and start there.
 };
@@ -29,7 +29,7 @@ struct Slice {
   JournalPosition last;
   std::optional<std::uint64_t> snapshot;  ///< Batch index of the copied snapshot.
   std::uint64_t segments = 0;
-  std::uint64_t skips_left_out = 0;  ///< Copied messages that are marked as skipped only after the copied range.
+  std::uint64_t skips_left_out = 0;  ///< Number of copied messages whose "skip this message" record was not copied.
 };
 
 /// Copies a range of a journal into a new data directory. Fails with ErrorCode::usage if the range is empty, or if it

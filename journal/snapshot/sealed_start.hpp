@@ -10,7 +10,8 @@
 
 namespace lockstep {
 
-/// Durably creates the empty segment. `segment_id` must exceed 1, because segment 1 starts at batch 1. Blocking.
+/// Durably creates the empty first segment of a journal that starts from `snapshot`. `segment_id` must exceed 1,
+/// because readers assume that segment 1 starts at batch 1. Blocking.
 [[nodiscard]] Result<void> make_sealed_start(Disk& disk, const std::string& directory, const SnapshotHeader& snapshot,
                                              std::uint64_t replica_id, std::uint64_t segment_id);
 

@@ -32,7 +32,7 @@ Result<InstallPage> read_page(Disk& disk, const std::string& path) {
   return page;
 }
 
-/// Replaces the journal with a fetched snapshot once the `install` file is durable. Can be rerun after a crash.
+/// Replaces the journal with a fetched snapshot. Runs after commit_install() and is safe to repeat after a crash.
 class Install {
  public:
   Install(Disk& disk, const std::string& directory, const InstallPage& page)

@@ -40,7 +40,7 @@ struct InstallPage {
   std::uint64_t index = 0;         ///< Last batch in the snapshot.
   Digest chain;                    ///< Chain hash at `index`.
   Digest digest;                   ///< Digest of the snapshot file.
-  std::uint64_t config_index = 0;  ///< The config fields hold the snapshot's index, term and membership (LogBase).
+  std::uint64_t config_index = 0;  ///< The three config fields encode the new log compaction point; see LogBase.
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};

@@ -75,7 +75,7 @@ TEST_CASE("a member resumes from an installed snapshot and keeps its vote") {
   REQUIRE(member.commit());
   CHECK(start(member.disk) == far.index);
   check_whole(member.disk, member);
-  // The next append would follow the snapshot.
+  // After another restart, the journal still ends at the snapshot's position.
   const auto again = must(recover(member.disk, {.directory = directory, .seed = 3}));
   CHECK(again.position == far);
 }
@@ -121,7 +121,7 @@ TEST_CASE("installing a snapshot is atomic under a crash at any step") {
   CHECK(installed > 0);
 }
 
-TEST_CASE("the file that commits a snapshot installation matches its golden file and is rejected if corrupt") {
+TEST_CASE("the marker file for a pending snapshot installation matches its golden file and is rejected if corrupt") {
   Member member;
   REQUIRE(commit_install(member.disk, directory, {1, 2}, {3, 4}, {5, 6}, base));
   const std::string path = directory + "/" + install_name;

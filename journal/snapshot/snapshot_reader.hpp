@@ -78,7 +78,7 @@ class SnapshotVerifier {
   SnapshotReader reader_;
   StateDigest state_;
   std::uint64_t read_ = 0;
-  std::size_t arena_ = 0;  // Current arena.
+  std::size_t arena_ = 0;  // Index of the arena being verified.
   std::size_t shard_ = 0;
   std::uint64_t arenas_left_ = 0;  // Unread arenas in the current shard.
   bool started_ = false;

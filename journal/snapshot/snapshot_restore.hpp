@@ -19,7 +19,7 @@ namespace lockstep {
 
 struct SnapshotRestore {
   std::string snapshot;                ///< Path of the snapshot file.
-  std::string directory;               ///< Target; must be missing or empty.
+  std::string directory;               ///< Data directory to create; must be missing or empty.
   std::optional<std::string> journal;  ///< Data directory of a stopped node to copy segments from.
 };
 

@@ -63,7 +63,7 @@ void check_resumes(MemoryDisk& disk, const std::vector<BatchHeader>& history, st
   CHECK(read == last + 5);
 }
 
-TEST_CASE("a directory restored without a journal resumes after the snapshot") {
+TEST_CASE("a data directory restored from only a snapshot resumes at the batch after the snapshot") {
   Source from(20);
   REQUIRE(restore_directory(from.disk, from.request(false)));
   check_resumes(from.disk, from.history, 20, 20);
@@ -81,7 +81,7 @@ TEST_CASE("restore holds the directory locks") {
   CHECK(from.disk.lock_was_held());
 }
 
-TEST_CASE("a pruned journal without a valid snapshot is corrupt until the snapshot is copied back") {
+TEST_CASE("inspection reports a pruned journal as corrupt while its only snapshot is damaged or missing") {
   Source from(20);
   REQUIRE(restore_directory(from.disk, from.request(true)));
   REQUIRE(load_hard_state(from.disk, target)->oldest_segment_id > 1);
@@ -163,17 +163,17 @@ TEST_CASE("restore fails if the source's hash log is unusable") {
   const HardState state = load_hard_state(from.disk, source).value();
   const std::string path = source + "/" + hash_log_name;
   std::string_view why;
-  SUBCASE("corrupt header") {
+  SUBCASE("the hash log's header is corrupt") {
     REQUIRE(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
     from.disk.overwrite(path, 0, std::vector(sizeof(HashLogHeader), std::byte{0x5a}));
     why = "the header is corrupt";
   }
-  SUBCASE("corrupt tail") {
+  SUBCASE("the hash log's last entry is corrupt") {
     REQUIRE(HashLog::open(from.disk, source, state.cluster_id, state.replica_id, 60));
     from.disk.overwrite(path, sizeof(HashLogHeader), std::vector(sizeof(HashEntry), std::byte{0x5a}));
     why = "the last 128 bytes are corrupt";
   }
-  SUBCASE("hash log from another cluster") {
+  SUBCASE("the hash log belongs to another cluster") {
     REQUIRE(HashLog::open(from.disk, source, ClusterId{7, 7}, state.replica_id, 60));
     why = "belongs to another cluster";
   }
@@ -203,12 +203,12 @@ void write_fork(MemoryDisk& disk, const std::string& directory, const Source& fr
 TEST_CASE("T32: restore rejects a non-empty target directory") {
   Source from(30);
   write_fork(from.disk, target, from, 10);
-  SUBCASE("the target holds a diverged journal") {}
-  SUBCASE("the target holds the same journal") {
+  SUBCASE("the target directory holds a journal whose batches differ from the source's") {}
+  SUBCASE("the target directory already holds a copy of the source journal") {
     clear_data_directory(from.disk, target);
     REQUIRE(restore_directory(from.disk, from.request(true)));
   }
-  SUBCASE("the target holds an interrupted restore") {
+  SUBCASE("the target directory holds files from an interrupted restore") {
     REQUIRE(from.disk.remove(target + "/hardstate"));
   }
   SUBCASE("the target holds an unrelated file") {
@@ -226,7 +226,7 @@ TEST_CASE("T32: restore rejects a journal that does not match the snapshot and l
   Source from(30);
   SnapshotRestore request = from.request(true);
   ErrorCode expected = ErrorCode::incompatible;
-  SUBCASE("the journal diverges before the snapshot") {
+  SUBCASE("the journal's batches differ from those that produced the snapshot") {
     write_fork(from.disk, "other", from, 10);
     request.journal = "other";
   }
@@ -268,7 +268,7 @@ TEST_CASE("T32: restore rejects a journal that does not match the snapshot and l
   CHECK(restore_directory(from.disk, from.request(true)));
 }
 
-TEST_CASE("T32: startup rejects a snapshot copied from a diverged journal") {
+TEST_CASE("T32: startup rejects a snapshot taken from a journal with different batches") {
   Source from(30);
   write_fork(from.disk, target, from, 10);
   const auto bytes = from.disk.bytes(source + "/" + snapshot_name(30));
@@ -345,7 +345,7 @@ TEST_CASE("T32: startup never accepts a partial restore after a power cut or err
   }
 }
 
-TEST_CASE("retention keeps whole segments according to the size and age limits") {
+TEST_CASE("the journal's size and age limits determine the oldest segment to keep") {
   Source from(20);
   const auto keep = [&](const Retention& retention) {
     return must(first_batch_to_keep(from.disk, source, retention, from.history.back().last_time_ns));

@@ -91,7 +91,7 @@ TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
   CHECK(reader.next(1)->empty());
 }
 
-TEST_CASE("a snapshot can hold an arena larger than the write buffer, and more arenas than one hash tree node covers") {
+TEST_CASE("a snapshot with an actor larger than the write buffer and with many small actors passes verification") {
   std::vector<std::vector<std::uint64_t>> lengths{{512, (3U << 20U) + 100}, {}};
   for (std::uint64_t i = 0; i < 70; ++i) lengths[1].push_back(512 + i * 16);
   MemoryDisk disk = empty_directory();
@@ -151,7 +151,7 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }
 
-TEST_CASE("a snapshot whose contents do not match the expected state hash fails and leaves no file") {
+TEST_CASE("writing a snapshot fails and leaves no file if its contents do not match the expected state hash") {
   MemoryDisk disk = empty_directory();
   ExampleSnapshot snapshot(somewhere, cluster, small_state);
   snapshot.header.root.high ^= 1;

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Streams a snapshot to disk with direct I/O and computes its state root in the same pass. The file is named `*.tmp`
+/// Streams a snapshot to disk with direct I/O and computes its state hash in the same pass. The file is named `*.tmp`
 /// until it has been synced, read back and verified. Call order:
 ///
 ///     begin_shard → (begin_arena → add_pages …) … → … → seal → verify until true → publish
 ///
-/// Except for seal(), each call transfers at most 1 MiB more than its input. The writer is unusable after an error.
-/// Destroying it before publish() removes the file. Blocking; not thread-safe.
+/// Each call except seal() does bounded I/O: at most the size of its input plus 1 MiB. The writer is unusable after an
+/// error. Destroying it before publish() removes the file. Blocking; not thread-safe.
 
 #include <optional>
 #include <string>
@@ -30,7 +30,7 @@ class SnapshotWriter {
   ~SnapshotWriter();
 
   void begin_shard(const Digest& effects);
-  /// `image_bytes` must be positive.
+  /// Starts writing the next arena (an actor's memory). Its size, `image_bytes`, must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
   /// Appends whole pages to the current arena. Bytes past the size given to begin_arena() must be zero.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
@@ -62,7 +62,7 @@ class SnapshotWriter {
   OwnedFile file_;
   AlignedBuffer buffer_;
   std::size_t buffered_ = 0;
-  std::uint64_t offset_ = disk_block_bytes;  // File offset of the buffer.
+  std::uint64_t offset_ = disk_block_bytes;  // File offset at which the buffered data will be written.
   StateDigest state_;
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;

@@ -23,7 +23,7 @@ constexpr std::string_view snapshot_suffix = ".snp";
 constexpr std::string_view partial_snapshot_suffix = ".snp.tmp";
 constexpr std::size_t index_digits = 16;
 
-/// Returns true if the journal continues from the snapshot, and false if it starts too late. Fails if they conflict.
+/// Returns true if the journal continues from the snapshot, or false if a gap separates them. Fails if they conflict.
 Result<bool> reaches_back_to(Disk& disk, const std::string& directory, const std::string& path,
                              const SnapshotHeader& header) {
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
@@ -57,7 +57,7 @@ Result<bool> begins_at_first_batch(Disk& disk, const std::string& directory) {
   return reader->hard_state().oldest_segment_id == 1;
 }
 
-/// Syncs a file, so that no decision depends on data that is only in the page cache.
+/// Syncs a file, so that startup does not rely on contents that a power cut could still undo.
 Result<void> sync_file(Disk& disk, const std::string& path) {
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   return disk.sync(file.id());
@@ -69,8 +69,8 @@ Result<SnapshotReader> open_verified(Disk& disk, const std::string& path) {
   return SnapshotReader::open(disk, path);
 }
 
-/// Makes a cluster member prefer snapshots whose state a quorum has confirmed. Snapshots newer than the one in the hard
-/// state are unconfirmed. They may hold diverged state, which could spread to peers.
+/// Makes a cluster member prefer snapshots whose state hash a quorum has confirmed. A snapshot newer than the one in
+/// the hard state is unconfirmed: its state might differ from the other members' and could spread to them.
 void put_unconfirmed_last(Disk& disk, const std::string& directory, bool has_first_batch,
                           std::vector<std::uint64_t>& snapshots) {
   const auto state = load_hard_state(disk, directory);

@@ -23,12 +23,12 @@ namespace lockstep {
 /// Removes temporary snapshot files left by a crash.
 [[nodiscard]] Result<void> remove_temporary_snapshots(Disk& disk, const std::string& directory);
 
-/// Removes snapshots older than `previous_index`, but always retains the newest `keep`.
+/// Removes snapshots taken before batch `previous_index`, but always retains the `keep` newest snapshots.
 [[nodiscard]] Result<void> remove_older_snapshots(Disk& disk, const std::string& directory, std::size_t keep,
                                                   std::uint64_t previous_index);
 
 struct SnapshotChoice {
-  std::optional<SnapshotReader> snapshot;  ///< Verified and positioned at its start. If unset, replay from batch 1.
+  std::optional<SnapshotReader> snapshot;  ///< The verified snapshot to load. If unset, replay from batch 1.
   std::vector<std::string> skip_reasons;   ///< The reason for each skipped snapshot.
 };
 /// Returns the ascending ids of the segments needed to replay from `snapshot`. Fails if the journal starts too late,
@@ -37,7 +37,7 @@ struct SnapshotChoice {
                                                                          const SnapshotHeader& snapshot);
 
 enum class SnapshotPreference {
-  newest,       ///< Replay as little as possible.
+  newest,       ///< Start from the newest snapshot, to replay as little as possible.
   first_batch,  ///< Replay as much as possible: from batch 1, or else from the oldest snapshot.
 };
 /// Selects the snapshot to start from. Call after recover(). On a cluster member, snapshots not yet recorded in the

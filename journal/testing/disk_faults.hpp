@@ -15,8 +15,8 @@
 namespace lockstep {
 
 enum class DiskFault {
-  error,             ///< Fails with an errno. A write is partly applied; a sync loses some data.
-  short_write,       ///< A submitted write stores half its bytes. Any other operation fails.
+  error,             ///< The operation fails with an errno. A failed write or sync persists only part of its data.
+  short_write,       ///< An asynchronous write stores only half its bytes. Other kinds of operation fail instead.
   power_cut,         ///< This and all later operations fail. See MemoryDisk::after_power_cut().
   lost_write,        ///< The next write reports success but stores nothing.
   misdirected_write  ///< The next write reports success but goes to the wrong sectors.
@@ -40,9 +40,9 @@ class DiskFaults {
   void make_unreadable(const std::string& path, std::uint64_t offset) { unreadable_.insert({path, offset}); }
   void clear_unreadable() { unreadable_.clear(); }
 
-  /// Counts an operation and returns its fault, if any. A power cut applies to all later operations.
+  /// Counts an operation and returns the fault to inject, if any. After a power cut, every operation gets that fault.
   [[nodiscard]] std::optional<Planned> next(Operation operation);
-  /// Counts a read. Returns true if it must fail.
+  /// Counts a read. Returns true if an error should be injected into it.
   [[nodiscard]] bool read_fails(const std::string& path, std::uint64_t offset, std::size_t bytes);
 
   [[nodiscard]] bool dead() const { return dead_; }

@@ -26,7 +26,7 @@ void* counted(void* memory) {
 }
 
 void release(void* memory) {
-  live_bytes.fetch_sub(::malloc_usable_size(memory), std::memory_order_relaxed);  // The size of null is 0.
+  live_bytes.fetch_sub(::malloc_usable_size(memory), std::memory_order_relaxed);  // Subtracts 0 for a null pointer.
   std::free(memory);
 }
 

@@ -11,9 +11,9 @@
 namespace lockstep {
 
 struct HeapCount {
-  std::uint64_t allocations = 0;  ///< Total since program start.
-  std::uint64_t live_bytes = 0;   ///< Currently allocated.
-  std::uint64_t peak_bytes = 0;   ///< Maximum since program start or reset_heap_peak().
+  std::uint64_t allocations = 0;  ///< Number of allocations since program start.
+  std::uint64_t live_bytes = 0;   ///< Bytes allocated and not yet freed.
+  std::uint64_t peak_bytes = 0;   ///< Highest live_bytes since program start or reset_heap_peak().
 };
 [[nodiscard]] HeapCount heap_count();
 

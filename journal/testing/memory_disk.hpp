@@ -40,7 +40,7 @@ class MemoryDisk final : public Disk {
   void set_free_bytes(std::uint64_t bytes) { free_bytes_ = bytes; }
   /// Makes poll() complete a random subset of the submitted calls, in random order.
   void shuffle_completions() { shuffled_ = true; }
-  /// Limits the total number of further completions. 0 stalls the disk.
+  /// Lets only `calls` more asynchronous operations complete, then stalls the disk.
   void complete_only(std::uint64_t calls) { completions_left_ = calls; }
   /// Stalls submitted calls on files whose path contains `part`. An empty string ends the stall.
   void hold_files(std::string part) { held_ = std::move(part); }
@@ -52,20 +52,21 @@ class MemoryDisk final : public Disk {
 
   /// Returns a random disk state that a power cut could leave now, without locks or open files.
   [[nodiscard]] MemoryDisk after_power_cut(std::uint64_t seed) const;
-  /// Counts the unsynced changes that a power cut could independently keep or lose. Each `piece_bytes` of a write
-  /// counts as one. Directory changes are numbered first, then each file's changes.
+  /// Counts the unsynced changes that a power cut could independently keep or lose. A write counts as one change per
+  /// `piece_bytes` bytes. Directory changes are numbered first, then each file's changes.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes = device_piece_bytes) const;
   /// Returns the disk state after a power cut that keeps only the unsynced changes selected by `survives`.
   [[nodiscard]] MemoryDisk after_power_cut(const Survival& survives,
                                            std::size_t piece_bytes = device_piece_bytes) const;
-  /// Returns a copy with all visible content durable and no open files. Simulates a killed process.
+  /// Returns the disk as a killed process would leave it: completed writes are kept, synced or not, and no file is
+  /// open.
   [[nodiscard]] MemoryDisk copy() const;
-  /// Returns true if both disks have the same file names and visible contents.
+  /// Returns true if both disks have the same file names and contents, synced or not.
   [[nodiscard]] bool has_files_of(const MemoryDisk& other) const;
 
-  /// Returns a file's visible content.
+  /// Returns a file's content as a read would see it, including unsynced writes.
   [[nodiscard]] std::span<const std::byte> bytes(const std::string& path) const;
-  /// Corrupts a file by overwriting both its visible and its durable content.
+  /// Corrupts a file. Reads see the new bytes immediately, and they survive a power cut.
   void overwrite(const std::string& path, std::uint64_t offset, std::span<const std::byte> bytes);
   /// Flips one bit, counted from the start of the file.
   void flip_bit(const std::string& path, std::uint64_t bit);
@@ -105,7 +106,7 @@ class MemoryDisk final : public Disk {
     std::string replaced;  ///< For a rename: the old path, removed atomically.
   };
   struct Handle {
-    FilePointer file;  ///< Null for a directory.
+    FilePointer file;  ///< The open file; null if the handle refers to a directory.
     std::string path;
     bool direct = false;
     bool buffered = false;
@@ -154,7 +155,7 @@ class MemoryDisk final : public Disk {
   std::vector<NameChange> name_changes_;
   std::set<std::string> directories_;
   std::map<std::int32_t, Handle> handles_;
-  std::map<std::string, std::pair<std::size_t, std::shared_ptr<std::byte[]>>> shared_;  // Lost in a power cut.
+  std::map<std::string, std::pair<std::size_t, std::shared_ptr<std::byte[]>>> shared_;  // Memory-mapped files.
   std::set<const void*> locked_files_;
   std::map<std::int32_t, const void*> locks_;
   std::map<std::string, std::shared_ptr<int>> directory_identity_;

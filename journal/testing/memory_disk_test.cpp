@@ -134,7 +134,7 @@ TEST_CASE("a short write reports its length, and a failed write is partly applie
   CHECK(written < static_cast<std::ptrdiff_t>(sector_bytes));
 }
 
-TEST_CASE("zero-filling beyond the free space uses it up and fails, and removing the file frees it") {
+TEST_CASE("zero-filling a file beyond the free space fails and leaves the disk full until the file is removed") {
   Fixture fixture;
   fixture.disk.set_free_bytes(3 * sector_bytes);
   const FileId large = fixture.disk.open("d/large", OpenMode::create_direct).value();
@@ -147,7 +147,7 @@ TEST_CASE("zero-filling beyond the free space uses it up and fails, and removing
   CHECK(fixture.disk.zero_fill(small, 3 * sector_bytes));
 }
 
-TEST_CASE("a scheduled read fault fires once, and an unreadable byte fails until cleared") {
+TEST_CASE("an injected read error occurs once, but reads of a byte marked unreadable fail until the mark is cleared") {
   Fixture fixture;
   AlignedBuffer into(sector_bytes);
   fixture.disk.faults().at_read(2);
@@ -161,7 +161,7 @@ TEST_CASE("a scheduled read fault fires once, and an unreadable byte fails until
   CHECK(fixture.disk.read(fixture.file, sector_bytes, into.span()));
 }
 
-TEST_CASE("complete_only limits the number of completions") {
+TEST_CASE("the simulated disk stalls after the number of operations given to complete_only") {
   Fixture fixture;
   fixture.submit(0, fixture.ones, 1);
   fixture.submit(sector_bytes, fixture.twos, 2);

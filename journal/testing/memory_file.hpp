@@ -48,10 +48,11 @@ class MemoryFile {
 
   void write(std::uint64_t offset, std::span<const std::byte> bytes, bool buffered);
   void resize(std::uint64_t bytes);
-  /// Fills a new file with zeros. A power cut keeps all or none of it; partial results would differ only in size.
+  /// Fills a new file with zeros. For simplicity, a simulated power cut keeps either all of the zeros or none.
   void zero_fill(std::uint64_t bytes);
 
-  /// Starts a write that reads cannot see yet but that may survive a power cut. Returns a number that identifies it.
+  /// Starts an in-flight write and returns its id. Reads do not see the data yet, but a power cut might leave it on
+  /// disk.
   std::uint64_t begin_write(std::uint64_t offset, std::vector<std::byte> bytes);
   /// Returns the data of an in-flight write.
   [[nodiscard]] std::span<const std::byte> in_flight(std::uint64_t number) const;
@@ -69,13 +70,13 @@ class MemoryFile {
   void make_durable(const std::vector<std::uint64_t>& numbers);
   void fail_sync(const std::vector<std::uint64_t>& numbers, std::mt19937_64& random);
 
-  /// Counts the unsynced changes. Each `piece_bytes` of a write counts as one.
+  /// Counts the unsynced changes. A write counts as one change per `piece_bytes` bytes.
   [[nodiscard]] std::size_t unsynced_pieces(std::size_t piece_bytes) const;
   /// Returns the content after a power cut. The nth unsynced change is kept if `survives(first + n)` is true.
   [[nodiscard]] SharedBytes content_after_power_cut(const Survival& survives, std::size_t first,
                                                     std::size_t piece_bytes) const;
 
-  /// Overwrites both the visible and the durable content. Unsynced changes stay pending.
+  /// Overwrites bytes so that reads see them immediately and they survive a power cut. Unsynced changes stay pending.
   void corrupt(std::uint64_t offset, std::span<const std::byte> bytes);
   void set(SharedBytes content);
 

@@ -58,7 +58,7 @@ class AcceptingDisk final : public Disk {
   std::vector<DiskCompletion> reported_;
 };
 
-TEST_CASE("appending and polling allocate nothing within a segment") {
+TEST_CASE("the writer's append() and poll() allocate no memory until the segment is full") {
   AcceptingDisk disk;
   auto recovered = must(recover(disk, {.directory = "data"}));
   auto writer = must(JournalWriter::open(disk, std::move(recovered), {.segment_bytes = 32 << 20}, {}));
@@ -73,7 +73,7 @@ TEST_CASE("appending and polling allocate nothing within a segment") {
   for (const OwnedBatch& batch : batches) {
     while (!writer->can_append()) writer->poll(now_ns += 1000);
     writer->append(batch.view());
-    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Idle until a durability marker is due.
+    if (batch.header.index % 100 == 0) now_ns += 5'000'000;  // Let the writer's 1 ms idle timer expire.
     writer->poll(now_ns += 1000);
   }
   while (writer->durable_index() < batches.size()) writer->poll(now_ns += 1000);

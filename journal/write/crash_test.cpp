@@ -34,7 +34,7 @@ void check_restart(MemoryDisk& disk, std::vector<BatchHeader> history, std::uint
 
 TEST_CASE("T01, T08: recovery from a power cut at any point is automatic and loses no acknowledged batch") {
   std::uint64_t states = 0;
-  for (std::uint64_t seed = 1; seed <= 8; ++seed) {  // tests/faults covers many more states.
+  for (std::uint64_t seed = 1; seed <= 8; ++seed) {  // Few seeds suffice: tests/faults tries many more crashes.
     std::mt19937_64 random(seed);
     MemoryDisk disk(seed);
     disk.shuffle_completions();

@@ -28,14 +28,14 @@ struct SnapshotMark {
   std::uint64_t term = 0;
   Digest chain;                      ///< Journal chain hash at `index`.
   Digest digest;                     ///< Digest of the newest snapshot file.
-  std::uint64_t previous_index = 0;  ///< Index of the previous snapshot, or 0.
-  LogBase base = {};                 ///< Cluster only: Raft metadata for the batches that may be pruned.
+  std::uint64_t previous_index = 0;  ///< Last batch included in the second-newest snapshot, or 0.
+  LogBase base = {};                 ///< Raft metadata that must survive pruning. Unused on a standalone node.
 };
 
 /// The starting point of a segment that has not been pruned.
 struct SegmentStart {
   std::uint64_t segment_id = 0;
-  std::uint64_t first_index = 0;  ///< Index of its first batch, even if not yet written.
+  std::uint64_t first_index = 0;  ///< Index of the segment's first batch. If it has none, the index that batch gets.
 };
 
 class JournalMaintenance {
@@ -52,23 +52,23 @@ class JournalMaintenance {
   /// Requests that the snapshots be recorded in the hard state once the journal is durable up to `mark.index`.
   void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
-  /// Requests that hard_state_has_truncates be stored together with the current durable index.
+  /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.
   void request_truncate_flag() { truncate_flag_pending_ = true; }
   void request_normal_state() { normal_state_pending_ = true; }
   void request_vote(std::uint64_t term, std::uint64_t voted_for) { pending_vote_ = Vote{term, voted_for}; }
   [[nodiscard]] bool due(std::uint64_t durable_index) const;
 
-  /// Returns the next hard state: the current one, plus the arguments and all pending changes that are ready.
+  /// Returns a copy of the hard state, updated with the given values and with every pending request that is due.
   [[nodiscard]] HardState next_state(std::uint64_t newest_segment_id, std::uint64_t durable_index,
                                      const Digest& durable_chain) const;
   [[nodiscard]] Result<void> store(const HardState& next) { return hard_state_.store(next); }
-  /// Must be called on the writer's thread after store(next) succeeds.
+  /// Makes `next` the current hard state. Call on the writer's thread after store(next) succeeds.
   void stored(const HardState& next);
 
   void begin(const HardState& next);
   [[nodiscard]] Result<void> run(Disk& disk);
-  /// Returns a fatal error if run() failed to store or sync. A failed removal is not fatal: the next startup retries
-  /// it.
+  /// Applies the result of run(). Returns a fatal error if storing the hard state or syncing the directory failed.
+  /// Failing to remove a segment is not fatal: the next startup removes it.
   [[nodiscard]] std::optional<Error> finish();
 
  private:
@@ -90,7 +90,7 @@ class JournalMaintenance {
   bool normal_state_pending_ = false;
   bool truncate_flag_pending_ = false;
   HardState next_;              ///< The hard state that run() writes to disk.
-  std::optional<Error> fatal_;  ///< Set by run(). Read only after it completes.
+  std::optional<Error> fatal_;  ///< Fatal error from run(), if any. Read it only after run() completes.
 };
 
 }  // namespace lockstep

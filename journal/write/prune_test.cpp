@@ -124,7 +124,7 @@ TEST_CASE("pruning keeps the last durable batch and all batches after the second
   CHECK(live.read_from(60) == 1);
 }
 
-TEST_CASE("the hard state records a snapshot only after its batch is durable") {
+TEST_CASE("the hard state records a snapshot only after the last batch in the snapshot is durable") {
   Live live;
   REQUIRE(live.run->append_random());
   live.run->writer().store_snapshots(snapshots_at(live.history, 61, 50));
@@ -180,7 +180,7 @@ TEST_CASE("zeroed blocks in the oldest segment of a pruned journal are corruptio
   if (reader) CHECK_FALSE(reader->next());
 }
 
-TEST_CASE("recovery fails if the journal does not contain the newest snapshot's batch") {
+TEST_CASE("recovery fails if the journal lacks the batch at which the newest snapshot was taken") {
   Live live;
   live.run->writer().store_snapshots(snapshots_at(live.history, 58, 45));
   live.run_background_work();

@@ -61,7 +61,7 @@ class Recovery {
   BlockStream segment_;
   JournalFiles files_;
   std::vector<std::uint64_t> pruned_;  ///< Pruned segments that a crash left on disk.
-  std::size_t used_ = 0;               ///< Number of segments up to the last one with blocks.
+  std::size_t used_ = 0;               ///< Number of segments, excluding empty ones at the end.
   SegmentHeader last_header_;          ///< Header of the last used segment.
   JournalPosition position_;
   std::vector<SegmentStart> starts_;
@@ -197,7 +197,7 @@ void Recovery::check_preallocated_segments() {
       std::back_inserter(findings_));
 }
 
-/// Checks the journal's range against the recorded snapshot and durable positions, unless it is already corrupt.
+/// Checks that the journal covers the recorded snapshot and durable indexes. Does nothing if corruption was found.
 void Recovery::check_anchors() {
   if (std::ranges::find(findings_, TailClass::corrupt, &Finding::tail) != findings_.end()) return;
   const std::uint64_t first = starts_.empty() ? 1 : starts_.front().first_index;
@@ -205,8 +205,8 @@ void Recovery::check_anchors() {
                     std::back_inserter(findings_));
 }
 
-/// Returns last-resort advice if the hash log proves that batches were lost. Following it discards acknowledged
-/// batches, so it deliberately takes a manual step in addition to a flag.
+/// Returns advice for the operator if the hash log proves that batches were lost. Following the advice discards
+/// acknowledged batches, so it deliberately requires moving a file by hand as well as passing --accept-tail.
 std::string Recovery::hash_log_advice(const Finding& corrupt) const {
   if (corrupt.evidence.find("the hash log") == std::string::npos) return {};
   return fmt::format(
@@ -223,7 +223,7 @@ Result<void> Recovery::evaluate_findings() {
   const auto corrupt = is(TailClass::corrupt);
   corrupt_ = corrupt != findings_.end();
   if (corrupt_ && !options_.cluster) {
-    // accept_tail comes from `journal repair`, so do not suggest that command again.
+    // If accept_tail is set, the operator is already running `journal repair`, so do not suggest that command.
     const std::string repair =
         options_.accept_tail
             ? std::string()
@@ -276,7 +276,7 @@ Result<void> Recovery::drop_preallocated() {
   // All gaps were filled with the original batches, so no acknowledged batch is missing.
   if (next.recovery_state == RecoveryState::repairing && position_.index >= next.recovery_target_index)
     next.recovery_state = RecoveryState::normal, next.recovery_target_index = 0;
-  // A hard state restored from a backup may lack the flag, and skipped messages would then be executed.
+  // Set the flag again, since a hard state from a backup may lack it. Replay would then execute skipped messages.
   if (has_skips_) next.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(hard_state_.store(next));
   for (std::size_t i = files_.segments.size(); i > used_; --i) {
@@ -315,7 +315,7 @@ Result<void> Recovery::seal_last() {
 /// Finds the gaps and records the pending repair in the hard state. Leaves the segments unchanged.
 Result<void> Recovery::record_gaps() {
   auto gaps = LOCKSTEP_TRY(find_gaps(disk_, options_.directory));
-  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // Peers cannot repair this.
+  if (gaps.empty()) return fail(ErrorCode::corrupt, describe(findings_.front()));  // No gap for peers to fill.
   gaps_ = std::move(gaps);
   position_ = gaps_.front().before;
   HardState next = hard_state_.value();
@@ -330,14 +330,14 @@ Result<void> Recovery::record_gaps() {
   return hard_state_.store(next);
 }
 
-/// Records that this member may have lost acknowledged batches. Must precede truncation, or a crash could hide that.
+/// Records that this member may have lost acknowledged batches. Must run before truncation erases the evidence.
 Result<void> Recovery::begin_recovering() {
   const auto is_ambiguous = [](const Finding& finding) { return finding.tail == TailClass::ambiguous; };
   const auto ambiguous = static_cast<std::uint64_t>(std::ranges::count_if(findings_, is_ambiguous));
   if (!options_.cluster || ambiguous == 0) return {};
   HardState next = hard_state_.value();
   next.recovery_state = RecoveryState::recovering;
-  // A corrupt tail loses at most max_inflight batches. Otherwise assume that each affected segment was full.
+  // Bound the number of lost batches: max_inflight if only the tail is corrupt, otherwise a full segment per defect.
   const bool tail_only = ambiguous == 1 && last_.tail == TailClass::ambiguous;
   const std::uint64_t max_lost =
       tail_only ? last_header_.max_inflight : ambiguous * (max_segment_bytes / disk_block_bytes);
@@ -378,8 +378,8 @@ Result<void> initialise(Disk& disk, const RecoveryOptions& options, const Journa
   first.replica_id = options.replica_id.value_or(0);
   if (options.joins) {
     first.recovery_state = RecoveryState::recovering, first.recovery_target_index = unknown_recovery_target;
-    // The journal may refer to connections of an earlier member with this id. A random incarnation keeps the new
-    // member's connections distinct.
+    // Start the restart counter (incarnation) at a random value. Otherwise the new member's client connections could be
+    // confused with those that the journal records for an earlier member with the same id.
     first.incarnation = 1U << 15U | xxh3_64(object_bytes(seed)) >> 49U;
   }
   return HardStateFile::create(disk, options.directory, first);

@@ -29,14 +29,15 @@ struct RecoveryOptions {
   std::string directory;
   /// Expected cluster id. A new journal takes this id, or a random one if unset.
   std::optional<ClusterId> cluster_id = std::nullopt;
-  std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected id. A new journal defaults to 0.
+  std::optional<std::uint64_t> replica_id = std::nullopt;  ///< Expected replica id. If unset, a new journal gets 0.
   bool create = true;                                      ///< Create a missing journal instead of failing.
   bool accept_tail = false;                                ///< Drop a corrupt tail even if possibly acknowledged.
-  /// Tolerate corruption, because peers hold copies. A corrupt tail that may have been acknowledged is backed up and
-  /// truncated; the state is then `recovering` until JournalWriter::end_recovering(). Corrupt acknowledged data is left
-  /// in place and reported in Recovered::gaps; the state is then `repairing` until a recovery finds the gaps filled.
+  /// Set for a cluster member, which tolerates corruption because peers hold copies. A corrupt tail that may have been
+  /// acknowledged is backed up and truncated; the member is then `recovering` until JournalWriter::end_recovering().
+  /// Corrupt acknowledged data is left in place and reported in Recovered::gaps; the member is then `repairing` until a
+  /// later recovery finds the gaps filled.
   bool cluster = false;
-  bool joins = false;  ///< A new member is joining a running cluster and starts as recovering.
+  bool joins = false;  ///< Set when joining a running cluster. A new journal then starts in the recovering state.
   /// Called after successful verification and before any change. An error aborts recovery.
   std::function<Result<void>(bool has_gaps)> before_changes = {};
   std::uint64_t seed = 0;  ///< Random seed. 0 uses std::random_device.
@@ -44,15 +45,15 @@ struct RecoveryOptions {
 
 struct Recovered {
   DirectoryLock lock;
-  HardStateFile hard_state;  ///< Holds the cluster id, replica id and new incarnation.
+  HardStateFile hard_state;  ///< Holds the cluster id, the replica id and the updated restart counter (incarnation).
   std::string directory;
-  bool created = false;  ///< This call created the journal.
+  bool created = false;  ///< True if recover() created a new journal.
   JournalPosition position;
-  std::uint64_t last_segment_id = 0;  ///< 0 if there are no segments.
+  std::uint64_t last_segment_id = 0;  ///< Id of the newest segment, or 0 if there is none.
   std::uint64_t last_nonce = 0;
   std::vector<std::uint64_t> schema_ids;
-  std::vector<SegmentStart> segments;  ///< Excludes preallocated segments that are still empty.
-  std::vector<Gap> gaps;               ///< If not empty, call fill_gap() and recover again before opening a writer.
+  std::vector<SegmentStart> segments;  ///< Id and first batch index of each segment in use.
+  std::vector<Gap> gaps;               ///< Corrupt ranges. Call fill_gap() and recover() again before writing.
   std::uint64_t seed = 0;              ///< Seed for the writer's segment nonces.
 };
 

@@ -160,7 +160,7 @@ TEST_CASE("a zeroed last batch is corruption if a later block records it as dura
   CHECK(marked.rejection() == ErrorCode::corrupt);
 }
 
-TEST_CASE("T14: garbage after the last batch is truncated only with accept_tail, and a copy is kept") {
+TEST_CASE("T14: recovery truncates garbage after the last batch only if explicitly allowed, and keeps a copy") {
   Journal journal(5);
   const std::uint64_t end = journal.blocks(1).back() + disk_block_bytes;
   const std::vector<std::byte> garbage(3000, std::byte{0x77});
@@ -211,7 +211,7 @@ TEST_CASE("T24, T25: recovery detects a missing first, middle or last used segme
   }
 }
 
-TEST_CASE("T12: recovery detects an earlier segment zeroed from an exact batch boundary") {
+TEST_CASE("T12: recovery detects corruption if an older segment is zeroed from a batch boundary to its end") {
   Journal journal(40);
   const auto blocks = journal.blocks(1);
   const std::uint64_t at = blocks[blocks.size() / 2];
@@ -233,7 +233,7 @@ TEST_CASE("T17: recovery fails on a duplicated or misplaced block") {
   }
 }
 
-TEST_CASE("T21: recovery fails on a discontinuity between blocks with valid checksums") {
+TEST_CASE("T21: recovery fails if a block has a valid checksum but does not follow from the previous block") {
   for (const auto& change : std::vector<std::function<void(BlockHeader&)>>{
            [](BlockHeader& header) { ++header.index; }, [](BlockHeader& header) { ++header.first_seq; },
            [](BlockHeader& header) { header.first_time_ns = -5; }, [](BlockHeader& header) { header.chain.low ^= 1; },
@@ -355,7 +355,7 @@ TEST_CASE("T37: a journal opens on a full disk and accepts appends once space is
   CHECK(read_and_compare(journal.disk, directory, journal.history).value() == 31);
 }
 
-TEST_CASE("T63: a locked directory cannot be recovered again, by the same process or another") {
+TEST_CASE("T63: recovery fails while this process or another holds the directory lock") {
   const ScratchDirectory scratch;
   PosixDisk disk;
   RecoveryOptions options;
@@ -412,7 +412,7 @@ TEST_CASE("if the hash log records a lost batch as durable, recovery fails until
   CHECK(journal.start());
 }
 
-TEST_CASE("a state hash past the journal end is reported, but is not corruption unless marked durable") {
+TEST_CASE("a state hash for a batch beyond the journal end is not corruption unless it marks that batch as durable") {
   Journal journal(6);
   journal.record_root(6, 0);
   journal.lose_from(3);

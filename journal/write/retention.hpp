@@ -13,7 +13,7 @@
 namespace lockstep {
 
 struct Retention {
-  std::uint64_t max_bytes = 0;  ///< Total segment size. 0 keeps only the segments that snapshots need.
+  std::uint64_t max_bytes = 0;  ///< Limit on the total segment size. 0 keeps only the segments that recovery needs.
   std::int64_t max_age_ns = 0;  ///< Maximum age of a segment's newest batch. 0 means no limit.
 };
 

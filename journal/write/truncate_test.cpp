@@ -137,8 +137,8 @@ TEST_CASE("a reader skips truncated batches from any starting index") {
 TEST_CASE("a reader opens at the correct position when a truncation reaches into an earlier segment") {
   Member member(10);
   member.start(2);
-  SUBCASE("the TRUNCATE is the first block of its segment") {}
-  SUBCASE("the TRUNCATE follows other blocks") {
+  SUBCASE("the block that records the truncation is the first in its segment") {}
+  SUBCASE("the block that records the truncation follows other blocks") {
     member.append(3);
   }
   REQUIRE(member.rewind_to(6));
@@ -193,7 +193,7 @@ TEST_CASE("recovery reports a truncation below the recorded commit index as corr
   CHECK(must_fail(recover(member.disk, {.directory = directory})).message.contains("discards committed batches"));
 }
 
-TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a durable hash log entry") {
+TEST_CASE("a member must refetch its uncommitted batches if their chain hash differs from the one in the hash log") {
   for (const std::uint64_t root_index : {11U, 5U}) {
     CAPTURE(root_index);
     Member member(10);
@@ -222,7 +222,7 @@ TEST_CASE("a member refetches its uncommitted suffix if it conflicts with a dura
   }
 }
 
-TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
+TEST_CASE("T33: truncation works when the block that records it is the first or the last of a segment") {
   // Each batch takes one sector, so the batch count determines the offset of the TRUNCATE.
   bool was_first = false;
   bool was_last = false;
@@ -251,7 +251,7 @@ TEST_CASE("T33: a TRUNCATE may be the first or the last block of a segment") {
   CHECK(was_last);
 }
 
-TEST_CASE("blocks written while a truncation is pending do not mark the old suffix as committed") {
+TEST_CASE("blocks written while a truncation is pending do not mark the batches being removed as committed") {
   // The new leader's batches may commit before the TRUNCATE block is written. Meanwhile, the writer may close a full
   // segment (SEAL block) or, if storing the hard state is slow, write a durability marker (MARK block).
   int sealed_first = 0;
@@ -277,7 +277,7 @@ TEST_CASE("blocks written while a truncation is pending do not mark the old suff
   CHECK(marked_first > 0);
 }
 
-TEST_CASE("a journal stays valid after the target batch of an earlier truncation is pruned") {
+TEST_CASE("a journal stays valid after pruning removes the batch to which it was once truncated") {
   int reached_back = 0;
   for (int batches = 4; batches <= 32; ++batches) {
     CAPTURE(batches);
@@ -358,7 +358,7 @@ TEST_CASE("blocks record the Raft term and the commit index") {
   CHECK(reader.commit_index() == 2);  // Read from the marker block that follows the last batch.
 }
 
-TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches") {
+TEST_CASE("repairing a batch written after a truncation does not bring back the truncated batches") {
   for (const std::uint64_t lost : {9U, 10U}) {
     CAPTURE(lost);
     Member member(11);
@@ -385,7 +385,7 @@ TEST_CASE("filling a gap after a TRUNCATE does not restore the truncated batches
   }
 }
 
-TEST_CASE("corruption in truncated batches or in the TRUNCATE block is repaired from the last committed batch") {
+TEST_CASE("a corrupt truncated batch or TRUNCATE block is repaired by refetching all batches after the commit index") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(5);
@@ -405,7 +405,7 @@ TEST_CASE("corruption in truncated batches or in the TRUNCATE block is repaired 
     Gap gap = gaps.front();
     CHECK(gap.before.index == (lost == BlockType::batch ? 6 : 7));
     REQUIRE(gap.committed == position_after(member.history[3]));
-    // Repair from the committed position.
+    // Widen the gap so that it starts right after the last committed batch.
     gap.before = gap.committed;
     gap.segment_id = gap.committed_segment_id;
     auto state = must(HardStateFile::open(member.disk, directory));
@@ -464,7 +464,7 @@ TEST_CASE("a repaired batch is marked committed only if the source peer reports 
   }
 }
 
-TEST_CASE("in a corrupt journal, a reader skips truncated batches or flags them as uncertain") {
+TEST_CASE("a reader returns truncated batches only if the TRUNCATE block is corrupt, and warns of the corruption") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     Member member(11);

@@ -14,7 +14,7 @@
 namespace lockstep {
 namespace {
 
-// Completion tokens. A write uses its slot number as the token.
+// Tokens that identify disk operations when they complete. A write's token is its index in slots_.
 constexpr std::uint64_t sync_token = max_inflight_limit;
 constexpr std::uint64_t preallocation_token = max_inflight_limit + 1;
 constexpr std::uint64_t maintenance_token = max_inflight_limit + 2;

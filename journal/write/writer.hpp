@@ -69,7 +69,7 @@ class JournalWriter {
   /// updates the hard state and then writes a TRUNCATE block. Appends resume at target.index + 1 once can_append() is
   /// true. Fails with ErrorCode::usage if `target` is below the commit index or beyond the last batch.
   [[nodiscard]] Result<void> truncate_to(const JournalPosition& target);
-  /// Returns true from truncate_to() until the TRUNCATE block is durable.
+  /// Returns true while a truncation is in progress: from the truncate_to() call until its TRUNCATE block is durable.
   [[nodiscard]] bool truncating() const { return truncate_target_ || durable_ < truncate_block_; }
 
   /// Handles completions and submits pending work. Call it in every poll iteration with the monotonic time. Returns the
@@ -89,12 +89,12 @@ class JournalWriter {
   [[nodiscard]] const HardState& hard_state() const { return maintenance_.state(); }
   [[nodiscard]] const JournalCounters& counters() const { return counters_; }
 
-  /// Records the snapshots in the hard state, in the background, once the journal is durable up to `mark.index`.
-  /// hard_state() shows completion. The files must already be durable under their final names. A later call replaces a
-  /// pending one.
+  /// Records the two newest snapshots in the hard state, in the background, once the journal is durable up to
+  /// `mark.index`. Watch hard_state() for the result. The snapshot files must already be durable under their final
+  /// names. A later call replaces a pending one.
   void store_snapshots(const SnapshotMark& mark) { maintenance_.request_snapshot_mark(mark); }
   /// Removes segments that hold only batches below `keep_from_index`, in the background. Always keeps the last durable
-  /// batch and all batches after the previous snapshot.
+  /// batch and all batches after the second-newest snapshot.
   void prune(std::uint64_t keep_from_index) { maintenance_.request_prune(keep_from_index); }
   /// Stores the term and vote in the background, after any running task. They are durable once hard_state() shows them.
   /// A later call replaces a pending one.
@@ -102,7 +102,7 @@ class JournalWriter {
   /// Clears the recovering state in the background. Call only after the leader has confirmed that this member holds
   /// every batch it may have acknowledged.
   void end_recovering() { maintenance_.request_normal_state(); }
-  /// Returns the index of the first retained batch, which may not be written yet.
+  /// Returns the index of the oldest batch that was not pruned. If the journal is empty, returns the next index.
   [[nodiscard]] std::uint64_t first_index() const { return maintenance_.first_index(); }
 
   /// Waits until all batches are durable and a final block records that, then stores the hard state. No appends may
@@ -118,7 +118,7 @@ class JournalWriter {
     std::uint64_t offset = 0;
     std::uint32_t block_no = 0;
     std::uint32_t total_bytes = 0;
-    std::uint64_t index = 0;  ///< Last batch index up to and including this block.
+    std::uint64_t index = 0;  ///< Index of the journal's last batch once this block is written.
     Digest chain;
     bool written = false;
   };
@@ -184,7 +184,7 @@ class JournalWriter {
   std::uint64_t segment_base_ = 0;  ///< Value of submitted_ when the segment was opened.
   Digest last_checksum_;
   bool schema_written_ = false;
-  bool tail_marked_ = true;  ///< No durability marker is needed: the last block, if any, is a MARK or SEAL.
+  bool tail_marked_ = true;  ///< False while the last block still needs a MARK or SEAL block to record it as durable.
 
   // Counts of blocks submitted, contiguously written and durable. Block n uses slot (n - 1) % max_inflight.
   std::uint64_t submitted_ = 0;
@@ -199,8 +199,8 @@ class JournalWriter {
   std::optional<BatchView> held_;  ///< Appended batch that waits for a new segment or a free write slot.
   std::uint64_t held_term_ = 0;
   std::uint64_t commit_index_ = 0;
-  std::optional<JournalPosition> truncate_target_;  ///< Set until the TRUNCATE block is submitted.
-  std::uint64_t truncate_block_ = 0;                ///< Ordinal of the last TRUNCATE among submitted blocks.
+  std::optional<JournalPosition> truncate_target_;  ///< Target of a truncation that is not yet submitted to disk.
+  std::uint64_t truncate_block_ = 0;                ///< Value of submitted_ just after the latest TRUNCATE block.
   std::uint64_t written_index_ = 0;
   std::uint64_t durable_index_ = 0;
   Digest durable_chain_;
@@ -209,10 +209,10 @@ class JournalWriter {
 
   std::vector<Segment> preallocated_;
   SegmentHeader newest_header_;               ///< Header of the newest segment.
-  bool background_running_ = false;           ///< Tasks run one at a time, since each stores the hard state.
-  Segment preallocation_result_;              ///< Set by the background task. Read after it completes.
+  bool background_running_ = false;           ///< A preallocation or maintenance task is running (at most one).
+  Segment preallocation_result_;              ///< The new segment. Read only after the preallocation task completes.
   HardState preallocation_state_;             ///< The hard state that the preallocation task writes.
-  std::optional<Error> preallocation_error_;  ///< Set by the background task.
+  std::optional<Error> preallocation_error_;  ///< Error from the preallocation task, if any.
   std::int64_t preallocate_after_ns_ = INT64_MIN;
 
   std::optional<Error> failure_;

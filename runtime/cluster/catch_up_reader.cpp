@@ -25,7 +25,7 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
     return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not available", parts_.directory, index));
   };
   const std::uint64_t end = parts_.sequencer.end().index;
-  // Check the index: a newer batch, either still being filled or since truncated, may have reused the buffer.
+  // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.
   if (index <= end && index + parts_.pool.slabs() > end + 1 && parts_.pool.header(index).index == index) {
     const BatchView found = parts_.pool.view(index);
     return matches(found) ? Result<BatchView>(found) : missing();

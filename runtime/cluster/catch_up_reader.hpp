@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// CatchUpReader supplies the batches of outgoing append requests. Recent batches come from the pool. Older ones come
+/// CatchUpReader supplies the batches of outgoing append requests. Recent batches come from memory. Older ones come
 /// from the journal, through one reader per lagging peer. Reads are blocking. Runs on the replicator's thread.
 
 #include <map>
@@ -34,14 +34,14 @@ class CatchUpReader final : private BatchSource {
     serving_ = peer;
     return *this;
   }
-  /// Moves each journal reader a bounded step toward its peer's next batch, so that a slow disk does not stall Raft.
+  /// Continues seeking the batch that each lagging peer needs. Reads little per call, so that Raft is not stalled.
   int advance();
 
  private:
   [[nodiscard]] Result<BatchView> batch(consensus::Index index, const consensus::Entry& entry) override;
 
   Parts parts_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< For peers whose next batch is only on disk.
+  std::map<consensus::NodeId, JournalReader> readers_;  ///< One reader per peer that needs batches from disk.
   std::set<consensus::NodeId> seeking_;                 ///< Peers whose reader is still seeking.
   consensus::NodeId serving_ = 0;                       ///< Recipient of the message being encoded.
 };

@@ -9,7 +9,7 @@ namespace lockstep::cluster {
 
 void LeaderGate::update() {
   const consensus::Status& status = parts_.engine.status();
-  // The leader role is not enough to accept writes: a sole voter is elected even if it has diverged or is log-only.
+  // Being leader is not enough to accept writes: a sole voter is elected even if it has stopped applying the log.
   const bool may_sequence = status.role == consensus::Role::leader && status.settled && status.transferring_to == 0 &&
                             !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && !is_clock_off_ &&
                             !parts_.state.has_ended();

@@ -37,7 +37,7 @@ class LeaderGate final : public LeadershipHandler {
   LeaderGate(const Parts& parts, consensus::NodeId self)
       : parts_(parts), read_index_(self, parts.leadership.reads), clock_watch_(self) {}
 
-  /// Publishes the current leader, and enables or disables the sequencer.
+  /// Publishes the leader's ID to other threads, and starts or stops accepting client writes.
   void update();
   /// Exchanges clock readings with peers. A node with a skewed clock gives up leadership.
   void watch_clock(const Now& now);

@@ -162,7 +162,7 @@ bool LogAppender::run(AppendAction& action) {
   for (; action.placed < action.append.entries.size(); ++action.placed) {
     const consensus::Index index = action.append.first_index + action.placed;
     if (!place_entry(action, action.placed) || !parts_.writer.can_append()) return false;
-    // Store the latest commit index with the batch: on restart, all batches after that index must fit in memory.
+    // Store the latest commit index with the batch. This bounds the uncommitted batches that a restart must load.
     parts_.writer.set_commit_index(committed_here());
     parts_.writer.append(parts_.pool.view(index), action.append.entries[action.placed].term);
   }
@@ -237,13 +237,13 @@ bool LogAppender::run(const InstallAction& action) {
   return false;
 }
 
-/// Sends a Raft message. Raises an append request's commit index to the one recovered at startup. A restarted leader
-/// would otherwise send none until it commits in its term, but a lagging follower needs it to free batch buffers.
+/// Sends a Raft message. An append request carries at least the commit index read from the journal at startup. Raft
+/// forgets that index on restart, but a lagging follower needs it to apply batches and free their buffers.
 bool LogAppender::run(consensus::Message& message) {
   if (auto* const request = std::get_if<AppendRequest>(&message.body); request != nullptr) {
     request->commit_index = std::max(request->commit_index, committed_before_);
     if (!request->entries.empty() && request->commit_index >= uncommitted_.front().index)
-      cancel_hint();  // Entries go to all peers, so no separate commit index broadcast is needed.
+      cancel_hint();  // These entries carry the commit index to all peers, so skip its separate broadcast.
   }
   parts_.peers.send(message, parts_.catch_up.source_for(message.peer));
   return true;

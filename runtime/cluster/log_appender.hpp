@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LogAppender performs the engine's votes, appends, snapshot installs and sends from one ordered queue.
+/// LogAppender queues and performs the Raft engine's actions: store a vote, append, install a snapshot, send a message.
 ///
 /// * Actions run in the engine's order, except as described at send_ahead(). A message is sent only after earlier votes
-///   are durable and its batches are in slabs. An append action completes on submission to the journal, so the leader's
+///   are durable and its batches are in memory. An append completes on submission to the journal, so the leader's
 ///   write overlaps its sends.
 /// * Durable appends are reported in order. A suffix is truncated only after all of it is durable and reported. Its
 ///   replacement is written after the TRUNCATE block.
@@ -58,7 +58,7 @@ class LogAppender {
   [[nodiscard]] bool persist_initial_log(const consensus::StoredState& stored);
   /// Returns the batches the sequencer has completed since the last call. The caller must submit them to Raft.
   [[nodiscard]] std::vector<consensus::Descriptor> take_sealed();
-  /// Records that the engine already has an entry for the sequencer's last batch.
+  /// Marks the newest batch as already in the Raft log, so that take_sealed() does not return it.
   void adopt_last_batch();
   /// Returns the appends that became durable since the last call. The caller must report them to the engine.
   [[nodiscard]] DurableAppends take_durable();
@@ -72,9 +72,9 @@ class LogAppender {
   /// Copies the batches of pending appends out of the receive buffer before it is reused.
   void keep_batches();
 
-  /// Returns the last committed index whose batch is in the pool or the journal.
+  /// Returns the commit index, capped at the last batch that this node holds in memory or on disk.
   [[nodiscard]] consensus::Index committed_here() const;
-  /// Forgets the saved journal positions before `index`, because committed batches are never truncated.
+  /// Drops the rollback positions kept for batches before `index`, because committed batches are never truncated.
   void note_committed(consensus::Index index);
 
   /// Schedules a broadcast of the commit index. It is cancelled if new entries carry the index to the peers first.
@@ -87,9 +87,9 @@ class LogAppender {
   struct AppendAction {
     consensus::Append append;
     std::size_t placed = 0;               ///< Entries submitted to the journal.
-    bool conflicts_truncated = false;     ///< Any required truncation has been requested.
+    bool conflicts_truncated = false;     ///< True once conflicting entries, if any, are being truncated.
     std::vector<BatchView> batches = {};  ///< The batches from the leader; empty for local entries.
-    std::vector<std::byte> kept = {};     ///< Holds the bytes of `batches` once the receive buffer is reused.
+    std::vector<std::byte> kept = {};     ///< Copy of the data of `batches` that outlives the receive buffer.
   };
   struct VoteAction {
     consensus::HardVote vote;
@@ -123,7 +123,7 @@ class LogAppender {
   std::size_t kept_bytes_ = 0;  ///< Batch bytes buffered in actions_.
   std::deque<Placed> placed_;
   const consensus::Index committed_before_;  ///< The journal's commit index at startup.
-  consensus::Index submitted_ = 0;           ///< Last batch that has an entry in the Raft engine.
+  consensus::Index submitted_ = 0;           ///< Index of the last batch added to the Raft log.
   /// The journal position after each batch, starting at the last committed one.
   std::deque<JournalPosition> uncommitted_;
   std::int64_t hint_due_ns_ = INT64_MAX;

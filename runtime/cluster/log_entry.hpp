@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Maps journal batches to Raft entries. Entry N is batch N. Leader barriers and membership changes are single-record
+/// Maps journal batches to Raft entries. Entry N is batch N. Leader no-ops and membership changes are single-record
 /// batches that no actor sees. The journal is therefore the Raft log, and each entry can be rebuilt from its batch on a
 /// follower or at restart.
 ///
@@ -17,7 +17,7 @@
 
 namespace lockstep::cluster {
 
-/// Returns the descriptor that represents the batch in the consensus engine.
+/// Returns the batch's metadata, which the Raft engine stores in place of the payload.
 [[nodiscard]] consensus::Descriptor descriptor_of(const BatchHeader& batch);
 
 /// Returns the Raft entry for `batch`, or `corrupt` if its membership is invalid. The payload must be 8-byte aligned.

@@ -12,16 +12,16 @@
 
 namespace lockstep::cluster {
 
-/// Updated on the replicator's thread.
+/// Counters that the replicator's thread updates.
 struct ReplicatorCounters {
-  Counter leaders_total;  ///< Terms in which this member saw a leader.
+  Counter leaders_total;  ///< Number of terms in which this member saw a leader.
 };
 
 struct MemberFacts {
   consensus::NodeId self = 0;
   consensus::Status status;
   bool accepts_requests = false;  ///< The member is the leader and serves clients.
-  bool is_fenced = false;         ///< The member diverged from the majority.
+  bool is_fenced = false;         ///< The member's state differs from the majority's.
   MembershipView members;
   std::uint64_t leaders_total = 0;
 };

@@ -18,8 +18,8 @@
 /// with the query, so the query may be ordered first. No clock or lease is used. Source: D. Ongaro, Consensus: Bridging
 /// Theory and Practice, 2014, section 6.4.
 ///
-/// Losing leadership abandons the round. Its queries wait for a later round or are rejected by the perimeter, which
-/// owns and bounds the queue. Runs on the replicator's thread.
+/// Losing leadership abandons the round. Its queries wait for a later round or are rejected by the client I/O layer,
+/// which owns and bounds the queue. Runs on the replicator's thread.
 
 #include <cstdint>
 #include <functional>
@@ -57,7 +57,7 @@ class ReadIndex {
   consensus::Term term_ = 0;
   consensus::Index index_ = 0;                   ///< Commit index when the leadership check began.
   std::vector<consensus::NodeId> confirmed_by_;  ///< Voters that answered the current leadership check.
-  std::int64_t retry_at_ns_ = INT64_MAX;         ///< Next retry for unconfirmed voters.
+  std::int64_t retry_at_ns_ = INT64_MAX;         ///< When to resend to voters that have not answered.
 };
 
 }  // namespace lockstep::cluster

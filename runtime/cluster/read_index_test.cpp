@@ -94,7 +94,7 @@ TEST_CASE("a query waits for its read index to be executed, but not for later co
   CHECK(fixture.passes(query));
 }
 
-TEST_CASE("no query is released in a stale term or before the leader applies an entry of its term") {
+TEST_CASE("queries wait while the node is deposed or has not yet applied an entry of its new term") {
   Fixture fixture(3);
   const std::uint64_t query = fixture.query();
   fixture.poll_once();
@@ -119,7 +119,7 @@ TEST_CASE("no query is released in a stale term or before the leader applies an 
   CHECK_FALSE(fixture.passes(query));
   fixture.read_index.take_reply(3, fixture.last);
   fixture.poll_once();
-  CHECK(fixture.passes(query));  // The leadership check in the new term releases the old query.
+  CHECK(fixture.passes(query));  // The query from the old term may run once the new term is confirmed.
 }
 
 TEST_CASE("retries go only to voters that have not replied") {

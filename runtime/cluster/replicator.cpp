@@ -97,7 +97,7 @@ int Replicator::advance(const Now& now) {
   return done;
 }
 
-/// Starts the engine. In a new cluster, waits until the first batch is durable.
+/// Starts the Raft engine. In a new cluster, returns false until the first batch is durable.
 bool Replicator::start() {
   if (!appender_.persist_initial_log(stored_)) return false;
   state_.start();
@@ -208,9 +208,9 @@ int Replicator::keep_snapshots() {
   return kept.value_or(0) + run_actions();
 }
 
-/// Bounds the Raft engine's in-memory log on a log-only member, which takes no snapshots, by reporting an empty one.
-/// This is safe because the member never leads and so never sends that snapshot. Its journal keeps every entry, and a
-/// leader resends only entries that are recent enough to be in its batch pool.
+/// Trims the in-memory Raft log of a member that applies no batches and so takes no snapshots. It does so by giving
+/// Raft an empty snapshot, which is never sent because the member never leads. The trimmed entries stay in the journal,
+/// and a leader resends only newer entries that are still in its batch pool.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
   const consensus::Index applied = parts_.engine.status().applied_index;

@@ -9,9 +9,9 @@
 ///     journal ───durable──▶ persist ┤     │      (in order)  └─▶ message: to its peer, with the batches it refers to
 ///     clock ──────────────▶ timeout ┘     └─▶ commit index ──▶ pool.committed ──▶ executors ──▶ applied
 ///
-/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch placed in a slab.
+/// * Entry N is batch N (log_entry.hpp). On every member, `sequencer.end()` is the last batch placed in memory.
 /// * Executors run only committed batches. A quorum may commit a batch before it is durable locally.
-/// * An append request is shortened to fit the free slabs, possibly to a heartbeat.
+/// * A follower drops the entries of an append request for which it has no free batch buffer (slab).
 /// * A log-only member stores, acknowledges and votes, but never leads. It marks batches as executed on commit.
 ///
 /// A failed write or sync, a conflict with committed data, or a checkpoint without a majority is fatal; see failure().
@@ -54,15 +54,15 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     consensus::Engine& engine;  ///< Must not be started yet.
     JournalWriter& writer;
     BatchPool& pool;
-    Sequencer& sequencer;  ///< Must have sequencing disabled.
+    Sequencer& sequencer;  ///< Must not be accepting client requests yet.
     PeerMesh& peers;
     Disk& disk;
-    std::string directory;  ///< Journal directory, read for lagging peers.
+    std::string directory;  ///< Journal directory.
     Leadership& leadership;
     CheckpointAgreement agreement;
     MembershipChanger& changer;
-    SnapshotControl* snapshots = nullptr;  ///< Null disables snapshots.
-    bool is_log_only = false;              ///< Store and vote, but do not execute batches.
+    SnapshotControl* snapshots = nullptr;  ///< Shared with the snapshot writer. Null disables snapshots.
+    bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
   };
 
   /// `stored` describes the journal; in a new cluster it includes the unwritten first batch. The sequencer must be at
@@ -73,7 +73,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int do_work(const Now& now) override;
   [[nodiscard]] std::int64_t deadline_ns() const override { return deadline_ns_; }
 
-  /// Broadcasts a local checkpoint and compares it with those of peers. Call on the replicator's thread.
+  /// Broadcasts this member's state hashes and compares them with those of peers. Call on the replicator's thread.
   void take_checkpoint(const Checkpoint& checkpoint) { divergence_.take_checkpoint(checkpoint); }
 
   /// Requests a leadership transfer, for example before shutdown. Thread-safe.
@@ -84,7 +84,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return publisher_.lacks_space(); }
   [[nodiscard]] bool failed() const { return state_.failed(); }
-  /// Returns true if the node must be reopened because it diverged, needs journal repair or must install a snapshot.
+  /// Returns true if the node needs an in-process restart: after a state mismatch, for repair or to install a snapshot.
   [[nodiscard]] bool wants_reopening() const { return state_.wants_reopening(); }
   /// Returns the error. Valid once failed() is true.
   [[nodiscard]] const Error& failure() const { return state_.failure(); }
@@ -121,9 +121,9 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   int run_actions();
 
   Parts parts_;
-  consensus::StoredState stored_;  ///< Moved into the engine by start().
+  consensus::StoredState stored_;  ///< Raft state read at startup. start() moves it into the engine.
   consensus::Update update_;
-  consensus::Index compacted_index_ = 0;  ///< Log-only member: index of the last in-memory log compaction.
+  consensus::Index compacted_index_ = 0;  ///< Applied index when compact_engine_log() last trimmed the log.
   std::int64_t deadline_ns_ = 0;
 
   // Each component refers only to those declared before it.

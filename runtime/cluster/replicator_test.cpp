@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests the Replicator's side of the engine contract, using a scripted engine.
+// Tests how the Replicator carries out Raft actions, using a fake Raft engine.
 #include "runtime/cluster/replicator.hpp"
 
 #include <doctest/doctest.h>
@@ -254,7 +254,7 @@ TEST_CASE("a journal block records the commit index of the request that carried 
   CHECK(reader.commit_index() == 1);
 }
 
-TEST_CASE("leaving the recovering state is persisted") {
+TEST_CASE("a member records on disk that it has finished recovering lost log entries") {
   for (const RecoveryState found : {RecoveryState::recovering, RecoveryState::repairing}) {
     Fixture fixture(found);
     const auto stored = [&] { return load_hard_state(fixture.disk, "data")->recovery_state; };
@@ -286,7 +286,7 @@ TEST_CASE("a follower never executes a deposed leader's batches that conflict wi
   fixture.send(0, 2, 2);
   REQUIRE(fixture.wait([&] { return fixture.writer->durable_index() == 2; }));
   fixture.disk.complete_only(0);
-  fixture.send(2, 3, 2);  // Still being written when the new leader's request arrives.
+  fixture.send(2, 3, 2);  // Batch 3 is still being written when the new leader's request arrives.
   REQUIRE(fixture.wait([&] { return fixture.pool.sealed() == 3; }));
   fixture.leader.rewind_to(3);
   fixture.send(2, 4, 4, 2);
@@ -315,7 +315,7 @@ TEST_CASE("a follower never executes a deposed leader's batches that conflict wi
   CHECK(reader.term() == 2);
 }
 
-TEST_CASE("a batch is sent from the journal if its buffer was overwritten by a batch that was later truncated") {
+TEST_CASE("a batch is sent from disk if a newer batch reused its buffer, even after that batch is truncated") {
   Fixture fixture;
   const auto is_durable = [&](Index last) {
     return fixture.wait([&] { return !fixture.writer->truncating() && fixture.writer->durable_index() == last; });
@@ -381,7 +381,7 @@ TEST_CASE("a batch that breaks the hash chain stops the node") {
   CHECK(fixture.replicator->failure().message.find("does not follow") != std::string::npos);
 }
 
-TEST_CASE("leadership transfer rotates through connected voters and skips diverged ones") {
+TEST_CASE("leadership transfer tries each connected voter in turn and skips those whose state differs") {
   Fixture fixture;
   fixture.engine.status_.role = Role::leader;
   for (NodeId id = 1; id <= 3; ++id) fixture.engine.membership_.push_back({id, "n", MemberRole::voter});
@@ -413,7 +413,7 @@ TEST_CASE("a voter with an empty log is rejected in its first handshake") {
   CHECK_FALSE(fixture.leader_mesh->is_connected(1));
 }
 
-TEST_CASE("a snapshot is offered for repair only after a majority confirms it, and never by a log-only member") {
+TEST_CASE("a member offers a snapshot for repair only if a majority confirmed it and the member applies the log") {
   for (const bool is_log_only : {false, true}) {
     CAPTURE(is_log_only);
     Fixture fixture;
@@ -433,14 +433,14 @@ TEST_CASE("a snapshot is offered for repair only after a majority confirms it, a
       });
     };
     CHECK(offers() == 0);
-    CHECK(fixture.snapshots.needed.load() != is_log_only);  // Only executing members can take a snapshot.
+    CHECK(fixture.snapshots.needed.load() != is_log_only);  // Only a member that applies the log takes snapshots.
     fixture.writer->store_snapshots({2, 1, {}, {}});
     CHECK(fixture.wait([&] { return fixture.writer->hard_state().snapshot_index == 2; }));
     CHECK(offers() == (is_log_only ? 0 : 1));
   }
 }
 
-TEST_CASE("replacing a snapshot waits for a peer that is downloading it, unless the download stalls") {
+TEST_CASE("an old snapshot is kept while a peer downloads it, unless the download stalls") {
   Fixture fixture;
   fixture.engine.membership_ = {{1, "n:1", MemberRole::voter}, {2, "n:2", MemberRole::voter}};
   fixture.send(0, 2, 2);

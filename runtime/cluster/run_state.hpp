@@ -27,7 +27,7 @@ class RunState {
     now_ms_ = std::max(now_ms_, static_cast<std::uint64_t>(time.steady_ns / 1'000'000));
   }
   [[nodiscard]] const Now& now() const { return now_; }
-  /// Returns the engine's time, which never decreases.
+  /// Returns the monotonic time that is passed to the Raft engine.
   [[nodiscard]] std::uint64_t now_ms() const { return now_ms_; }
 
   void start() { started_ = true; }

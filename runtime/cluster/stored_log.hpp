@@ -17,7 +17,7 @@ namespace lockstep::cluster {
 
 struct StoredLog {
   consensus::StoredState state;
-  std::uint64_t commit_index = 0;  ///< A lower bound, never past the last entry.
+  std::uint64_t commit_index = 0;  ///< Highest index known to be committed; at most the last entry's index.
 };
 
 /// Reads the log after recovery. `snapshot` is the starting state, or null to replay from the first batch. Fails if the

@@ -12,8 +12,8 @@ namespace lockstep {
 
 /// Clock readings taken at the start of a poll iteration.
 struct Now {
-  std::int64_t real_ns = 0;    ///< For record timestamps.
-  std::int64_t steady_ns = 0;  ///< For deadlines and idle policies.
+  std::int64_t real_ns = 0;    ///< Wall clock, used for record timestamps.
+  std::int64_t steady_ns = 0;  ///< Monotonic clock, used for deadlines and to measure idle time.
 };
 
 class Agent {
@@ -22,7 +22,7 @@ class Agent {
   [[nodiscard]] virtual std::string_view name() const = 0;
   /// Performs pending work. Returns the number of work items, or 0 if idle.
   virtual int do_work(const Now& now) = 0;
-  /// Returns the steady time by which do_work() must run even without input, or INT64_MAX.
+  /// Returns the monotonic time by which do_work() must run even without input, or INT64_MAX for no deadline.
   [[nodiscard]] virtual std::int64_t deadline_ns() const { return INT64_MAX; }
 };
 

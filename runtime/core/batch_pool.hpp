@@ -74,7 +74,7 @@ class BatchPool {
 
   // Reader interface.
 
-  /// Returns a batch that the sequencer has published. The caller's cursor must not have reached `index` yet.
+  /// Returns published batch `index`. The caller must not have released it yet by advancing its cursor to `index`.
   [[nodiscard]] BatchView view(std::uint64_t index) const;
   /// Returns the payload padded to the journal's block size.
   [[nodiscard]] std::span<const std::byte> padded_payload(std::uint64_t index) const;
@@ -86,7 +86,7 @@ class BatchPool {
   [[nodiscard]] Cursor& committed() { return committed_; }
   /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
   [[nodiscard]] Cursor& executed(std::uint32_t i) { return executed_[i]; }
-  /// Returns the cursor of the slowest executor.
+  /// Returns the index of the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t executed_by_all() const;
 
  private:
@@ -104,7 +104,7 @@ class BatchPool {
   };
   std::vector<BatchHeader> headers_;
   std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
-  std::uint64_t read_index_;  ///< Cached cursor of the slowest reader. Sequencer thread only.
+  std::uint64_t read_index_;  ///< Last batch known to be released by all readers. Used only by the sequencer thread.
   Cursor sealed_;
   Cursor written_;
   Cursor committed_;

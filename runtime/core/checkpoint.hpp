@@ -23,7 +23,7 @@ namespace lockstep {
 /// Digests of one shard at the end of a batch.
 struct ShardDigests {
   Digest state;
-  Digest effects;  ///< Running hash of the shard's effects since the first batch.
+  Digest effects;  ///< Running hash of the shard's output (replies, messages and failures) since the first batch.
 };
 static_assert(sizeof(ShardDigests) == 32);
 
@@ -32,7 +32,7 @@ struct Checkpoint {
   std::uint64_t seq = 0;     ///< Last executed sequence number.
   std::int64_t time_ns = 0;  ///< Timestamp of the end of the batch.
   Digest root;               ///< Hash of the state of all shards.
-  Digest effects;            ///< Hash of all effects so far.
+  Digest effects;            ///< Hash of all output so far: replies, actor messages and failures.
   Digest chain;              ///< Cumulative hash of the journal up to this batch.
 
   friend bool operator==(const Checkpoint&, const Checkpoint&) = default;
@@ -78,8 +78,8 @@ class CheckpointCollector {
 
   Digest genesis_;
   std::vector<Entry> slots_;
-  std::vector<Cursor> filled_;  // Checkpoints published by each executor.
-  Cursor taken_;                // Checkpoints consumed by poll().
+  std::vector<Cursor> filled_;  // Number of checkpoints published by each executor.
+  Cursor taken_;                // Number of checkpoints consumed by poll().
 };
 
 }  // namespace lockstep

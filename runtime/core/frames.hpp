@@ -20,8 +20,8 @@ enum class Outcome : std::uint8_t {
   reply = 1,     ///< The payload is a message of message_type.
   trapped = 2,   ///< The handler failed and was rolled back; `detail` is the TrapKind.
   no_reply = 3,  ///< The handler ran without replying.
-  rejected = 4,  ///< Not executed, or the reply was not cached; `detail` is the wire::WireError.
-  session = 5,   ///< `request` is a session id; `detail` is the SessionEvent.
+  rejected = 4,  ///< The request was refused, or is a retry whose reply was lost; `detail` is the wire::WireError.
+  session = 5,   ///< A session changed state; `request` is the session id and `detail` is the SessionEvent.
 };
 
 /// A session state change reported to the connection.
@@ -36,7 +36,7 @@ enum class SessionEvent : std::uint8_t {
 };
 
 struct ReplyFrame {
-  std::uint64_t route = 0;  ///< Destination connection, owned by perimeter_of(route).
+  std::uint64_t route = 0;  ///< Id of the client connection that receives the reply.
   std::uint64_t request = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;
@@ -62,13 +62,13 @@ static_assert(sizeof(QueryFrame) == 48 && offsetof(QueryFrame, length) == 32 && 
 
 inline constexpr std::uint64_t ephemeral_bit = std::uint64_t{1} << 63;
 
-/// Returns true if the session's requests are deduplicated. Session 0 is the node itself.
+/// Returns true if the session survives reconnects and deduplicates requests. Id 0 marks the node's own records.
 [[nodiscard]] constexpr bool is_durable(std::uint64_t session) {
   return session != 0 && (session & ephemeral_bit) == 0;
 }
 
-/// Builds the id of a session that lasts for one connection. It also identifies that connection. Bits 40-62 hold the
-/// node's start count, bits 32-39 the perimeter index and bits 0-31 a counter.
+/// Builds the id of a session that lasts for one connection; the id also identifies the connection. Bits 40-62 hold the
+/// node's start count, bits 32-39 the index of the client I/O thread and bits 0-31 a counter.
 [[nodiscard]] constexpr std::uint64_t session_number(std::uint64_t incarnation, std::uint8_t perimeter,
                                                      std::uint32_t counter) {
   return ephemeral_bit | incarnation << 40 | std::uint64_t{perimeter} << 32 | counter;

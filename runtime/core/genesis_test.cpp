@@ -18,7 +18,7 @@ TEST_CASE("genesis encoding round-trips and is deterministic") {
   CHECK(genesis_digest(*read) == genesis_digest(genesis));
 }
 
-TEST_CASE("every field is part of the digest") {
+TEST_CASE("changing a genesis setting changes the genesis digest") {
   const Digest digest = genesis_digest(Genesis{});
   Genesis other;
   other.max_rounds += 1;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Leadership state that the replicator publishes to the perimeter. Standalone nodes do not use it. One thread writes
-/// and any thread may read, except for `reads`.
+/// Leadership state that the Raft layer shares with the client I/O code. Standalone nodes do not use it. The atomic
+/// fields have one writer and may be read by any thread; `reads` is not thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -13,7 +13,7 @@ namespace lockstep {
 /// Round numbers keep increasing across leader changes. Accessed only on the thread shared by the perimeter and the
 /// replicator.
 struct ReadRounds {
-  std::uint64_t wanted = 0;  ///< Highest ReadIndex round that a query waits for. Written by the perimeter.
+  std::uint64_t wanted = 0;  ///< Highest ReadIndex round that a query waits for. Written by the client I/O code.
   std::uint64_t begun = 0;   ///< Highest ReadIndex round started. Written by the replicator.
   std::uint64_t passed = 0;  ///< Highest ReadIndex round completed. Written by the replicator.
 
@@ -22,8 +22,8 @@ struct ReadRounds {
 };
 
 struct Leadership {
-  /// True if this node is the leader and has all acknowledged batches. Relaxed ordering suffices because the flag is
-  /// only a hint: the sequencer may still reject an admitted request.
+  /// True if this node is the leader and its log holds every committed batch, so it can accept requests. Relaxed
+  /// ordering suffices because the flag is only a hint: the sequencer makes the final decision.
   std::atomic<bool> sequencing{false};
   std::atomic<std::uint64_t> leader{0};  ///< Id of the current leader, or 0 if unknown.
   ReadRounds reads;

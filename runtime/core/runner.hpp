@@ -41,7 +41,7 @@ class Runner {
 
   /// Sets the runners to wake after doing work. Call before start().
   void set_peers(std::vector<Runner*> peers) { peers_ = std::move(peers); }
-  /// Makes all `runners` peers of each other. Call before start().
+  /// Makes each of `runners` wake all the others after doing work. Call before start().
   static void connect_peers(std::span<const std::unique_ptr<Runner>> runners);
 
   /// Sets a callback that runs on the runner's thread when the loop exits. Call before start().

@@ -19,8 +19,8 @@ struct SnapshotControl {
   /// Requests a snapshot. The SnapshotAgent sets it, and the sequencer clears it after choosing the snapshot's batch.
   /// Release/acquire ordering ensures that a reader of `true` also sees `abandoned` cleared.
   alignas(128) std::atomic<bool> wanted{false};
-  /// Aborts the current snapshot. Set by the agent or by an executor that exceeds its quota. The agent clears it once
-  /// all executors have stopped. Relaxed: it guards no data.
+  /// Aborts the current snapshot. Set by the SnapshotAgent, or by an executor that runs out of copy-on-write memory.
+  /// The SnapshotAgent clears it once all executors have stopped sending pages. Relaxed: it guards no data.
   std::atomic<bool> abandoned{false};
   /// Set when a peer needs a snapshot and none exists, so that the agent takes the first one. Never cleared. Relaxed:
   /// it guards no data.

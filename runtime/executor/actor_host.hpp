@@ -31,7 +31,7 @@ struct Delivery {
   std::uint32_t message_type = 0;
   std::span<const std::byte> payload = {};  ///< 16-byte aligned.
   std::uint64_t cause_seq = 0;
-  std::int64_t stamp_ns = 0;  ///< Value of now(), unless the actor has seen a later timestamp.
+  std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
   Address sender = {};
   std::uint64_t session = 0;
   std::uint64_t request = 0;
@@ -40,7 +40,7 @@ struct Delivery {
 
 class ActorHost {
  public:
-  /// Hosts the shards s for which executor_of(s, executors) == index. `application` must outlive it.
+  /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
   ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors);
 
   /// Runs the handler for `delivery`, whose target actor is at `home`. Returns the handler's effects in order, or one
@@ -53,10 +53,11 @@ class ActorHost {
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home);
 
-  /// Returns the effect that reports a message as dropped because the shard cannot defer more to the next batch.
+  /// Returns a failure report for a message that was dropped because the shard's queue for the next batch is full.
   [[nodiscard]] std::span<const std::byte> drop(const EffectHeader& dropped, std::uint32_t shard, TrapKind kind);
 
-  /// Call this pair around effects that come from the executor, not a handler. The second call hashes them for `shard`.
+  /// Starts collecting output that no handler produced, such as session events. end_own_effects() adds that output to
+  /// the shard's effects hash and returns it.
   [[nodiscard]] EffectStage& begin_own_effects();
   [[nodiscard]] std::span<const std::byte> end_own_effects(std::uint32_t shard);
 
@@ -77,10 +78,10 @@ class ActorHost {
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
                                            std::uint64_t image_bytes, const ShardMemory::Fill& fill);
 
-  /// Requires owns(number).
+  /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
-  /// Numbers of this host's shards, ascending.
+  /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
   [[nodiscard]] std::uint64_t traps() const { return traps_; }
 

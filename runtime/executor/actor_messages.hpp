@@ -42,7 +42,7 @@ static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHe
 }
 /// Location of an actor. Computed once per message because it costs a hash and a division.
 struct Home {
-  std::uint64_t hash = 0;  ///< address_hash(); the key in the shard's actor directory.
+  std::uint64_t hash = 0;  ///< Hash of the actor's address, used to look up the actor within its shard.
   std::uint32_t shard = 0;
 };
 [[nodiscard]] inline Home home_of(const Address& address, std::uint32_t shards) {
@@ -63,7 +63,7 @@ class MessageRings {
   MessageRings(std::uint32_t executors, std::size_t ring_bytes);
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
-  /// Requires from != to.
+  /// Returns the ring from executor `from` to a different executor `to`.
   [[nodiscard]] ByteRing& ring(std::uint32_t from, std::uint32_t to) { return *rings_[from * executors_ + to]; }
 
  private:
@@ -78,9 +78,8 @@ class Mailbox {
     std::uint64_t cause_seq = 0;
     Address sender;
     std::uint64_t counter = 0;
-    std::size_t arrival_index =
-        0;  ///< Insertion order. Breaks ties between effects with equal counters, such as traps.
-    const EffectHeader* effect = nullptr;  ///< Followed by the 16-byte aligned payload.
+    std::size_t arrival_index = 0;         ///< Insertion order; the final tie-breaker when sorting.
+    const EffectHeader* effect = nullptr;  ///< Message header, followed in memory by the 16-byte aligned payload.
   };
 
   /// Reserves address space for the most messages that one delivery round can produce. Only used pages consume memory.

@@ -136,7 +136,7 @@ TEST_CASE("a throwing handler is rolled back and the client gets an error") {
   CHECK(balance->amount() == 0);
 }
 
-TEST_CASE("a timer fires when journal time reaches its deadline") {
+TEST_CASE("a timer fires when a batch's timestamp reaches the timer's deadline") {
   BankTest test;
   test.send<Deposit>(1U, 1'000'000);
   CHECK(test.replica().next_due_ns() == std::chrono::nanoseconds(24h).count());

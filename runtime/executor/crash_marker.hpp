@@ -16,7 +16,7 @@
 namespace lockstep {
 
 struct alignas(128) CrashMarker {
-  std::atomic<std::uint64_t> seq{0};       ///< Record that caused the running handler call, or 0.
+  std::atomic<std::uint64_t> seq{0};       ///< Sequence number being executed, or 0 between handler calls.
   std::atomic<std::uint64_t> handlers{0};  ///< Completed handler calls.
 
   // Relaxed ordering suffices: stores are visible in program order after a crash, and the watchdog only checks for

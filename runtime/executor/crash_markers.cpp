@@ -56,8 +56,8 @@ CrashMarker* CrashMarkers::slots() {
   return file().slots;
 }
 
-/// Counts one crash for each message that was running when the previous process died. Messages on other executors are
-/// counted too, but are unlikely to be counted twice. The table is ordered newest first and evicts the oldest entry.
+/// Counts one crash for each message that was running when the previous process died. This includes harmless messages
+/// on other executors, but those are unlikely to be running in a second crash. A full table evicts its oldest entry.
 void CrashMarkers::count_crashes() {
   for (CrashMarker& slot : file().slots) {
     const std::uint64_t seq = slot.seq.exchange(0, std::memory_order_relaxed);

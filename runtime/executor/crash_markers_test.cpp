@@ -68,7 +68,7 @@ TEST_CASE("an exit between handler calls does not count as a crash") {
   CHECK_FALSE(poison_after(scratch));
 }
 
-TEST_CASE("crashes are counted per sequence number and the lowest poison message is reported") {
+TEST_CASE("crashes are counted per message and the earliest message with repeated crashes is reported") {
   const ScratchDirectory scratch;
   for (std::uint64_t seq = 1; seq <= 20; ++seq) crash_at(scratch, 0, seq);
   CHECK_FALSE(poison_after(scratch));
@@ -94,7 +94,7 @@ TEST_CASE("forget() clears crash counts") {
   CHECK_FALSE(poison_after(scratch));
 }
 
-TEST_CASE("forget() keeps crash counts after the given sequence number") {
+TEST_CASE("forget(seq) keeps the crash counts of messages later than seq") {
   const ScratchDirectory scratch;
   for (const std::uint64_t seq : {7U, 5U, 7U}) {
     crash_at(scratch, 0, seq);

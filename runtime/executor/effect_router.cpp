@@ -95,7 +95,8 @@ bool EffectRouter::put_session_reply(const EffectHeader& effect) {
 bool EffectRouter::put_frame(const SessionManager::Recipient& to, const EffectHeader& effect) {
   if (to.route == 0 || options_.replies.empty()) return true;
   std::size_t perimeter = perimeter_of(to.route);
-  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();  // The node had more perimeters.
+  // A replayed record may come from a node that had more client I/O threads than this one.
+  if (perimeter >= options_.replies.size()) perimeter %= options_.replies.size();
   ByteRing& ring = *options_.replies[perimeter];
   const std::span<std::byte> buffer = ring.claim(sizeof(ReplyFrame) + effect.length);
   if (buffer.empty()) return false;

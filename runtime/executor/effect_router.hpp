@@ -32,7 +32,7 @@ class EffectRouter {
     std::vector<ByteRing*> replies = {};
   };
 
-  /// Effects that wait for delivery.
+  /// Replies and actor messages that are waiting to be sent.
   struct Outbox {
     std::span<const std::byte> effects = {};
     std::uint32_t shard = 0;  ///< Shard that produced the effects. Used only to route replies to durable sessions.
@@ -42,7 +42,7 @@ class EffectRouter {
   enum class Round : std::uint8_t {
     open,          ///< Another executor may still send messages in this delivery round.
     empty,         ///< No executor sent a message.
-    has_messages,  ///< Some executor sent a message, though received() may be empty.
+    has_messages,  ///< At least one message was sent in this round, not necessarily to this executor.
   };
 
   EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager);
@@ -60,7 +60,7 @@ class EffectRouter {
   [[nodiscard]] bool close_round();
   /// Returns Round::open until all executors have called close_round(), then starts the next delivery round.
   [[nodiscard]] Round finish_round();
-  /// Returns the actor messages sent in the previous delivery round, in order. Clear them before close_round().
+  /// Returns the previous round's actor messages in delivery order. Call clear_received() before close_round().
   [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(round_ - 1) % 2].entries(); }
   void clear_received() { mailboxes_[(round_ - 1) % 2].clear(); }
 
@@ -73,7 +73,7 @@ class EffectRouter {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
     std::uint64_t rounds_closed = 0;
-    bool sent[2] = {};  ///< RoundMarker::sent, indexed by round mod 2.
+    bool sent[2] = {};  ///< Whether that executor sent any message in a round, indexed by round mod 2.
   };
 
   [[nodiscard]] bool put(const EffectHeader& effect);

@@ -17,7 +17,7 @@ namespace {
 constexpr std::size_t reply_ring_bytes = 4U << 20;
 constexpr std::size_t query_ring_bytes = 1U << 20;
 
-/// A ring must fit two messages of maximum size. Fitting four lets the sender run ahead.
+/// Sizes a ring for four maximum-size messages. Two are required; the extra room lets the sender run ahead.
 std::size_t message_ring_bytes(const Genesis& genesis) {
   return std::bit_ceil(std::size_t{4} * effect_bytes(genesis.message_bytes));
 }
@@ -33,8 +33,8 @@ std::string gib(std::uint64_t bytes) {
   return fmt::format("{:.1f} GiB", static_cast<double>(bytes) / static_cast<double>(1ULL << 30U));
 }
 
-/// Reserves and releases the address space of all shards and mailboxes. A trial is needed because the result depends on
-/// resource limits, overcommit policy and existing mappings.
+/// Checks that the address space for all shards and mailboxes is available by briefly reserving it. This cannot be
+/// calculated, because it depends on resource limits, overcommit policy and existing mappings.
 Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) {
   const std::uint64_t shard_bytes = Shard::reserved_bytes(genesis);
   const std::uint64_t actor_message_bytes = 2 * Mailbox::reserved_bytes(genesis);

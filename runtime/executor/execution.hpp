@@ -30,12 +30,12 @@ class Execution {
  public:
   struct Options {
     std::uint32_t executors = 1;
-    std::uint32_t perimeters = 0;  ///< 0 disables replies and queries.
+    std::uint32_t perimeters = 0;  ///< Number of client I/O threads; 0 disables replies and queries.
     std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
     std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip (journal/repair/skips.hpp).
-    CrashMarker* crash_markers = nullptr;   ///< One per executor.
-    /// A quota of 0 disables snapshots.
+    CrashMarker* crash_markers = nullptr;   ///< Optional array where each executor records the message it is running.
+    /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
   };
@@ -53,7 +53,7 @@ class Execution {
   /// Loads a verified snapshot into a new Execution. The object is unusable after an error.
   [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
 
-  /// Returns null if snapshots are disabled.
+  /// Returns the shared state that coordinates snapshots, or null if snapshots are disabled.
   [[nodiscard]] SnapshotControl* snapshots() { return captures_.empty() ? nullptr : &snapshots_; }
   [[nodiscard]] ByteRing& capture_ring(std::uint32_t executor) { return captures_[executor]->ring(); }
 
@@ -77,7 +77,7 @@ class Execution {
   /// Sets an executor's sink for Context::log(). Null (the default) disables logging. All executors must be idle.
   void log_to(std::uint32_t executor, LogSink* sink) { executors_[executor]->log_to(sink); }
 
-  /// Discards the replies queued for `perimeter`. Used during replay, when no client is waiting.
+  /// Discards the replies queued for one client I/O thread. Used during replay, when no client is waiting.
   void discard_replies(std::uint32_t perimeter);
 
   /// Returns the last activity timestamp of each durable session. All executors must be idle.

@@ -266,7 +266,7 @@ void Executor::publish_due() {
   // Unanswered requests need another batch: they get an empty reply only after all actor messages have been delivered.
   const bool due_now = !deferred_.empty() || session_manager_.has_waiting();
   const std::int64_t due_ns = due_now ? NextDue::messages_deferred : host_.earliest_deadline_ns();
-  // Pairs with the sequencer's acquire load, once it has seen this executor's cursor.
+  // Pairs with the acquire load in Sequencer::earliest_due_ns().
   options_.due->time_ns.store(due_ns, std::memory_order_release);
 }
 

@@ -44,13 +44,13 @@ class Executor {
     std::uint32_t index = 0;
     std::uint32_t executors = 1;
     MessageRings* message_rings = nullptr;  ///< Required if multiple executors exchange messages.
-    std::vector<ByteRing*> replies = {};    ///< ReplyFrames; one ring per perimeter.
-    std::vector<ByteRing*> queries = {};    ///< QueryFrames; one ring per perimeter.
+    std::vector<ByteRing*> replies = {};    ///< Outgoing replies; one ring per client I/O thread.
+    std::vector<ByteRing*> queries = {};    ///< Incoming queries; one ring per client I/O thread.
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
     CrashMarker* crash_marker = nullptr;
-    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip.
+    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers of messages that the operator chose to skip.
   };
 
   explicit Executor(const Options& options);
@@ -138,8 +138,8 @@ class Executor {
   bool take_snapshot_ = false;
   RecordCursor records_{{}};
   std::uint32_t batch_round_ = 0;
-  std::vector<std::uint32_t> pending_shards_;  // Shards with deferred messages to deliver, in reverse order.
-  std::span<const std::byte> frames_;          // Remaining deferred messages of the current shard.
+  std::vector<std::uint32_t> pending_shards_;  // Shards with messages left from the previous batch, in reverse order.
+  std::span<const std::byte> frames_;          // The current shard's undelivered messages from the previous batch.
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
   std::size_t next_message_ = 0;

@@ -21,7 +21,7 @@ class ExecutorAgent final : public Agent {
   int do_work(const Now& now) override;
 
  private:
-  /// Prevents starvation of other agents on the same thread.
+  /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
 
   Executor& executor_;

@@ -94,7 +94,7 @@ TEST_CASE("state, effects and replies do not depend on how many executors there 
   }
 }
 
-/// Sends one request per batch to a worker that has already handled one request.
+/// Sends requests, one per batch, to a Worker actor. The constructor creates the actor with an initial request.
 struct WorkerFixture {
   explicit WorkerFixture(const Genesis& genesis = workload_genesis()) : run(1, genesis) {
     run.run(load.history().batch(0));
@@ -122,7 +122,7 @@ TEST_CASE("an exception in a handler rolls back its state changes and messages a
   CHECK(test.run.replies.size() == 2);
 }
 
-TEST_CASE("arena exhaustion rolls back the handler and leaves the arena usable") {
+TEST_CASE("a handler that exhausts its actor's memory is rolled back and the actor can still allocate") {
   WorkerFixture test;
   test.submit(Op::exhaust);
   CHECK(test.run.last_trap() == TrapKind::arena_exhausted);
@@ -215,7 +215,7 @@ TEST_CASE("a handler that does not reply produces no_reply") {
   CHECK(test.run.replies.back().request == 2);
 }
 
-TEST_CASE("a handler fails once its shard has reached the per-batch limit on effects") {
+TEST_CASE("a handler fails once its shard has reached the per-batch limit on replies and messages") {
   Genesis genesis = workload_genesis();
   genesis.shard_effects = genesis.handler_effects;
   WorkerFixture test(genesis);
@@ -252,7 +252,7 @@ TEST_CASE("a long chain of actor messages continues in later batches with any nu
   }
 }
 
-TEST_CASE("messages that exceed the space for deferring them to the next batch are dropped and reported as failures") {
+TEST_CASE("actor messages that overflow the queue for the next batch are dropped and reported as failures") {
   Genesis genesis = workload_genesis();
   genesis.shard_deferred_bytes = 4096;
   genesis.max_rounds = 4;
@@ -328,7 +328,7 @@ TEST_CASE("a timer is removed even if its handler fails") {
   test.run.run(test.load.seal());
   CHECK(test.run.replica.next_due_ns() == NextDue::nothing_due);
   CHECK(test.run.replica.end().effects != before.effects);
-  CHECK(test.run.replica.end().root != before.root);  // The timer's slot was freed.
+  CHECK(test.run.replica.end().root != before.root);  // Removing the timer changed the state hash.
   test.submit(Op::reply);
   CHECK(test.run.last<Done>().a() == 4);  // Four handler calls: start() and three requests.
 }
@@ -422,7 +422,7 @@ TEST_CASE("a checkpoint is taken after each batch whose sequence numbers include
   CHECK_FALSE(is_checkpoint(17, 15, 16));
 }
 
-TEST_CASE("a full checkpoint collector blocks executors without losing checkpoints") {
+TEST_CASE("executors wait when the queue of state hashes is full, and no hash is lost") {
   CheckpointCollector collector(1, 1, {});
   for (std::uint64_t i = 0; i < CheckpointCollector::slot_count; ++i) {
     const auto slot = collector.open(0);

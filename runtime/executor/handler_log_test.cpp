@@ -54,7 +54,7 @@ struct Lines final : LogSink {
   std::vector<std::string> all;
 };
 
-/// Builds one batch of requests. Sequence numbers start at 2, after genesis.
+/// Builds one batch of requests. Their sequence numbers start at 2, because record 1 holds the genesis settings.
 class History {
  public:
   explicit History(const Application& application)

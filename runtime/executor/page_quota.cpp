@@ -66,7 +66,7 @@ void PageQuota::release(const std::byte* page) {
   free_.push_back(entries_[gap].copy);
   --held_;
   for (std::size_t at = (gap + 1) & mask; entries_[at].page != nullptr; at = (at + 1) & mask) {
-    // Shift the entry into the gap unless its home slot is after the gap.
+    // Move the entry back into the freed slot, unless that would place it before the slot it hashes to.
     if (((at - home_of(entries_[at].page)) & mask) < ((at - gap) & mask)) continue;
     entries_[gap] = entries_[at];
     gap = at;

@@ -18,7 +18,7 @@ class PageQuota {
   /// Reserves `bytes` / 4096 pages, at least one. Aborts if address space is exhausted.
   explicit PageQuota(std::uint64_t bytes);
 
-  /// Copies a page that is not stored yet. Returns false if the store is full.
+  /// Saves a copy of `page`, which must not already have one. Returns false if the store is full.
   [[nodiscard]] bool keep(const std::byte* page);
   /// Returns the copy of `page`, or null.
   [[nodiscard]] const std::byte* find(const std::byte* page) const;
@@ -31,7 +31,7 @@ class PageQuota {
 
  private:
   struct Entry {
-    const std::byte* page = nullptr;  ///< Null marks a free slot.
+    const std::byte* page = nullptr;  ///< Address of the original page, or null if the slot is free.
     std::uint32_t copy = 0;
   };
 
@@ -41,7 +41,7 @@ class PageQuota {
 
   std::size_t capacity_;
   Region memory_;
-  std::vector<Entry> entries_;  // The size is a power of two.
+  std::vector<Entry> entries_;  // Hash table from page address to copy; the size is a power of two.
   std::vector<std::uint32_t> free_;
   std::size_t held_ = 0;
 };

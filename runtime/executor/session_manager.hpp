@@ -31,25 +31,25 @@ class SessionManager {
   /// Returns the shard that emits the session's open and close events.
   [[nodiscard]] std::uint32_t home_of(std::uint64_t session) const;
 
-  /// Applies a session_open or session_close record to all owned shards. Returns the session events if this executor
-  /// owns home_of(session).
+  /// Opens, resumes or closes a session in all of this executor's shards. Returns the notifications for the client, or
+  /// an empty span if another executor is responsible for them (see home_of()).
   [[nodiscard]] std::span<const std::byte> apply_record(const RecordView& record);
 
   /// Returns true if the request should run. Otherwise admission_reply() holds the response, if any.
   [[nodiscard]] bool admit(const RecordHeader& record, std::uint32_t shard);
   [[nodiscard]] std::span<const std::byte> admission_reply() const { return admission_reply_; }
 
-  /// Returns the effects of an admitted request's handler, or an empty reply if there were none.
+  /// Call after a request's handler has run. Returns `effects`, or an empty reply if the handler emitted nothing.
   [[nodiscard]] std::span<const std::byte> settle(const Delivery& delivery, std::span<const std::byte> effects);
 
   /// Accepts a reply or failure that another shard forwarded to the shard that received the request. Returns the effect
   /// for the client, or an empty span if the request is already complete.
   [[nodiscard]] std::span<const std::byte> accept_forwarded_reply(const EffectHeader& effect);
 
-  /// Returns an empty reply for the next outstanding request, or an empty span if none remains. Call at the end of a
-  /// batch that defers no messages.
+  /// Completes the next unanswered request and returns its "no reply" result. Returns an empty span when none remain.
+  /// Call at the end of a batch, and only if all actor messages have been delivered.
   [[nodiscard]] std::span<const std::byte> next_outstanding();
-  /// Rebuilds derived state after a snapshot restore.
+  /// Recomputes has_waiting() after a snapshot is restored.
   void resume();
   /// Returns true if a request's reply may depend on an actor message that has not been delivered yet.
   [[nodiscard]] bool has_waiting() const { return has_waiting_; }

@@ -88,7 +88,7 @@ struct Fixture {
     REQUIRE(run.received.size() == 1);
     return run.received[0];
   }
-  /// Returns a worker's handler call count, read through an ephemeral session.
+  /// Returns a worker's handler call count, without using the session under test.
   std::uint64_t handled(std::uint64_t worker) {
     load.add(Op::reply, worker, 0, 0);
     seal();
@@ -109,7 +109,7 @@ TEST_CASE("opening a session reports the record's sequence number as the session
   CHECK(one.run.received[0].is(SessionEvent::opened));
   CHECK(one.run.received[0].route == route_a);
   CHECK(one.run.received[0].request == one.session);
-  CHECK(one.session == 2);  // Genesis is record 1.
+  CHECK(one.session == 2);  // The session was opened by record 2; record 1 holds the genesis settings.
 }
 
 TEST_CASE("a retry gets the cached reply without running the handler") {
@@ -187,7 +187,7 @@ TEST_CASE("retries of a running request wait across batches and share one reply"
   CHECK(one.run.received[0].replies == 2);
 }
 
-TEST_CASE("a request does not get no_reply while actor messages are still waiting for a later batch") {
+TEST_CASE("an unanswered request stays pending until all actor messages have been delivered") {
   Fixture one;
   one.add(1, Op::pass, 1, 14, 5);
   one.add(2, Op::whisper, 1, 0, 0, 1);
@@ -200,7 +200,7 @@ TEST_CASE("a request does not get no_reply while actor messages are still waitin
   CHECK(one.run.replica.next_due_ns() == NextDue::nothing_due);
 }
 
-TEST_CASE("an acknowledged request never runs again") {
+TEST_CASE("a request never runs again after the client acknowledges its reply") {
   Fixture one;
   one.submit(1, Op::reply);
   one.submit(2, Op::reply);  // Acknowledges request 1.

@@ -166,7 +166,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
   return true;
 }
 
-/// The caller must have called before_write() on `session`.
+/// Removes the session's oldest request and its cached reply. The caller must have called before_write() on `session`.
 void SessionTable::drop_oldest(Session& session) {
   const SessionRequest& oldest = session.requests.peek(0);
   arena_.free(oldest.payload, oldest.length);

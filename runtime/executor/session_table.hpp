@@ -32,7 +32,7 @@ namespace lockstep {
 /// Deduplication entry for one request.
 struct SessionRequest {
   enum class State : std::uint8_t {
-    running,  ///< Admitted; no reply yet.
+    running,  ///< The request was accepted and has no reply yet.
     replied,  ///< The reply is cached.
     lost,     ///< The reply was sent but did not fit the cache.
   };
@@ -40,7 +40,7 @@ struct SessionRequest {
   Link payload = {};  ///< Cached reply payload, or null.
   std::uint32_t length = 0;
   std::uint32_t message_type = 0;
-  std::uint32_t epoch = 0;    ///< Value of Session::epoch when `waiters` was counted.
+  std::uint32_t epoch = 0;    ///< Session::epoch at the last attempt. A mismatch means the client has reconnected.
   std::uint16_t waiters = 0;  ///< Times the connection sent this request, including retries, while awaiting the reply.
   TrapKind trap = TrapKind::none;
   EffectKind kind = EffectKind::nothing;
@@ -57,7 +57,7 @@ struct Session {
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
   std::uint32_t epoch = 0;            ///< Incremented whenever the client resumes the session.
   std::uint32_t zero = 0;
-  Ring<SessionRequest> requests;  ///< Sorted; none below ack_below.
+  Ring<SessionRequest> requests;  ///< Unacknowledged requests, sorted by request number.
 };
 static_assert(sizeof(Session) == 64);
 
@@ -85,7 +85,7 @@ class SessionTable {
   [[nodiscard]] std::uint64_t max_sessions() const { return arena_.capacity_bytes() / bytes_per_session; }
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
 
-  /// Returns false if max_sessions() are already open.
+  /// Opens a session. Returns false if max_sessions() are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
   /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
   /// session is unknown or the secret is wrong.
@@ -96,7 +96,7 @@ class SessionTable {
   /// Removes the session and its cached replies. Returns its connection id, or nullopt if the session is unknown.
   std::optional<std::uint64_t> close(std::uint64_t number);
 
-  /// `payload` is valid until the table is next modified.
+  /// A cached reply. `payload` is valid until the table is next modified.
   struct Reply {
     EffectKind kind = EffectKind::nothing;
     TrapKind trap = TrapKind::none;
@@ -106,13 +106,13 @@ class SessionTable {
   struct Admission {
     Verdict verdict = Verdict::fresh;
     std::uint64_t route = 0;  ///< Connection to reply to; 0 if the session is unknown.
-    Reply reply = {};         ///< Set for Verdict::replied.
+    Reply reply = {};         ///< The cached reply, if `verdict` is Verdict::replied.
   };
-  /// Checks whether a request is a duplicate. Also drops the cached replies that `ack_distance` acknowledges.
+  /// Checks whether a request is a duplicate. Also drops cached replies to requests below `request - ack_distance`.
   [[nodiscard]] Admission admit(std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance,
                                 std::int64_t stamp_ns);
 
-  /// Destination of a reply. `replies` counts the copies of the request sent on that connection and may be 0.
+  /// The connection that receives a reply, and how many times the request was sent on it (0 if only on an earlier one).
   struct Recipient {
     std::uint64_t route = 0;
     std::uint32_t replies = 0;
@@ -122,7 +122,7 @@ class SessionTable {
 
   /// Marks a request as waiting for a reply from another actor.
   void wait(std::uint64_t session, std::uint64_t request);
-  /// Returns true if the waiting list is not empty. The list may include completed requests.
+  /// Returns true if any request marked by wait() is still queued, even if it has since been answered.
   [[nodiscard]] bool has_waiting() const { return !waiting_.empty(); }
   struct Waiting {
     std::uint64_t session = 0;
@@ -143,7 +143,7 @@ class SessionTable {
  private:
   using Sessions = Pool<Session>;
   struct Slot {
-    std::uint64_t number = 0;  ///< 0 marks a free slot.
+    std::uint64_t number = 0;  ///< Session id, or 0 if the slot is free.
     Handle<Session> handle;
     Session* session = nullptr;
   };
@@ -164,7 +164,7 @@ class SessionTable {
   [[nodiscard]] std::size_t home_of(std::uint64_t number) const;
 
   Arena& arena_;
-  std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
+  std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
   Slot last_;                // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;
   bool sorted_ = false;

@@ -100,7 +100,7 @@ TEST_CASE("after a session is resumed, replies go to the new connection and answ
   CHECK(fixture.table.reply(5, 1, reply("x"))->route == route_b);
   const auto second = fixture.table.reply(5, 2, reply("x"));
   CHECK(second->route == route_b);
-  CHECK(second->replies == 1);  // Excludes the copy sent on the old connection.
+  CHECK(second->replies == 1);  // The attempt on the old connection is not counted.
 }
 
 TEST_CASE("closing a session frees all its memory") {
@@ -138,7 +138,7 @@ TEST_CASE("a reply that does not fit the cache is delivered once, and a retry re
   CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
 }
 
-TEST_CASE("a full table rejects requests but still opens sessions") {
+TEST_CASE("a session table with no room for more requests can still open sessions") {
   Fixture fixture(64U << 10U);
   std::uint64_t request = 0;
   while (fixture.submit(++request, UINT16_MAX) == Verdict::fresh) REQUIRE(request < 10'000);
@@ -200,7 +200,7 @@ struct Model {
   }
 };
 
-TEST_CASE("the table matches the model under random operations and restores") {
+TEST_CASE("the session table matches a reference model under random operations, even when restored from a copy") {
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);

@@ -12,7 +12,7 @@ namespace {
 
 constexpr std::size_t first_directory_slots = 64;
 
-/// Rounds up to a power of two. This bounds the arena: one block of each size totals less than twice the largest block.
+/// Rounds a block size up to a power of two, so that one block of every size fits in twice the largest size.
 std::uint32_t message_block_bytes(std::uint64_t actor_message_bytes) {
   return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(actor_message_bytes, page_bytes)));
 }
@@ -21,7 +21,7 @@ std::uint64_t message_arena_bytes(const Genesis& genesis) {
   return 2 * std::uint64_t{message_block_bytes(genesis.shard_deferred_bytes)} + page_bytes;
 }
 
-/// Returns the total capacity of the shard's internal arenas.
+/// Returns the memory that a shard reserves for its session table and for messages deferred to the next batch.
 std::uint64_t own_bytes(const Genesis& genesis) {
   return message_arena_bytes(genesis) + genesis.shard_session_bytes;
 }

@@ -69,18 +69,18 @@ class Shard {
     return budget_;
   }
 
-  /// Running hash over the shard's effects.
+  /// Running hash of the shard's output: replies, actor messages and failures.
   Digest effects;
 
   /// Stores this shard's sorted messages for the next batch. They must fit shard_deferred_bytes.
   void defer(std::span<const Mailbox::Entry> entries);
-  /// Returns the deferred messages as consecutive frames.
+  /// Returns the messages saved by defer(), stored back to back with their headers.
   [[nodiscard]] std::span<const std::byte> deferred() const;
   void drop_deferred();
 
   [[nodiscard]] SessionTable& sessions() { return *sessions_; }
 
-  /// Number of internal arenas. Actor arenas follow them in creation order.
+  /// Number of arenas for the shard's own data (deferred messages and sessions). The actors' arenas come after them.
   static constexpr std::uint32_t own_arenas = 2;
   [[nodiscard]] ShardMemory& memory() { return *memory_; }
   /// Restores internal arena `index` of a new shard. The shard is unusable after an error.
@@ -121,7 +121,7 @@ class Shard {
   std::unique_ptr<ShardMemory> memory_;
   std::optional<SessionTable> sessions_;
   std::deque<Actor> actors_;
-  std::vector<Slot> directory_;  // Open addressing; the size is a power of two.
+  std::vector<Slot> directory_;  // Open-addressing hash table of actors; the size is a power of two.
 };
 
 }  // namespace lockstep

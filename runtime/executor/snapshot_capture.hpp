@@ -32,8 +32,8 @@ class Shard;
 struct CaptureFrame {
   enum class Kind : std::uint32_t { begin, shard, arena, pages, end };
   Kind kind = Kind::end;
-  std::uint32_t actor_type = 0;   ///< Kind::arena only. If 0, `key` is the index of an internal arena.
-  std::uint64_t key = 0;          ///< Batch index (begin), shard number (shard) or actor key (arena).
+  std::uint32_t actor_type = 0;   ///< For Kind::arena, the owning actor's type. 0 means shard-internal arena `key`.
+  std::uint64_t key = 0;          ///< Batch index for Kind::begin, shard id for Kind::shard, actor key for Kind::arena.
   std::uint64_t image_bytes = 0;  ///< Used size of the arena. Set only for Kind::arena.
   std::uint64_t zero = 0;
   Digest effects;  ///< Hash of the shard's effects. Set only for Kind::shard.
@@ -47,7 +47,7 @@ class SnapshotCapture final : public PageObserver {
 
   struct Options {
     std::uint64_t quota_bytes = 64U << 20U;
-    std::size_t ring_bytes = 4U << 20U;  ///< Must fit at least four frames.
+    std::size_t ring_bytes = 4U << 20U;  ///< Size of the ring to the SnapshotAgent; must fit at least four frames.
     std::size_t pages_per_poll = 64;     ///< Pages per capture() call, rounded up to a whole frame.
   };
 
@@ -55,9 +55,9 @@ class SnapshotCapture final : public PageObserver {
   SnapshotCapture(const SnapshotCapture&) = delete;
   SnapshotCapture& operator=(const SnapshotCapture&) = delete;
 
-  /// Starts capturing the state at the checkpoint after `batch`. No page may be dirty. `host` must outlive the capture.
+  /// Starts a snapshot of the state after `batch`. Call right after hashing the state. `host` must outlive the capture.
   void begin(std::uint64_t batch, ActorHost& host);
-  /// Sends more pages; call between batches. Returns the number of pages sent, or 1 if it made only other progress.
+  /// Sends more of the snapshot; call between batches. Returns the page count, but at least 1 if any work was done.
   int capture();
   [[nodiscard]] bool active() const { return host_ != nullptr; }
 
@@ -69,10 +69,10 @@ class SnapshotCapture final : public PageObserver {
   enum class Step : std::uint8_t { begin, shard, arena, pages, end };
   struct Part {
     Shard* shard = nullptr;
-    std::uint32_t arenas = 0;  ///< Arena count at the checkpoint.
+    std::uint32_t arenas = 0;  ///< Number of arenas in the shard when the snapshot started.
     Digest effects;
     const std::byte* begin = nullptr;         ///< Start of the shard's arenas.
-    const std::byte* end = nullptr;           ///< End of the shard's arenas at the checkpoint.
+    const std::byte* end = nullptr;           ///< End of the shard's arenas when the snapshot started.
     const std::byte* captured_end = nullptr;  ///< Pages below this address have been sent.
   };
 
@@ -90,9 +90,9 @@ class SnapshotCapture final : public PageObserver {
   PageQuota quota_;
   ByteRing ring_;
 
-  ActorHost* host_ = nullptr;  // Null if no capture is active.
+  ActorHost* host_ = nullptr;  // Owner of the state being captured, or null if no capture is active.
   std::uint64_t batch_ = 0;
-  std::vector<Part> parts_;  // In shard order.
+  std::vector<Part> parts_;  // Capture progress of each shard, in shard order.
   std::vector<const Part*> parts_by_address_;
   Step step_ = Step::end;
   std::size_t part_ = 0;

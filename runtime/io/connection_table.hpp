@@ -18,7 +18,7 @@
 namespace lockstep::io {
 
 struct ConnectionBase {
-  int fd = -1;  ///< -1 if the slot is free.
+  int fd = -1;  ///< The socket, or -1 if the slot is free.
   std::uint32_t generation = 1;
   bool paused = false;
   bool sending = false;             ///< A send is in flight.

@@ -32,7 +32,7 @@ TEST_CASE("a peer reset during a send reports one `closed` and no `sent`") {
   });
 }
 
-TEST_CASE("close() during two-way traffic reports only `closed`") {
+TEST_CASE("after close() on a busy connection, the only further event is `closed`") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     const std::size_t descriptors = open_descriptors();
@@ -94,7 +94,7 @@ TEST_CASE("connection ids are never reused and stale ids are ignored") {
   });
 }
 
-TEST_CASE("connections over the limit are closed until a slot is free") {
+TEST_CASE("new connections are closed immediately while max_connections are open") {
   on_each_backend([](Backend backend) {
     Server server(backend, {.max_connections = 2});
     Descriptor first = connect_to(server.port());

@@ -18,7 +18,7 @@ namespace lockstep::io {
 class DiskOperations {
  public:
   DiskOperations() = default;
-  /// Closes files whose remaining operations were dropped before they started.
+  /// Closes the files whose close was deferred for operations that will now never run.
   ~DiskOperations() {
     for (const FileId file : closing_) ::close(static_cast<int>(file));
   }

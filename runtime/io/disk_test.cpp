@@ -95,7 +95,7 @@ TEST_CASE("a vectored O_DIRECT write can be read back after a sync") {
 TEST_CASE("concurrent writes each complete once with their own token") {
   on_each_backend([](Backend backend) {
     const Directory directory;
-    // Fewer submission entries than writes.
+    // Make the submission queue too small to hold all the writes at once.
     const auto reactor = reactor_of(backend, {.submission_entries = 8});
     Disk& disk = reactor->disk();
     auto file = disk.open(directory.path + "/segment", OpenMode::create_direct);

@@ -15,7 +15,7 @@ namespace lockstep::io {
 class EventQueue {
  public:
   [[nodiscard]] bool empty() const { return gathered_.empty(); }
-  /// Returns true if the last delivered batch is non-empty and so may hold receive buffers.
+  /// Returns true if the last take() returned any events. Their receive buffers stay in use until the next take().
   [[nodiscard]] bool has_delivered() const { return !delivered_.empty(); }
 
   void push(const NetworkEvent& event) { gathered_.push_back(event); }

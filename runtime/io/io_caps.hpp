@@ -33,7 +33,7 @@ struct RingEnvironment {
 };
 [[nodiscard]] Error ring_unavailable(int error, const RingEnvironment& environment);
 
-/// Checks that a multishot receive with a buffer ring completes twice on a socket pair.
+/// Tests multishot receive support: one request on a socket pair must deliver two separate sends.
 [[nodiscard]] Result<void> try_multishot_receive();
 
 /// Returns one row per io_uring feature.

@@ -88,7 +88,7 @@ TEST_CASE("an io_uring setup error names the cause and the fix") {
         "run with --io=epoll.");
   const Error sysctl = ring_unavailable(EPERM, {"6.6.0", 2, 0});
   CHECK(contains(sysctl.message, "Fix: set kernel.io_uring_disabled=0"));
-  // The sysctl takes precedence over seccomp.
+  // If both the sysctl and seccomp could be blocking io_uring, the message names the sysctl.
   CHECK(contains(ring_unavailable(EPERM, {"6.6.0", 1, 2}).message, "sysctl"));
   CHECK(contains(ring_unavailable(ENOSYS, {"5.0", -1, 0}).message, "absent"));
   CHECK(contains(ring_unavailable(ENOSYS, {"6.1.0", -1, 2}).message, "seccomp"));

@@ -23,7 +23,7 @@ enum class ConnectionId : std::uint64_t { none = 0 };
 
 struct Endpoint {
   std::string host = "127.0.0.1";
-  std::uint16_t port = 0;  ///< If 0, listen() returns a port chosen by the kernel.
+  std::uint16_t port = 0;  ///< TCP port. Pass 0 to listen() to let the kernel choose one.
   bool shared = false;     ///< Use SO_REUSEPORT. Every listener on the port must set this.
   /// Returns HOST:PORT, with an IPv6 host in brackets.
   [[nodiscard]] std::string text() const {

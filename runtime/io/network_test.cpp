@@ -167,7 +167,7 @@ TEST_CASE("random pauses and resumes keep the stream intact") {
   });
 }
 
-TEST_CASE("`closed` is delivered after data held by pause()") {
+TEST_CASE("if the peer closes a paused connection, its pending data is delivered before the `closed` event") {
   on_each_backend([](Backend backend) {
     Server server(backend);
     Descriptor socket = connect_to(server.port());

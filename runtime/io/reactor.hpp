@@ -17,7 +17,7 @@ namespace lockstep::io {
 
 /// Totals since the reactor was created.
 struct ReactorCounters {
-  std::uint64_t enters = 0;                ///< System calls to submit, collect or wait.
+  std::uint64_t enters = 0;                ///< System calls made to submit, poll or wait for I/O.
   std::uint64_t sleeps = 0;                ///< wait() calls that entered the kernel.
   std::uint64_t wakes = 0;                 ///< wake() calls that needed a system call.
   std::uint64_t completions = 0;           ///< Completions or readiness events.
@@ -29,7 +29,7 @@ struct ReactorCounters {
   std::uint64_t rejected_connections = 0;  ///< Connections closed because max_connections was reached.
 };
 
-/// Destroy a Reactor on its owning thread, or after that thread has exited. No write is in flight afterwards.
+/// Destroy a Reactor on its owning thread, or after that thread has exited. Destruction waits for running disk writes.
 class Reactor {
  public:
   virtual ~Reactor() = default;
@@ -39,7 +39,7 @@ class Reactor {
   [[nodiscard]] virtual Disk& disk() = 0;
   /// Submits queued operations and collects completions without blocking. Returns the number of completions.
   virtual int run_once() = 0;
-  /// Sleeps until a completion, a wake() or the timeout (negative: none). Call run_once() afterwards.
+  /// Sleeps until I/O completes, wake() is called or the timeout expires (never, if negative). Call run_once() next.
   virtual void wait(std::int64_t timeout_ns) = 0;
   /// Interrupts the current or next wait(). Thread-safe.
   virtual void wake() = 0;
@@ -52,11 +52,11 @@ class Reactor {
 enum class Backend { automatic, uring, epoll };
 
 struct ReactorOptions {
-  std::uint32_t max_connections = 4096;       ///< Further connections are accepted and closed immediately.
-  std::uint32_t receive_buffers = 512;        ///< Shared by all connections. A power of two, at most 32768.
-  std::uint32_t receive_buffer_bytes = 8192;  ///< Must be a multiple of 64.
-  std::uint32_t submission_entries = 1024;    ///< io_uring only.
-  std::uint32_t completion_entries = 32768;   ///< io_uring only. The kernel clamps this to 65536.
+  std::uint32_t max_connections = 4096;       ///< Connections beyond this limit are accepted and closed at once.
+  std::uint32_t receive_buffers = 512;        ///< Size of the shared buffer pool. A power of two, at most 32768.
+  std::uint32_t receive_buffer_bytes = 8192;  ///< Size of each buffer. Must be a multiple of 64.
+  std::uint32_t submission_entries = 1024;    ///< Size of the io_uring submission queue.
+  std::uint32_t completion_entries = 32768;   ///< Size of the io_uring completion queue. The kernel caps it at 65536.
 };
 
 /// Creates a reactor. If io_uring is blocked or unsupported, `automatic` logs a warning and uses epoll, and `uring`

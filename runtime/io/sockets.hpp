@@ -12,7 +12,7 @@ namespace lockstep::io {
 
 struct ListeningSocket {
   Descriptor socket;
-  Endpoint bound;  ///< Has the assigned port if port 0 was requested.
+  Endpoint bound;  ///< The bound address, including the kernel's choice of port if port 0 was requested.
 };
 
 /// Opens a TCP listener with SO_REUSEADDR and TCP_NODELAY. `at` may contain a host name. Retries for one second if the

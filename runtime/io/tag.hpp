@@ -12,7 +12,7 @@ enum class TagKind : std::uint8_t { ignored, wake, accept, receive, send, cancel
 
 struct Tag {
   TagKind kind = TagKind::ignored;
-  std::uint32_t generation = 0;  ///< Only the low 24 bits are packed.
+  std::uint32_t generation = 0;  ///< Reuse count of the slot. Only its low 24 bits fit in the packed tag.
   std::uint32_t slot = 0;
 
   static constexpr std::uint32_t generation_mask = (1u << 24) - 1;

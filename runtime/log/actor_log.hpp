@@ -33,7 +33,7 @@ class ActorLog {
    public:
     explicit Sink(RecordLog::Producer& producer) : producer_(producer) {}
     void write(std::string_view line) override {
-      // RecordLog counts dropped lines.
+      // Ignore the result, because RecordLog counts dropped lines itself.
       (void)producer_.append(std::as_bytes(std::span(line)));
     }
 

@@ -149,7 +149,7 @@ TEST_CASE("flush waits for the disk") {
   CHECK(content(options.path) == records(0, 0, 10));
 }
 
-TEST_CASE("a device error fails append, flush and close and unblocks producers") {
+TEST_CASE("after a disk error, append(), flush() and close() fail and blocked producers wake up") {
   const ScratchDirectory directory;
   Disk disk;
   disk.error = EIO;

@@ -133,7 +133,7 @@ RecordLogCounters RecordLog::counters() const {
   return sum;
 }
 
-// Writer thread.
+// The following functions run on the writer thread.
 
 void RecordLog::run() {
   if (const int error = writer_->bind(); error != 0) return fail_with("bind the ring for", error);
@@ -142,7 +142,7 @@ void RecordLog::run() {
     // Pairs with flush(), so records appended before the flush are visible below.
     const std::uint64_t wanted = flush_wanted_.load(std::memory_order_acquire);
     const bool flushing = wanted != flushed;
-    // When flushing, read up to a full ring from each producer, which includes every record appended before flush().
+    // When flushing, read up to each ring's capacity. That covers every record appended before flush().
     const bool worked = gather(flushing ? producers_.front()->ring_.capacity_bytes() : options_.batch_bytes);
     if (flushing || !worked) write_gathered();
     writer_->poll();
@@ -228,7 +228,7 @@ void RecordLog::wake() {
 void RecordLog::fail_with(const char* operation, int error) {
   writer_->finish();
   const std::uint64_t end = writer_->written_end();
-  // Truncate at the first unwritten byte, since later writes may have succeeded. Ignore errors (e.g. on a device).
+  // Cut the file at the first unwritten byte, so that it has no holes. Ignore errors: a device cannot be truncated.
   (void)::ftruncate(file_.get(), static_cast<off_t>(end));
   Error failure = system_error(operation, options_.path, error);
   failure.message += fmt::format(" (logging has stopped; only the first {} appended bytes were written)", end - start_);
@@ -239,7 +239,7 @@ void RecordLog::fail_with(const char* operation, int error) {
   changed_.notify_all();
 }
 
-// Producer threads.
+// The following functions run on producer threads.
 
 RecordLog::Append RecordLog::Producer::append_to_full_ring(std::span<const std::byte> record) {
   if (record.size() > ring_.max_frame_bytes()) {

@@ -40,7 +40,7 @@ struct RecordLogOptions {
   /// Behaviour of append() when the ring is full.
   enum class WhenFull : std::uint8_t { block, drop };
 
-  std::string path = {};        ///< Created if missing, otherwise appended to.
+  std::string path = {};        ///< The log file. It is created if missing, otherwise appended to.
   std::uint32_t producers = 1;  ///< Number of appending threads.
   /// Ring size per producer, rounded up to a power of two. 8 MiB absorbs a 50 ms writer stall at one million 128-byte
   /// records per second. The maximum record size is ring_bytes / 2 - 8.
@@ -60,7 +60,7 @@ struct RecordLogOptions {
 struct RecordLogCounters {
   std::uint64_t appended_records = 0;
   std::uint64_t appended_bytes = 0;
-  std::uint64_t dropped_records = 0;  ///< The ring was full or the record was too long.
+  std::uint64_t dropped_records = 0;  ///< Records lost because the ring was full or they were too long.
   std::uint64_t stalls = 0;           ///< Appends that blocked on a full ring.
   std::uint64_t longest_stall_ns = 0;
   std::uint64_t written_bytes = 0;
@@ -96,7 +96,7 @@ class RecordLog {
   /// Flushes the log and rejects further appends. Idempotent.
   [[nodiscard]] Result<void> close();
 
-  /// Thread-safe.
+  /// Returns the current totals. Thread-safe.
   [[nodiscard]] RecordLogCounters counters() const;
   [[nodiscard]] bool failed() const { return state_.load(std::memory_order_acquire) == State::failed; }
 
@@ -126,7 +126,7 @@ class RecordLog {
   Counter writes_;
   Counter written_bytes_;
 
-  // Stored once with release, after any error_ is set. Loaded with acquire in append().
+  // Changes once, to closed or failed. The release store publishes error_ and pairs with the acquire in append().
   alignas(cache_line_bytes) std::atomic<State> state_{State::open};
   // The writer thread sets asleep_, rechecks flush_wanted_ and stop_, then sleeps. To wake it, another thread sets one
   // of those two fields and then clears asleep_. Sequential consistency prevents a lost wakeup.

@@ -186,7 +186,7 @@ TEST_CASE("the error from open() names the invalid option") {
             .find("sqpoll_idle_ms") != std::string::npos);
 }
 
-TEST_CASE("SQPOLL is rejected without a dedicated CPU") {
+TEST_CASE("io_uring kernel polling (SQPOLL) is rejected without a dedicated CPU") {
   const std::vector<int> two{0, 1};
   const std::vector<int> three{0, 1, 4};
   CHECK(!check_polling_cpu(1, two, 2));
@@ -196,7 +196,7 @@ TEST_CASE("SQPOLL is rejected without a dedicated CPU") {
   CHECK(check_polling_cpu(2, three, 2).error().message.find("may not use") != std::string::npos);
 }
 
-TEST_CASE("forced SQPOLL on a shared CPU loses no records") {
+TEST_CASE("no records are lost when the io_uring polling thread is forced onto a shared CPU") {
   const ScratchDirectory directory;
   cpu_set_t set;
   REQUIRE(sched_getaffinity(0, sizeof set, &set) == 0);

@@ -22,7 +22,7 @@ class UringLogWriter final : public LogWriter {
  public:
   struct Poller {
     int cpu = 0;
-    std::uint32_t idle_ms = 1;  ///< Must be at least 1.
+    std::uint32_t idle_ms = 1;  ///< Idle time before the kernel polling thread sleeps; at least 1.
   };
   struct Options {
     std::size_t buffer_bytes = 64 << 10;
@@ -67,7 +67,8 @@ class UringLogWriter final : public LogWriter {
   std::uint64_t end_;  ///< File offset of the next write.
   std::size_t buffer_bytes_;
   std::vector<Slot> slots_;
-  // Counts of started and contiguously completed writes. Write n uses slot n % slots_.size().
+  // Writes are numbered: those below begun_ have started, and all below ended_ have completed. Write n uses slot n %
+  // slots_.size().
   std::uint64_t begun_ = 0;
   std::uint64_t ended_ = 0;
   std::uint32_t in_flight_ = 0;

@@ -64,7 +64,7 @@ bool HashTree::update_node(const Levels& levels, std::span<const std::uint64_t> 
   const std::span<Digest> children = levels[number - 1];
   const std::uint64_t first = node * fanout;
   const std::uint64_t count = std::min(fanout, children.size() - first);
-  bool stale = (node + 1) << (number * 6) > stale_from_;  // Leaves were added or removed.
+  bool stale = (node + 1) << (number * 6) > stale_from_;  // A resize may have changed the leaves under this node.
   if (number == 1) {
     stale = stale || changed[node] != 0;
   } else {

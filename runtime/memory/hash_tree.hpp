@@ -28,7 +28,7 @@ class HashTree {
 
   /// Returns the number of digests needed for `leaf_capacity` leaves.
   [[nodiscard]] static std::uint64_t storage_digests(std::uint64_t leaf_capacity);
-  /// `storage` holds storage_digests(leaf_capacity) and must outlive the tree.
+  /// `storage` must have at least storage_digests(leaf_capacity) elements and must outlive the tree.
   HashTree(std::span<Digest> storage, std::uint64_t leaf_capacity);
 
   [[nodiscard]] std::uint64_t leaf_count() const { return leaf_count_; }
@@ -46,7 +46,7 @@ class HashTree {
   [[nodiscard]] std::optional<std::uint64_t> first_difference(const HashTree& other) const;
 
  private:
-  /// Returns the digests in use at one level.
+  /// Returns the digests of the nodes on level `number`. Level 0 holds the leaves.
   [[nodiscard]] std::span<Digest> level(unsigned number) const;
   [[nodiscard]] unsigned top_level() const;
   static constexpr unsigned max_levels = 8;
@@ -57,7 +57,7 @@ class HashTree {
   std::span<Digest> storage_;
   std::uint64_t leaf_capacity_;
   std::uint64_t leaf_count_ = 0;
-  std::uint64_t stale_from_ = UINT64_MAX;  // First leaf added or removed since the last update.
+  std::uint64_t stale_from_ = UINT64_MAX;  // Lowest leaf index added or removed since the last update(), if any.
 };
 
 }  // namespace lockstep

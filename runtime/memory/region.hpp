@@ -23,7 +23,7 @@ enum class PageKind {
 class Region {
  public:
   Region() = default;
-  /// Maps at least `bytes`. From 2 MiB up, prefers hugetlbfs, then transparent huge pages, and logs the result.
+  /// Maps at least `bytes`. For 2 MiB or more, tries hugetlbfs, then transparent huge pages, and logs the kind used.
   [[nodiscard]] static Result<Region> allocate(std::size_t bytes, std::string_view purpose);
   /// Reserves address space. Physical memory is allocated on first access. Huge pages are disabled, because they would
   /// use 2 MiB for a 4 KiB arena.

@@ -32,7 +32,7 @@ TEST_CASE("reserving too much address space fails") {
   CHECK(region.message.find("a test") != std::string::npos);
 }
 
-TEST_CASE("a moved region is unmapped once") {
+TEST_CASE("moving a Region transfers ownership of its mapping") {
   auto first = must(Region::allocate(4096, "a test"));
   Region second = std::move(first);
   CHECK(first.data() == nullptr);

@@ -71,7 +71,7 @@ Result<std::unique_ptr<ShardMemory>> ShardMemory::make(std::uint64_t image_bytes
 }
 
 std::uint64_t ShardMemory::reserved_bytes(std::uint64_t image_bytes) {
-  const Layout layout(image_bytes, page_bytes / prefetch_line_bytes - 1);  // Worst-case start offset.
+  const Layout layout(image_bytes, page_bytes / prefetch_line_bytes - 1);  // Assume the largest cache-line shift.
   return layout.image_end + layout.end;
 }
 
@@ -155,7 +155,7 @@ void ShardMemory::undo_create() {
   const std::uint32_t last = arena_count_ - 1;
   Slot& slot = slots_[last];
   LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after a checkpoint");
-  const std::uint64_t used_bytes = slot.arena.image().size();  // Rollback has already zeroed any later bytes.
+  const std::uint64_t used_bytes = slot.arena.image().size();  // Rollback already zeroed the rest of the arena.
   std::memset(slot.arena.at(Link{}), 0, used_bytes);
   std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes, page_bytes) / page_bytes)), 0);
   arena_marks_[last / 64] &= ~(std::uint64_t{1} << (last % 64));
@@ -164,7 +164,7 @@ void ShardMemory::undo_create() {
   arena_count_ = last;
 }
 
-/// Hides cache misses, which dominate digest() when many small actors have changed.
+/// Prefetches an arena's first bytes and dirty bitmap. Cache misses dominate digest() when many small actors changed.
 void ShardMemory::prefetch(const Slot& slot) {
   const std::byte* const image = slot.arena.at(Link{});
   for (std::size_t line = 0; line < prefetched_bytes; line += 64) __builtin_prefetch(image + line);

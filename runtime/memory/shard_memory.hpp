@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds one shard's arenas and their hash trees. Arenas are placed in creation order in one reserved address range,
-/// each at its declared capacity. Pages are committed on first access.
+/// Holds the arenas (per-actor heaps) of one shard and their hash trees. Arenas are placed in creation order in one
+/// reserved address range, each taking up its full capacity. Physical memory is allocated on first access.
 ///
 ///     images:  | arena 0 | arena 1 | ...
 ///     tables:  | slots | arena dirty bits | arena digests | page dirty bits and digests of each arena |
@@ -10,10 +10,10 @@
 /// Both ranges are offset by `colour` cache lines, so that shards with equal layouts use different cache sets. Page
 /// numbers are relative to the start of each arena.
 ///
-/// digest() rehashes only dirty pages, up to the arena's high-water mark. Freed and untouched pages hash equally.
+/// digest() rehashes only dirty pages, up to the arena's high-water mark. A freed page hashes like one never written.
 ///
-/// Running out of host memory causes an Error or a signal, never a trap. The executor enforces the logical limit on
-/// total arena capacity. Use only on the executor's thread.
+/// Running out of host memory causes an Error or a signal, never a trap (a deterministic handler failure). The executor
+/// enforces the configured limit on total arena capacity. Use only on the executor's thread.
 
 #include <cstddef>
 #include <cstdint>
@@ -35,12 +35,12 @@ class ShardMemory {
   /// by that many cache lines, modulo the page size. To avoid cache conflicts, vary it among the shards of a thread.
   [[nodiscard]] static Result<std::unique_ptr<ShardMemory>> make(std::uint64_t image_bytes, WriteBarrier& barrier,
                                                                  std::uint32_t colour = 0);
-  /// Returns the address space that make() reserves.
+  /// Returns how many bytes of address space make() reserves at most, including metadata.
   [[nodiscard]] static std::uint64_t reserved_bytes(std::uint64_t image_bytes);
   ShardMemory(const ShardMemory&) = delete;
   ShardMemory& operator=(const ShardMemory&) = delete;
 
-  /// Creates an empty arena and returns its sequential index. The capacity must be valid for Arena.
+  /// Creates an empty arena and returns its index, counting from 0. See Arena for the allowed capacities.
   [[nodiscard]] Result<std::uint32_t> create_arena(std::uint64_t capacity_bytes);
   /// Callback that writes an arena's saved contents into `image`.
   using Fill = std::function<Result<void>(std::span<std::byte> image)>;

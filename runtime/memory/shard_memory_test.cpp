@@ -65,7 +65,7 @@ struct Block {
   std::uint32_t bytes;
 };
 
-/// Runs random creates, writes, allocations and frees, then commits or undoes them.
+/// Simulates a handler: may create an arena, then allocates, writes and frees at random, and commits or rolls back.
 void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& blocks) {
   ShardMemory& memory = *fixture.memory;
   const std::vector<Block> before = blocks;
@@ -114,7 +114,7 @@ TEST_CASE("shifting a shard's memory by whole cache lines does not change its di
   }
 }
 
-TEST_CASE("the incremental digest matches a full recomputation and is independent of addresses") {
+TEST_CASE("the incrementally updated digest matches a full recomputation and does not depend on memory addresses") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     Fixture one;
     Fixture other;
@@ -135,7 +135,7 @@ TEST_CASE("the incremental digest matches a full recomputation and is independen
   }
 }
 
-TEST_CASE("freed pages hash like untouched pages") {
+TEST_CASE("pages that were written and then freed have the same hash as pages that were never written") {
   Fixture fixture;
   Arena& arena = fixture.create();
   const Link block = arena.allocate(100 * page_bytes);
@@ -153,7 +153,7 @@ TEST_CASE("freed pages hash like untouched pages") {
   CHECK(fixture.memory->page_tree(0).leaf(50) == fixture.memory->page_tree(0).leaf(51));
 }
 
-TEST_CASE("undo_create restores the memory and the digest") {
+TEST_CASE("undoing the creation of an arena zeroes its memory and restores the previous digest") {
   Fixture fixture;
   Fixture never;
   for (Fixture* each : {&fixture, &never}) {
@@ -177,7 +177,7 @@ TEST_CASE("undo_create restores the memory and the digest") {
   CHECK(fixture.memory->digest() == never.memory->digest());
 }
 
-TEST_CASE("the hash trees locate the differing arena and page") {
+TEST_CASE("comparing the hash trees of two shards finds the arena and page that differ") {
   Fixture one;
   Fixture other;
   for (Fixture* fixture : {&one, &other}) {
@@ -199,7 +199,7 @@ ShardMemory::Fill copy_of(std::span<const std::byte> image) {
   };
 }
 
-TEST_CASE("restored arenas have the original digest") {
+TEST_CASE("arenas restored from saved contents have the same digest as the originals") {
   Fixture fixture;
   std::mt19937_64 random(9);
   std::vector<Block> blocks;

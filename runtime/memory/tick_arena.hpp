@@ -21,7 +21,7 @@ class TickArena {
     std::byte* top;
   };
 
-  /// Trims both ends of `memory` to 16-byte alignment.
+  /// Allocates from the largest part of `memory` that starts and ends on a 16-byte boundary.
   explicit TickArena(std::span<std::byte> memory)
       : begin_(aligned(memory.data(), granule_bytes)),
         top_(begin_),

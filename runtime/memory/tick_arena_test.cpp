@@ -26,7 +26,7 @@ TEST_CASE("TickArena allocates consecutive aligned blocks until it is full") {
   CHECK(arena.used_bytes() == arena.capacity_bytes());
 }
 
-TEST_CASE("TickArena trims its memory to 16-byte alignment") {
+TEST_CASE("TickArena uses only the 16-byte-aligned part of its buffer") {
   alignas(64) std::byte memory[64];
   const std::span<std::byte> all(memory);
   TickArena arena(all.subspan(1, 50));

@@ -30,17 +30,17 @@ struct Consumed {
 
 struct CodecLimits {
   std::uint32_t max_in_flight = 4096;  ///< Reading from a connection pauses at this many outstanding requests.
-  std::uint32_t reply_window = 1024;   ///< See Genesis::reply_window.
+  std::uint32_t reply_window = 1024;   ///< Number of recent requests that a client may retry.
   std::uint32_t session_expiry_ms = 60'000;
 
-  /// Returns the in-flight limit for native connections, capped so that a conforming client stays within the reply
-  /// window.
+  /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds `reply_window`, so every
+  /// in-flight request can be retried.
   [[nodiscard]] std::uint32_t native_in_flight() const { return std::min(max_in_flight, reply_window); }
 };
 
-/// Written by the perimeter thread; readable from any thread.
+/// Client traffic counters. Written by the client I/O thread; readable from any thread.
 struct PerimeterMetrics {
-  Counter connections;  ///< Currently open.
+  Counter connections;  ///< Connections currently open.
   Counter connections_total;
   Counter connections_rejected_total;  ///< Rejected because of max_connections.
   Counter cut_off_total;               ///< Clients disconnected for not reading replies.
@@ -54,14 +54,14 @@ struct PerimeterMetrics {
   Counter outstanding_total;                     ///< Requests still in flight at the shutdown deadline.
   Counter orphans_total;                         ///< Replies dropped because the connection had closed.
   Counter holds_total;                           ///< Times a connection was paused by backpressure.
-  Counter errors_total[wire::wire_error_count];  ///< Indexed by WireError.
+  Counter errors_total[wire::wire_error_count];  ///< Error counts, indexed by WireError.
 };
 
-/// Returns the protocol error code for a message that the Intake rejected.
+/// Converts the reason for rejecting a message to the error code sent to the client.
 [[nodiscard]] wire::WireError rejection(Admission admission);
 /// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);
-/// Returns the enumerator's name, as listed in docs/reference/determinism.md.
+/// Returns the name of a kind of handler failure, as listed in docs/reference/determinism.md.
 [[nodiscard]] std::string_view trap_name(TrapKind kind);
 
 }  // namespace lockstep

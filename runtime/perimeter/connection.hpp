@@ -33,29 +33,29 @@ enum class Hold : std::uint8_t {
 };
 
 struct Connection {
-  io::ConnectionId id = io::ConnectionId::none;  ///< `none` marks a free slot.
+  io::ConnectionId id = io::ConnectionId::none;  ///< Id in the network layer, or `none` if this slot is free.
   std::uint64_t session = 0;                     ///< Id that lasts only for this connection; used to route replies.
-  std::uint64_t durable = 0;                     ///< Durable session id, once open. Native protocol only.
-  std::uint64_t secret = 0;                      ///< Secret of the durable session.
-  std::uint32_t capabilities = 0;                ///< Negotiated capabilities. Native protocol only.
+  std::uint64_t durable = 0;                     ///< Id of the client's resumable session, or 0 if it has none.
+  std::uint64_t secret = 0;                      ///< Token that the client must present to resume its session.
+  std::uint32_t capabilities = 0;                ///< Feature flags agreed in the native protocol's handshake.
   std::uint32_t in_flight = 0;                   ///< Requests, queries and session records awaiting a reply.
   CodecKind codec = CodecKind::native;
   Hold hold = Hold::none;
-  bool handshake_done = false;   ///< A hello frame was received. Native protocol only.
+  bool handshake_done = false;   ///< The client has sent the native protocol's hello frame.
   bool opening = false;          ///< The durable session is being opened or resumed.
   bool sending = false;          ///< A send is in flight; `outgoing` must not change.
   bool dirty = false;            ///< Queued for the next Outbox::flush().
   bool close_when_idle = false;  ///< Close once no requests are in flight.
   bool close_when_flushed = false;
   bool closing = false;                ///< close() was called.
-  std::int64_t close_deadline_ns = 0;  ///< Steady-time deadline for close_when_flushed.
-  std::int64_t frame_deadline_ns = 0;  ///< Steady-time deadline to complete the frame or handshake, or 0.
+  std::int64_t close_deadline_ns = 0;  ///< Monotonic time at which a closing connection stops waiting to flush.
+  std::int64_t frame_deadline_ns = 0;  ///< Monotonic deadline to receive the rest of a frame or handshake, or 0.
   Connection* deadline_prev = nullptr;
   Connection* deadline_next = nullptr;
   std::string input;                  ///< A partial frame, or input buffered while paused.
   std::string outgoing;               ///< Bytes being sent.
   std::string output;                 ///< Bytes for the next send.
-  std::unique_ptr<RespSession> resp;  ///< Created on the first RESP input.
+  std::unique_ptr<RespSession> resp;  ///< Redis protocol state, created on the first input.
 
   Connection();
   ~Connection();
@@ -67,7 +67,7 @@ struct Connection {
 
 class ConnectionTable {
  public:
-  /// `incarnation` (the node's start count) and `perimeter` are embedded in every session id; see session_number().
+  /// Session ids embed `incarnation` (the node's start count) and `perimeter` (the index of the client I/O thread).
   ConnectionTable(std::uint32_t max_connections, std::uint64_t incarnation, std::uint8_t perimeter);
 
   /// Adds a connection and assigns its session id. Returns nullptr at the connection limit.
@@ -88,7 +88,7 @@ class ConnectionTable {
   std::uint32_t counter_ = 0;
   std::uint32_t count_ = 0;
   std::uint32_t used_ = 0;                     ///< High-water mark of used slots.
-  std::unique_ptr<Connection[]> connections_;  ///< Addresses are stable because pending sends reference them.
+  std::unique_ptr<Connection[]> connections_;  ///< Never reallocated, because in-flight sends point into it.
   std::vector<Connection*> free_;
   std::vector<Connection*> by_network_slot_;
   std::vector<Connection*> by_counter_;

@@ -38,7 +38,7 @@ struct InboundMessage {
 enum class Admission {
   accepted,
   no_capacity,  ///< Backpressure; retry on a later poll.
-  halted,       ///< The node stopped executing before a message that crashes it.
+  halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
   unknown_type,
   too_large,
@@ -48,22 +48,22 @@ enum class Admission {
 class Intake {
  public:
   struct Routes {
-    /// Set if the sequencer runs on this thread.
+    /// Receives requests directly if the sequencer runs on this thread; otherwise null.
     Sequencer* sequencer = nullptr;
-    /// Set if the sequencer runs on another thread.
+    /// Carries requests to the sequencer if it runs on another thread; otherwise null.
     ByteRing* records = nullptr;
     /// One ring per executor; empty if the node does not serve queries.
     std::vector<ByteRing*> queries;
     /// Returns the executor that owns an actor. Receives `context` as its first argument.
     std::uint32_t (*executor_of)(const void* context, const Address& actor) = nullptr;
     const void* context = nullptr;
-    /// The node stopped executing before a message that repeatedly crashed it, and accepts only queries.
+    /// True if the node stopped applying the log after repeated handler crashes. It then accepts only queries.
     bool halted = false;
-    /// Null on a standalone node. A member that is not the leader accepts only stale queries.
+    /// Current leadership state, or null on a standalone node. Followers accept only queries that allow stale reads.
     Leadership* leadership = nullptr;
   };
 
-  /// `application` must outlive the intake. `max_payload_bytes` must fit a batch and half of each ring.
+  /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in half a ring.
   Intake(const Application& application, Routes routes, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);

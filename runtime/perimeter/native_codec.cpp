@@ -14,7 +14,7 @@ using wire::FrameHeader;
 using wire::FrameKind;
 using wire::WireError;
 
-/// Allows later protocol versions to extend the hello frame.
+/// Size limit for a hello frame. It leaves room for later protocol versions to add fields.
 constexpr std::uint32_t max_hello_bytes = 4096;
 
 template <class T>
@@ -115,7 +115,7 @@ Consumed::Then NativeCodec::take_hello(Connection& connection, std::span<const s
     return Then::close;
   }
   connection.handshake_done = true;
-  if (admission == Admission::halted) {  // A halted node cannot open sessions but still serves queries.
+  if (admission == Admission::halted) {  // The node has stopped applying the log, so it can only serve queries.
     connection.durable = hello.resume_session;
     send_handshake(connection);
     return Then::more;
@@ -144,7 +144,7 @@ void NativeCodec::send_handshake(Connection& connection) {
   append(output, ok);
 }
 
-/// Waits for in-flight requests first, because closing the session would discard their replies.
+/// Closes the client's session. Waits for in-flight requests first, because closing would discard their replies.
 Consumed::Then NativeCodec::take_goodbye(Connection& connection, std::int64_t arrival_ns) {
   if (connection.in_flight != 0) return Then::wait_replies;
   if (connection.durable == 0) return Then::drain;

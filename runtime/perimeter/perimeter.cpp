@@ -16,7 +16,7 @@ std::span<const std::byte> bytes_of(const std::string& text) {
   return std::as_bytes(std::span(text));
 }
 
-/// An 8-byte getrandom(2) call is never short and does not block once the entropy pool is initialised.
+/// Generates a session secret. Once the entropy pool is initialised, getrandom(2) returns all 8 bytes without blocking.
 std::uint64_t random_secret() {
   std::uint64_t secret = 0;
   const ssize_t drawn = ::getrandom(&secret, sizeof secret, 0);
@@ -111,7 +111,7 @@ int Perimeter::retry_held() {
   std::size_t tried = 0;
   while (tried != held_.size()) {
     Connection& connection = *held_[tried];
-    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));  // Not if closing.
+    if (connection.hold == Hold::capacity) feed(connection, bytes_of(connection.input));
     if (connection.hold == Hold::capacity) break;  // Still blocked; preserve FIFO order.
     ++tried;
   }

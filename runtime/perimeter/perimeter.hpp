@@ -44,14 +44,14 @@ class Perimeter final : public Agent {
   struct Options {
     std::uint32_t max_connections = 10'000;
     std::size_t max_output_bytes = 16U << 20;        ///< A client with more unsent output is disconnected.
-    std::size_t max_payload_bytes = 64U << 10;       ///< Per message.
+    std::size_t max_payload_bytes = 64U << 10;       ///< Maximum payload size of one client message.
     std::int64_t linger_ns = 2'000'000'000;          ///< Time allowed to flush output before closing.
     std::int64_t frame_timeout_ns = 30'000'000'000;  ///< Time allowed to complete a frame or the handshake.
     CodecLimits codec;
     std::uint64_t incarnation = 1;  ///< The node's start count; keeps session ids unique across restarts.
-    std::uint8_t index = 0;         ///< Perimeter index, embedded in session ids.
+    std::uint8_t index = 0;         ///< Index of this client I/O thread, embedded in session ids.
     std::uint64_t schema_id = 0;
-    NativeCodec::DrawSecret draw_secret = nullptr;  ///< Null selects getrandom(2).
+    NativeCodec::DrawSecret draw_secret = nullptr;  ///< Generates session secrets. If null, getrandom(2) is used.
     std::optional<resp::Application> resp;          ///< RESP command mapping; required for a RESP listener.
   };
 
@@ -108,18 +108,18 @@ class Perimeter final : public Agent {
   std::vector<ByteRing*> replies_;
 
   Now now_;                         ///< Time of the current poll iteration.
-  std::vector<Connection*> held_;   ///< FIFO of connections waiting for capacity; some may be closing.
-  std::vector<Connection*> ended_;  ///< Connections with close_when_flushed set.
+  std::vector<Connection*> held_;   ///< Connections paused by backpressure, oldest first; some may be closing.
+  std::vector<Connection*> ended_;  ///< Connections that will close once their output is sent.
   FrameDeadlines frames_;
   std::vector<Connection*> cut_off_;  ///< Connections over the output limit in this iteration.
-  std::uint64_t in_flight_ = 0;       ///< Total across all connections.
+  std::uint64_t in_flight_ = 0;       ///< Requests awaiting a reply, across all connections.
   std::int64_t deadline_ns_ = INT64_MAX;
 
-  bool was_leader_;  ///< Value of may_sequence() in the previous iteration.
+  bool was_leader_;  ///< Whether the node accepted requests as leader in the previous poll iteration.
 
   enum class Stop : std::uint8_t { no, draining, closing };
   Stop stop_ = Stop::no;
-  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Set by request_stop(). Relaxed: it guards no data.
+  std::atomic<std::int64_t> stop_by_ns_{INT64_MAX};  ///< Shutdown deadline. Relaxed: it guards no data.
   std::atomic<bool> stopped_{false};
 };
 

@@ -30,7 +30,7 @@ TEST_CASE("the handshake reply and pipelined requests wait until the record that
   CHECK(record->header->session == 1);
 }
 
-TEST_CASE("a client can query without a session or journal record and open a session later") {
+TEST_CASE("a client can query without opening a session or writing to the journal, and can open a session later") {
   PerimeterFixture fixture;
   const auto client = fixture.network.connect();
   fixture.send_and_poll(client, hello_frame(wire::Hello{}), 2);
@@ -168,7 +168,7 @@ TEST_CASE("a request too far ahead of the client's acknowledgements is rejected 
   CHECK(fixture.stamped() == 1);
 }
 
-TEST_CASE("one reply can complete several retries, and unsolicited replies are forwarded") {
+TEST_CASE("one reply completes a request and its retry, and a reply with no pending request still reaches the client") {
   PerimeterFixture fixture;
   const auto client = fixture.connect_client();
   fixture.send_and_poll(client, deposit_frame(1) + deposit_frame(1));

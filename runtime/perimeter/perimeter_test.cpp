@@ -36,7 +36,7 @@ TEST_CASE("the handshake returns the session and the connection limits") {
   CHECK(second.session != ok.session);
 }
 
-/// A perimeter with one client that has a session.
+/// A test node with one connected client that has a session.
 struct Connected {
   PerimeterFixture fixture;
   const io::ConnectionId client = fixture.connect_client();
@@ -103,7 +103,7 @@ TEST_CASE_FIXTURE(Connected, "replies from one poll iteration are combined into 
 TEST_CASE_FIXTURE(Connected, "an invalid request gets an error, is not journaled and leaves the connection open") {
   const std::string good = payload_of<Deposit>(std::uint64_t{1}, std::int64_t{1});
 
-  SUBCASE("a message type the actor does not receive") {
+  SUBCASE("a message type for which the actor has no handler") {
     fixture.send_and_poll(client, message_frame<Withdraw>(FrameKind::request, 1, 1, good), 2);
     const auto read = fixture.read(client);
     REQUIRE(read.size() == 1);
@@ -154,7 +154,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
   SUBCASE("a second handshake on a connection that has a session") {
     fixture.network.client_sends(client, hello_frame() + hello_frame());
   }
-  SUBCASE("a server-only frame kind") {
+  SUBCASE("a client sends a frame kind that only servers may send") {
     fixture.network.client_sends(client, hello_frame() + frame({.kind = FrameKind::reply}, ""));
   }
   SUBCASE("request number 0") {
@@ -165,7 +165,7 @@ TEST_CASE("a protocol violation gets an error and closes only that connection") 
     bytes[5] = 1;
     fixture.network.client_sends(client, hello_frame() + bytes);
   }
-  SUBCASE("an oversized length, before the payload arrives") {
+  SUBCASE("a header that declares an oversized payload, without the payload") {
     wire::FrameHeader header{.kind = FrameKind::request, .request = 1};
     std::string bytes = frame(header, "");
     bytes[3] = 0x7f;
@@ -365,7 +365,7 @@ TEST_CASE_FIXTURE(Connected, "a query goes to the executor that owns the actor a
   CHECK(read[0].header.request == 3);
 }
 
-TEST_CASE("a node that does not serve queries returns unsupported") {
+TEST_CASE("a node that does not serve queries rejects them as unsupported") {
   PerimeterFixture::Options options;
   options.with_queries = false;
   PerimeterFixture fixture(options);
@@ -462,7 +462,7 @@ TEST_CASE("an incomplete handshake or frame times out, but an idle connection do
   fixture.steady_ns = 1200;
   fixture.poll_times(2);
   CHECK(fixture.network.open_count() == 2);
-  CHECK(fixture.perimeter.deadline_ns() == 2099);  // Deadline for the second frame of `quick`.
+  CHECK(fixture.perimeter.deadline_ns() == 2099);  // The client `quick` must finish its second frame by then.
   fixture.send_and_poll(quick, deposit_frame(2).substr(5));
   CHECK(fixture.perimeter.deadline_ns() == INT64_MAX);
   fixture.steady_ns = 1'000'000'000;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests multiple perimeter threads that feed one sequencer.
+// Tests multiple client I/O threads that feed one sequencer.
 #include <doctest/doctest.h>
 
 #include <array>
@@ -23,7 +23,7 @@ namespace lockstep::perimeter_threads_test {
 
 using namespace lockstep::testing;
 
-/// One perimeter with its reactor, its thread and its rings.
+/// One client I/O thread with its event loop and its request and reply rings.
 struct Side {
   Side(std::uint8_t index, std::atomic<bool>& end)
       : reactor(io::make_reactor(io::Backend::epoll).value()),
@@ -78,7 +78,7 @@ class EchoNode {
   }
 
   std::array<std::unique_ptr<Side>, 2> sides;
-  /// Call after the clients have finished.
+  /// Returns the number of requests echoed. Call after the clients have finished.
   [[nodiscard]] std::uint64_t records() const { return records_.load(std::memory_order_acquire); }
   [[nodiscard]] std::uint64_t defects() const { return defects_.load(std::memory_order_relaxed); }
 
@@ -140,7 +140,7 @@ class EchoNode {
   std::thread thread_;
 };
 
-TEST_CASE("multiple perimeter threads share one sequencer and route replies to the right clients") {
+TEST_CASE("multiple client I/O threads share one sequencer and route replies to the right clients") {
   constexpr std::int64_t requests = 3'000;
   EchoNode node;
   std::atomic<int> wrong{0};

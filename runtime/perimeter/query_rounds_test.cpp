@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests how the perimeter delays queries for ReadIndex rounds.
+// Tests that linearizable queries wait for a ReadIndex round.
 #include <doctest/doctest.h>
 
 #include <algorithm>
@@ -18,7 +18,7 @@ std::string query_frame(std::uint64_t request, std::uint8_t flags = 0) {
   return message_frame<GetBalance>(FrameKind::query, request, 6, payload_of<GetBalance>(std::uint64_t{6}), flags);
 }
 
-/// A cluster member's perimeter with one connected client that has no session.
+/// The client I/O layer of a cluster member, with one connected client that has no session.
 struct MemberFixture {
   explicit MemberFixture(bool leads) {
     leadership.sequencing = leads;

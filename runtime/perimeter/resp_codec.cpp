@@ -42,7 +42,7 @@ Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> b
   const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
   Consumed consumed;
   while (consumed.bytes != text.size()) {
-    // Stop reading when out-of-order replies reach half the output limit, since exceeding it disconnects the client.
+    // Pause once the replies buffered for reordering reach half the output limit. The full limit forces a disconnect.
     if (session.count >= limits_.max_in_flight || session.early_bytes >= outbox_.max_output_bytes() / 2) {
       consumed.then = Then::wait_replies;
       return consumed;
@@ -114,7 +114,7 @@ Consumed::Then RespCodec::ask(Connection& connection, const resp::Command& comma
   return Then::more;
 }
 
-/// Sends a locally generated reply after the replies to all earlier commands.
+/// Queues a reply that needs no actor, such as PONG or an error, after the replies to all earlier commands.
 void RespCodec::reply_now(Connection& connection, std::string_view text) {
   RespSession& session = *connection.resp;
   if (session.count == 0) {

@@ -54,7 +54,7 @@ class RespCodec {
   RespParser parser_;
   MessageBuilder builder_;
   std::string name_;   ///< Upper-case name of the current command.
-  std::string reply_;  ///< Locally generated reply to the current command.
+  std::string reply_;  ///< Reply to the current command, if it is answered without an actor.
   std::int64_t started_ns_ = -1;
 };
 

@@ -51,7 +51,7 @@ struct RespFixture : PerimeterFixture {
   }
 };
 
-/// A perimeter with one RESP client.
+/// A test node with one Redis protocol client.
 struct Connected {
   RespFixture fixture;
   const io::ConnectionId client = fixture.client();
@@ -106,7 +106,7 @@ TEST_CASE_FIXTURE(Connected, "common client setup commands are supported") {
   CHECK(fixture.talk(client, "HELLO 2\r\n").substr(0, 5) == "*12\r\n");
 }
 
-TEST_CASE("client ids are positive, unique and equal in CLIENT ID and HELLO") {
+TEST_CASE("client ids are positive and unique, and CLIENT ID and HELLO report the same id") {
   RespFixture fixture;
   const auto first = fixture.client();
   const auto second = fixture.client();

@@ -15,7 +15,7 @@ namespace {
 
 using resp::Command;
 
-/// Client libraries use this version for feature detection. Unsupported commands return an error.
+/// Redis version reported to clients, which use it to detect features. Not all of its commands are supported.
 constexpr std::string_view reported_version = "7.0.0";
 
 /// Returns the session id without its top bit, because Redis client ids are positive.
@@ -49,7 +49,7 @@ void reply_to_select(Command& command, RespSession& session, const RespServerInf
   command.reply().simple("OK");
 }
 
-/// Returns no command metadata, so clients use their built-in tables.
+/// Answers COMMAND with an empty list, so that clients fall back to their built-in command tables.
 void reply_to_command(Command& command) {
   if (!command.arguments().empty() && equal_ignoring_case(command.argument(0), "COUNT"))
     command.reply().integer(0);
@@ -80,7 +80,7 @@ void reply_to_client(Command& command, RespSession& session, const RespServerInf
   }
 }
 
-/// Supports only the parameters that benchmarks and client libraries read.
+/// Answers CONFIG GET for the few parameters that benchmarks and client libraries read.
 void reply_to_config(Command& command, const RespServerInfo& info) {
   if (command.arguments().size() < 2 || !equal_ignoring_case(command.argument(0), "GET")) {
     command.reply().error("ERR only CONFIG GET is supported");

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Built-in RESP connection and server commands, such as PING and INFO. Perimeter thread only.
+/// Built-in Redis connection and server commands, such as PING and INFO. Call only on the client I/O thread.
 
 #include <cstdint>
 
@@ -16,7 +16,7 @@ struct RespServerInfo {
   std::uint64_t commands = 0;
   std::uint64_t uptime_seconds = 0;
   std::uint32_t databases = 16;
-  std::uint64_t session = 0;  ///< The connection's ephemeral session id.
+  std::uint64_t session = 0;  ///< Id of the connection, from which the Redis client id is derived.
 };
 
 /// Replies to `command` if it is built in. Returns true for QUIT.

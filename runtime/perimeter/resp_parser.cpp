@@ -14,7 +14,7 @@ RespParsed broken(std::string_view error_text) {
 struct HeaderNumber {
   Status status = Status::incomplete;
   std::int64_t value = 0;
-  std::size_t line_bytes = 0;  ///< Includes the line terminator.
+  std::size_t line_bytes = 0;  ///< Length of the line, including its terminator.
 };
 
 /// Parses a header line, starting at its type byte. Too many digits are a protocol error.

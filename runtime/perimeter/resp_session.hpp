@@ -34,7 +34,7 @@ struct RespSession {
     return request - first < count ? &at(request - first) : nullptr;
   }
   [[nodiscard]] Pending& front() { return at(0); }
-  /// Marks a command as complete after its reply was written to `early`.
+  /// Marks a command as answered. The caller must already have buffered the reply in `slot.early`.
   void keep(Pending& slot) {
     slot.replied = true;
     early_bytes += slot.early.size();
@@ -65,7 +65,7 @@ struct RespSession {
     slots = std::move(larger);
   }
 
-  std::vector<Pending> slots;  ///< Ring buffer; the size is a power of two.
+  std::vector<Pending> slots;  ///< Ring buffer of pending commands; the size is a power of two.
 };
 
 }  // namespace lockstep

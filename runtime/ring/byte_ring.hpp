@@ -52,7 +52,7 @@ class ByteRing {
   /// Returns the maximum payload size.
   [[nodiscard]] std::size_t max_frame_bytes() const { return capacity_bytes() / 2 - sizeof(Header); }
 
-  // Producer.
+  // Methods for the producer thread.
 
   /// Reserves an uninitialised frame of `bytes` > 0 bytes, to be filled before publish(). Returns an empty span if the
   /// ring is full or `bytes` exceeds max_frame_bytes(). Publish earlier claims before waiting for space.
@@ -85,9 +85,9 @@ class ByteRing {
   /// Returns the producer's upper bound on the bytes in use, including headers and padding.
   [[nodiscard]] std::size_t used_bytes() const { return capacity_bytes() - producer_.available(); }
 
-  // Consumer.
+  // Methods for the consumer thread.
 
-  /// Returns the oldest frame without removing it. If the ring is empty, flushes and returns an empty span.
+  /// Returns the oldest frame without removing it. If the ring is empty, calls flush() and returns an empty span.
   [[nodiscard]] std::span<const std::byte> peek() {
     if (is_empty()) {
       flush();
@@ -107,7 +107,7 @@ class ByteRing {
     consumer_.next += header_at(consumer_.next).stride;
   }
 
-  /// Returns released space to the producer.
+  /// Lets the producer reuse the space of released frames.
   void flush() { consumer_.publish_if_behind(head_); }
 
   /// Returns true if no frame is available. To sleep safely, set a sleep flag and issue a seq_cst fence before this

@@ -31,7 +31,7 @@ template <class T>
   requires std::is_trivially_copyable_v<T> && std::is_default_constructible_v<T>
 class SpscRing {
  public:
-  /// push_lazy() and pop_lazy() publish their position to the other thread at each multiple of this count.
+  /// Lazy pushes and pops become visible to the other thread at intervals of this many items.
   static constexpr std::size_t lazy_items = 64;
 
   /// Rounds `capacity_items` up to a power of two, then allocates and prefaults the buffer.
@@ -46,9 +46,9 @@ class SpscRing {
 
   [[nodiscard]] std::size_t capacity() const { return producer_.mask + 1; }
 
-  // Producer.
+  // Methods for the producer thread.
 
-  /// Pushes an item and publishes all pending items. Returns false if the ring is full.
+  /// Pushes an item and makes it and all earlier items visible to the consumer. Returns false if the ring is full.
   [[nodiscard]] bool push(const T& item) {
     if (is_full()) return false;
     producer_.buffer[producer_.next++ & producer_.mask] = item;
@@ -56,7 +56,7 @@ class SpscRing {
     return true;
   }
 
-  /// Pushes an item and defers publishing. If the ring is full, publishes pending items and returns false.
+  /// Pushes an item that the consumer may not see until publish(). If the ring is full, publishes and returns false.
   [[nodiscard]] bool push_lazy(const T& item) {
     if (is_full()) {
       publish();
@@ -70,8 +70,8 @@ class SpscRing {
   /// Makes lazily pushed items visible to the consumer.
   void publish() { producer_.publish_if_behind(tail_); }
 
-  /// Returns up to `items` contiguous free slots with stale contents. Repeated calls return the same slots until
-  /// commit().
+  /// Returns up to `items` contiguous free slots for the caller to fill. They are not cleared. Repeated calls return
+  /// the same slots until commit().
   [[nodiscard]] std::span<T> claim(std::size_t items) {
     if (producer_.available() < items) producer_.load(head_, capacity());
     return run(producer_, std::min<std::uint64_t>(items, producer_.available()));
@@ -84,7 +84,7 @@ class SpscRing {
     producer_.publish(tail_);
   }
 
-  // Consumer.
+  // Methods for the consumer thread.
 
   /// Pops an item and frees all popped slots. Returns false if the ring is empty.
   [[nodiscard]] bool pop(T& item) {
@@ -105,7 +105,7 @@ class SpscRing {
     return true;
   }
 
-  /// Returns the slots consumed by pop_lazy() to the producer.
+  /// Lets the producer reuse the slots consumed by pop_lazy().
   void flush() { consumer_.publish_if_behind(head_); }
 
   /// Returns up to `items` contiguous items, oldest first.

@@ -15,7 +15,7 @@ namespace lockstep::spsc_ring_test {
 
 using Ring = SpscRing<std::uint64_t>;
 
-/// Checks a ring against a deque on one thread. Deferred pushes are published before each pop, and vice versa.
+/// Checks a ring against a deque on one thread. Calls publish() before each pop and flush() before each push.
 class Model {
  public:
   explicit Model(std::size_t capacity) : ring_(capacity) {}
@@ -172,7 +172,7 @@ TEST_CASE("lazy pushes and pops take effect on publish() and flush()") {
   CHECK(ring.push(3));
 }
 
-TEST_CASE("lazy operations publish after lazy_items items and when the ring is full or empty") {
+TEST_CASE("lazy pushes and pops become visible to the other thread at intervals, or when the ring is full or empty") {
   Ring small(4);
   std::uint64_t item = 0;
   for (std::uint64_t i = 0; i < 4; ++i) CHECK(small.push_lazy(i));

@@ -16,7 +16,7 @@ namespace {
 
 /// Pads the last block of a payload. The journal reader verifies the padding.
 constexpr int block_padding_byte = 0xA5;
-/// A snapshot can start only at a checkpoint. After waiting this long for one, the sequencer adds empty records.
+/// How long a requested snapshot waits for the next checkpoint before the sequencer forces one with empty records.
 constexpr std::int64_t snapshot_idle_delay_ns = 1'000'000'000;
 
 /// The wall clock has jumped if it advances this much further than the monotonic clock between two polls.
@@ -82,7 +82,7 @@ void Sequencer::note_session(const RecordHeader& record) {
   }
 }
 
-/// Remembers a closed session until its batch commits, so that truncation can restore the session.
+/// Stops tracking a closed session, but keeps its entry until the close commits, in case the log is truncated.
 void Sequencer::note_close(std::uint64_t session) {
   const std::uint64_t committed = pool_.committed().read();
   if (!closed_.empty() && closed_.front().batch <= committed)
@@ -195,8 +195,8 @@ void Sequencer::mark_for_snapshot(const BatchHeader& batch) {
   if (bool& flag = pool_.snapshot_wanted(batch.index); flag != wanted) flag = wanted;
 }
 
-/// Decides whether this batch triggers the requested snapshot. Deciding here makes all executors use the same
-/// checkpoint.
+/// Returns true if a requested snapshot should be taken after this batch. The sequencer decides, so that all executors
+/// snapshot the same point in the log.
 bool Sequencer::takes_snapshot(const BatchHeader& batch) {
   SnapshotControl& control = *options_.snapshots;
   const std::uint64_t sealed = control.sealed_bytes.load(std::memory_order_relaxed);

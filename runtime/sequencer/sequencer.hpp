@@ -41,20 +41,20 @@ inline constexpr RecordKind void_record{0};
 class Sequencer final : public Agent {
  public:
   struct Options {
-    std::uint32_t seal_depth = 2;              ///< With this many batches uncommitted, the next stays open until full.
-    std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for cluster control records.
+    std::uint32_t seal_depth = 2;              ///< With this many batches uncommitted, only full ones are published.
+    std::uint32_t spare_slabs = 0;             ///< Batch buffers reserved for Raft records, such as a leader's no-op.
     std::uint64_t schema_id = 0;               ///< Application schema id, written to every batch.
-    std::int64_t session_expiry_ns = 0;        ///< From genesis; 0 disables expiry.
-    SnapshotControl* snapshots = nullptr;      ///< Null disables snapshots.
-    std::uint64_t checkpoint_interval = 1024;  ///< From genesis.
+    std::int64_t session_expiry_ns = 0;        ///< Idle time after which a session expires; 0 disables expiry.
+    SnapshotControl* snapshots = nullptr;      ///< Source of snapshot requests; null disables snapshots.
+    std::uint64_t checkpoint_interval = 1024;  ///< Number of records between state hashes.
   };
 
   /// Continues the journal after `end`. The pool's cursors must equal end.index.
   Sequencer(BatchPool& pool, const JournalPosition& end, const Options& options);
 
-  /// Registers the ring of a perimeter on another thread. Call before do_work().
+  /// Registers a ring that carries requests from a separate client I/O thread. Call before do_work().
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
-  /// Registers an executor's next deadline. Call before do_work().
+  /// Registers the variable in which an executor publishes its next timer deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
 
   /// Registers a recovered session. Call before do_work().
@@ -70,15 +70,15 @@ class Sequencer final : public Agent {
   /// Appends the genesis record. The journal and the open batch must be empty.
   void append_genesis(std::span<const std::byte> payload, std::int64_t now_ns);
 
-  // Replicator interface. Sequencer thread only.
+  // Called by the Raft layer, on the sequencer's thread.
 
   /// Enables (the default) or disables the sequencing of new records. Disabling discards the open batch, which was
   /// never replicated.
   void set_sequencing(bool sequencing);
   /// Closes and publishes the batch being filled, regardless of how many batches are uncommitted.
   void seal_open();
-  /// Publishes a control record in its own batch, using the last timestamp. In a new journal it shares the batch with
-  /// the genesis record; otherwise sequencing must be disabled. Returns false if the batch pool is full.
+  /// Publishes a cluster control record, such as a no-op, as its own batch with the latest timestamp. Sequencing must
+  /// be disabled, except in a new journal, where the record joins the first batch. Returns false if the pool is full.
   [[nodiscard]] bool seal_control(RecordKind kind, std::span<const std::byte> payload);
   /// Appends a batch replicated from the leader. Its header, payload and padding must already be in the batch pool.
   void follow();
@@ -126,7 +126,7 @@ class Sequencer final : public Agent {
   std::int64_t time_ns_;
   Digest chain_;
 
-  // The open batch; base_ is null when there is none.
+  // The batch being filled; base_ is null when there is none.
   std::byte* base_ = nullptr;
   std::uint32_t used_bytes_ = 0;
   std::uint32_t claimed_bytes_ = nothing_claimed;  // Payload size reserved by claim(), until commit().
@@ -141,9 +141,9 @@ class Sequencer final : public Agent {
     std::int64_t last_activity_ns = 0;
     std::uint64_t batch = 0;
   };
-  std::vector<Closed> closed_;                    ///< Sessions closed by possibly uncommitted batches, in order.
-  std::optional<std::int64_t> snapshot_due_ns_;   ///< Steady time at which to force a checkpoint for a snapshot.
-  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Real time minus steady time at the last poll.
+  std::vector<Closed> closed_;                    ///< Recently closed sessions, kept in case the log is truncated.
+  std::optional<std::int64_t> snapshot_due_ns_;   ///< Monotonic time at which to pad the log so a snapshot can start.
+  std::int64_t clock_lead_ns_ = unknown_lead_ns;  ///< Wall clock minus monotonic clock at the last poll.
   std::int64_t deadline_ns_ = INT64_MAX;
 };
 

@@ -134,7 +134,7 @@ TEST_CASE("timestamps are monotonic, including across recovery") {
   CHECK(batch_defect(fixture.pool.view(10)) == std::nullopt);
 }
 
-TEST_CASE("genesis precedes client records in batch 1") {
+TEST_CASE("the genesis record comes before any client record in the first batch") {
   Fixture fixture;
   fixture.sequencer.append_genesis(bytes_of("configuration"), 10);
   REQUIRE(fixture.add("hello", 11));
@@ -155,7 +155,7 @@ TEST_CASE("the sequencer publishes one empty batch when a timer becomes due") {
   CHECK(fixture.work(200) == 0);
   due.time_ns.store(300);
   CHECK(fixture.work(200) == 0);
-  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // Steady time is half of real time in this test.
+  CHECK(fixture.sequencer.deadline_ns() == 100 + 100);  // In this test the monotonic clock reads half the wall clock.
   CHECK(fixture.work(320) == 1);
   const BatchView tick = fixture.pool.view(4);
   CHECK(batch_defect(tick) == std::nullopt);
@@ -170,7 +170,7 @@ TEST_CASE("the sequencer publishes one empty batch when a timer becomes due") {
   CHECK(fixture.sequencer.deadline_ns() == INT64_MAX);
 }
 
-TEST_CASE("deferred messages trigger an immediate empty batch with a monotonic timestamp") {
+TEST_CASE("undelivered actor messages trigger an empty batch at once, and its timestamp does not go backwards") {
   Fixture fixture({.index = 3, .seq = 5, .time_ns = 1000, .chain = {}});
   NextDue due;
   due.time_ns.store(NextDue::messages_deferred);
@@ -179,7 +179,7 @@ TEST_CASE("deferred messages trigger an immediate empty batch with a monotonic t
   CHECK(fixture.header(4).first_time_ns == 1000);
 }
 
-TEST_CASE("records from multiple perimeters are merged with monotonic timestamps") {
+TEST_CASE("records from multiple client I/O threads are merged with monotonic timestamps") {
   Fixture fixture({}, 4);
   ByteRing left(4096);
   ByteRing right(4096);
@@ -211,7 +211,7 @@ TEST_CASE("records from multiple perimeters are merged with monotonic timestamps
   CHECK(left.is_empty());
 }
 
-TEST_CASE("records stay queued in the perimeters' rings while the batch pool is full") {
+TEST_CASE("incoming records stay queued while all batch buffers are in use") {
   Fixture fixture;
   ByteRing ring(1U << 16);
   fixture.sequencer.add_inbound(ring);
@@ -232,11 +232,11 @@ TEST_CASE("records stay queued in the perimeters' rings while the batch pool is 
   CHECK(fixture.sequencer.last_seq() == 6);
 }
 
-TEST_CASE("disabling sequencing discards the open batch") {
+TEST_CASE("disabling sequencing discards the batch that is still being filled") {
   Fixture fixture;
   REQUIRE(fixture.add("sealed", 1000));
   fixture.work();
-  REQUIRE(fixture.add("open", 2000));  // Stays open because batch 1 is uncommitted.
+  REQUIRE(fixture.add("open", 2000));  // Not published yet, because batch 1 is uncommitted.
   fixture.work();
   fixture.sequencer.set_sequencing(false);
   CHECK(fixture.pool.sealed() == 1);
@@ -271,7 +271,7 @@ TEST_CASE("session timeouts restart after an election or a forward clock jump") 
   CHECK(closes_at(4060, 320));
 }
 
-TEST_CASE("a session expires again if its close record is truncated") {
+TEST_CASE("an idle session is expired again if log truncation removes the record that expired it") {
   BatchPool pool({.slabs = 4, .max_batch_bytes = small_batch_bytes, .executors = 1, .last_index = 0});
   Sequencer sequencer(pool, {}, {.session_expiry_ns = 60});
   sequencer.add_session(7, 1);
@@ -287,7 +287,7 @@ TEST_CASE("a session expires again if its close record is truncated") {
   CHECK(closes_at(1001));
 }
 
-TEST_CASE("a control record gets its own batch with the last timestamp") {
+TEST_CASE("a leader's no-op record gets its own batch and reuses the previous timestamp") {
   Fixture fixture({.index = 4, .seq = 9, .time_ns = 700, .chain = {}});
   fixture.sequencer.set_sequencing(false);
   REQUIRE(fixture.sequencer.seal_control(RecordKind::barrier, {}));

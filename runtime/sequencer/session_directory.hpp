@@ -44,7 +44,7 @@ class SessionDirectory {
 
  private:
   struct Slot {
-    std::uint64_t session = 0;  ///< 0 marks a free slot.
+    std::uint64_t session = 0;  ///< Session id, or 0 if the slot is free.
     std::int64_t last_activity_ns = 0;
   };
   /// Each session has one heap entry. Its deadline is recomputed when the entry reaches the top.
@@ -64,7 +64,7 @@ class SessionDirectory {
 
   std::int64_t expiry_ns_;
   std::int64_t start_ns_ = INT64_MIN;
-  std::vector<Slot> slots_;  // Open addressing; the size is a power of two.
+  std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
   std::vector<Due> queue_;   // Min-heap by deadline.
   std::size_t size_ = 0;
   std::uint64_t last_session_ = UINT64_MAX;  // Caches the last lookup.

@@ -27,7 +27,7 @@ namespace lockstep {
 
 class CheckpointAgent final : public Agent {
  public:
-  /// Maximum size of recent().
+  /// Number of recent checkpoints kept in memory.
   static constexpr std::size_t kept = 1024;
 
   /// `durable` tracks the last batch synced to the local journal; if it is null, no batch counts as synced. Execution
@@ -54,8 +54,8 @@ class CheckpointAgent final : public Agent {
  private:
   CheckpointCollector& collector_;
   HashLog& log_;
-  const Cursor* durable_;                            // May be null.
-  std::function<void(const Checkpoint&)> listener_;  // May be empty.
+  const Cursor* durable_;                            // Last batch synced to the local journal; may be null.
+  std::function<void(const Checkpoint&)> listener_;  // Optional callback for each checkpoint.
   bool log_failed_ = false;
   mutable std::mutex mutex_;  // Guards recent_.
   std::deque<Checkpoint> recent_;

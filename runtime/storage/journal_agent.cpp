@@ -21,7 +21,7 @@ int JournalAgent::do_work(const Now& now) {
   return done + publish() + store_snapshots();
 }
 
-/// Records a published snapshot in the hard state, then prunes the journal.
+/// Records a newly completed snapshot in the hard state, then prunes the journal.
 int JournalAgent::store_snapshots() {
   if (snapshots_ == nullptr) return 0;
   const std::uint64_t published = snapshots_->published.read();

@@ -34,7 +34,7 @@ class JournalAgent final : public Agent {
   /// Returns true while clients are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return lacks_space_.load(std::memory_order_relaxed); }
   [[nodiscard]] bool failed() const { return failed_.load(std::memory_order_acquire); }
-  /// Valid only after failed() has returned true.
+  /// Returns the error that stopped the journal. Call only after failed() has returned true.
   [[nodiscard]] const Error& failure() const { return *writer_.failure(); }
 
  private:

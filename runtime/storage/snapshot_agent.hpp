@@ -33,10 +33,10 @@ namespace lockstep {
 
 struct SnapshotMetrics {
   Counter taken_total;       ///< Snapshots recorded in the hard state.
-  Counter abandoned_total;   ///< Failures due to quota, disk errors or hash mismatches.
+  Counter abandoned_total;   ///< Snapshots aborted by the copy-on-write limit, a disk error or a hash mismatch.
   Counter bytes_total;       ///< Bytes written to snapshot files.
   Counter last_index;        ///< Batch index of the newest snapshot.
-  Counter last_duration_ns;  ///< Time from request to completion.
+  Counter last_duration_ns;  ///< Duration of the last snapshot, from request to completion.
 };
 
 class SnapshotAgent final : public Agent {
@@ -47,9 +47,9 @@ class SnapshotAgent final : public Agent {
     std::vector<std::byte> genesis;  ///< Payload of the genesis record.
     std::uint32_t shards = 0;
     std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
-    std::uint64_t journaled_bytes = 0;       ///< Size at startup of the journal that follows the newest snapshot.
+    std::uint64_t journaled_bytes = 0;       ///< Journal bytes written since the newest snapshot, as of startup.
     std::uint64_t newest_index = 0;          ///< Index of the snapshot restored at startup, or 0.
-    std::int64_t retry_ns = 10'000'000'000;  ///< Delay after an abandoned snapshot.
+    std::int64_t retry_ns = 10'000'000'000;  ///< Delay before retrying a failed snapshot.
     std::size_t keep = 2;                    ///< Snapshots to retain; at least 2.
     Retention retention = {};
   };
@@ -63,7 +63,7 @@ class SnapshotAgent final : public Agent {
 
   /// Requests a snapshot at the next checkpoint. Returns a request number to compare with Reply::done.
   std::uint64_t request_snapshot() { return requested_.fetch_add(1, std::memory_order_relaxed) + 1; }
-  /// `done` is the highest finished request number. `failure` is set if the last attempt failed.
+  /// Status of snapshot requests: all up to number `done` have finished. `failure` is set if the last attempt failed.
   struct Reply {
     std::uint64_t done = 0;
     std::uint64_t last_index = 0;
@@ -111,7 +111,7 @@ class SnapshotAgent final : public Agent {
   std::optional<SnapshotWriter> writer_;
   std::uint32_t shard_ = 0;
   bool shard_begun_ = false;
-  std::vector<bool> ended_;  // Indexed by executor.
+  std::vector<bool> ended_;  // Whether each executor has sent its last frame of this snapshot.
   std::string failure_reason_;
 
   std::atomic<std::uint64_t> requested_{0};

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A minimal application for perimeter tests, which depend only on its accepted message types.
+/// A minimal application for client I/O tests. The tests use only its list of accepted message types.
 
 #include "lockstep/actor.hpp"
 #include "lockstep/application.hpp"

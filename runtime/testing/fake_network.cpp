@@ -16,7 +16,7 @@ struct FakeSocket {
 
   io::ConnectionId id{};
   std::uint32_t node = 0;
-  FakeSocket* remote = nullptr;  ///< Null if the remote end is a client.
+  FakeSocket* remote = nullptr;  ///< The other end of the connection, or null if that is a test client.
   std::deque<Chunk> inbox;
   std::size_t inbox_bytes = 0;
   std::string_view sending;

@@ -61,21 +61,21 @@ class FakeNetwork final : public io::Network {
 
  private:
   [[nodiscard]] FakeSocket* find(io::ConnectionId id) const;
-  /// Like find(), but asserts that a client connection is open.
+  /// Like find(), but asserts that the node does not use a client connection after it has closed.
   [[nodiscard]] FakeSocket* checked(io::ConnectionId id) const;
   void poll_client(FakeSocket& socket);
   void poll_peer(FakeSocket& socket);
   void emit(io::NetworkEventKind kind, FakeSocket& socket);
-  /// Emits up to chunk_bytes_ of the socket's oldest chunk.
+  /// Delivers up to chunk_bytes_ of the socket's oldest pending data as a `received` event.
   void receive(FakeSocket& socket);
 
   PeerFabric* fabric_ = nullptr;
   std::uint32_t node_ = 0;
   std::vector<std::shared_ptr<FakeSocket>> sockets_;  ///< Ordered by slot.
   std::map<io::ConnectionId, std::string> to_client_;
-  std::vector<io::NetworkEvent> accepted_;  ///< For the next poll().
+  std::vector<io::NetworkEvent> accepted_;  ///< New connections that the next poll() will report.
   std::vector<io::NetworkEvent> events_;
-  std::deque<std::string> received_;  ///< Owns the data of events_.
+  std::deque<std::string> received_;  ///< Buffers that the entries of events_ point into.
   std::size_t chunk_bytes_ = SIZE_MAX;
   std::uint64_t generation_ = 0;
   bool listening_ = true;
@@ -123,7 +123,7 @@ class PeerFabric {
   using SocketPair = std::array<std::shared_ptr<FakeSocket>, 2>;
 
   FakeNetwork& network(Node node) { return networks_.try_emplace(node, *this, node).first->second; }
-  /// Returns null if no connection has an open end.
+  /// Picks a random connection that is open on at least one side. Returns null if there is none.
   [[nodiscard]] SocketPair* random_connection();
   void reset_random(bool truncate);
 

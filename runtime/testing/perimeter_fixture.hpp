@@ -101,7 +101,7 @@ struct NodeFixture {
     perimeter.add_replies(replies);
   }
 
-  /// Polls the perimeter and the sequencer once.
+  /// Polls the client I/O layer and the sequencer once.
   int poll() {
     const Now now{.real_ns = 1'000'000 + steady_ns, .steady_ns = steady_ns};
     return perimeter.do_work(now) + sequencer.do_work(now);

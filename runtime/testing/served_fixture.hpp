@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs an echoing NodeFixture on loopback sockets in a background thread. ReadIndex rounds complete immediately.
+/// A test node that echoes requests over loopback sockets on its own thread. ReadIndex rounds complete immediately.
 
 #include <atomic>
 #include <chrono>

@@ -25,13 +25,13 @@ enum class Op : std::uint32_t {
   cancel,      ///< Cancel the timer.
   draw,        ///< Draw a random number.
   exhaust,     ///< Allocate until the arena is full.
-  flood,       ///< Send until an effect limit is exceeded.
+  flood,       ///< Send messages until the handler exceeds its output limit.
   swallow,     ///< Like Op::flood, but catch the resulting exception.
   reply_long,  ///< Reply with `a` bytes of text.
   undeclared,  ///< Send a message type that is not listed in Sends.
   ask_sink,    ///< Send to a Sink, which forwards to a worker.
   remember,    ///< Store the text in the arena.
-  silent,      ///< Emit no effects.
+  silent,      ///< Neither reply nor send a message.
   whisper,     ///< Send to an actor that does not reply.
   fail_far,    ///< Send to a worker that throws.
   count,
@@ -179,7 +179,7 @@ inline const Application& workload() {
   return application<Worker, Sink>();
 }
 
-/// Returns a genesis with limits small enough for tests to reach.
+/// Returns cluster settings with limits small enough for tests to reach.
 inline Genesis workload_genesis() {
   return {.application = workload().digest(),
           .cluster_seed = 42,
@@ -202,7 +202,7 @@ class Workload {
 
   [[nodiscard]] MemoryJournal& history() { return history_; }
 
-  /// Adds a request from one of three ephemeral sessions.
+  /// Adds a request from one of three clients whose requests are not deduplicated.
   void add(Op op, std::uint64_t worker, std::uint64_t a, std::uint64_t b, std::string_view text = "text") {
     const std::uint64_t session = session_number(0, 0, 1 + static_cast<std::uint32_t>(request_ % 3));
     add_request(session, ++request_, 0, op, worker, a, b, text);

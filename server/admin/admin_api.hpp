@@ -29,7 +29,7 @@ class AdminApi {
         native_(native),
         resp_(resp) {}
 
-  /// The handlers hold copies of this object. The constructor's arguments must outlive them.
+  /// Returns handlers that each hold a copy of this object. The constructor's arguments must outlive the handlers.
   [[nodiscard]] AdminHandlers handlers() const;
 
  private:

@@ -18,17 +18,17 @@
 
 namespace lockstep {
 
-/// Handles a membership request such as "add". An empty verb queries the last request. See membership_endpoint.hpp.
+/// Handles a membership change such as "add". An empty `verb` returns the outcome of the previous change.
 using ClusterHandler =
     std::function<std::string(const std::string& verb, const std::map<std::string, std::string>& parameters)>;
 
-/// Called on the server's threads, concurrently with the running node.
+/// Functions that produce the response bodies. Called on the server's threads, concurrently with the running node.
 struct AdminHandlers {
   std::function<std::string()> metrics;
   std::function<std::string()> status;
   std::function<std::string()> hash;
-  std::function<std::string(bool request)> snapshot;  ///< If true, requests a snapshot first.
-  ClusterHandler cluster = {};                        ///< Empty disables /cluster.
+  std::function<std::string(bool request)> snapshot;  ///< Returns snapshot status; `request` also starts a snapshot.
+  ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
 };
 
 class AdminServer {

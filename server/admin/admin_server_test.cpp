@@ -65,11 +65,11 @@ std::unique_ptr<AdminServer> echo_server(const io::Endpoint& at = {}) {
 /// Returns the bytes that a client sends before it goes idle, one subcase each.
 std::string sent_before_idling() {
   std::string sent;
-  SUBCASE("without a request") {}
-  SUBCASE("in the middle of a request") {
+  SUBCASE("the client sends nothing") {}
+  SUBCASE("the client stalls in the middle of a request") {
     sent = "GET /sta";
   }
-  SUBCASE("after a complete request") {
+  SUBCASE("the client stays connected after a complete request") {
     sent = "GET /status HTTP/1.1\r\nHost: x\r\nConnection: keep-alive\r\n\r\n";
   }
   return sent;

@@ -141,7 +141,7 @@ class HttpAcceptor {
     const int duplicate = accepted.is_open() ? ::fcntl(accepted.get(), F_DUPFD_CLOEXEC, 0) : -1;
     if (duplicate < 0) {
       if (!io::is_accept_retryable(errno)) std::this_thread::sleep_for(std::chrono::nanoseconds(io::accept_pause_ns));
-    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // Always takes the socket.
+    } else if (MHD_add_connection(daemon_, duplicate, peer, peer_bytes) == MHD_YES) {  // Takes over `duplicate`.
       open_.push_back({std::move(accepted), SteadyClock::now() + connection_timeout});
     }
   }
@@ -158,7 +158,7 @@ Result<std::unique_ptr<HttpServer>> HttpServer::start(Descriptor listener, Handl
   std::unique_ptr<HttpServer> server(new HttpServer(std::move(listener), std::move(handler)));
   constexpr unsigned flags =
       MHD_USE_POLL_INTERNAL_THREAD | MHD_USE_THREAD_PER_CONNECTION | MHD_USE_NO_LISTEN_SOCKET | MHD_USE_ITC;
-  // The daemon's limit is higher because it also counts closed connections whose threads are still running.
+  // libmicrohttpd gets a higher connection limit than ours: it counts closed connections until their threads exit.
   server->daemon_ = MHD_start_daemon(flags, 0, nullptr, nullptr, on_http_request, &server->handler_,
                                      MHD_OPTION_NOTIFY_COMPLETED, on_http_request_end, nullptr,
                                      MHD_OPTION_CONNECTION_LIMIT, 4 * max_http_connections, MHD_OPTION_END);

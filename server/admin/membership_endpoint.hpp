@@ -16,7 +16,7 @@
 
 namespace lockstep::cluster {
 
-/// Must be less than the admin server's connection timeout.
+/// How long a POST waits for the change to finish. Must be less than the admin server's connection timeout.
 inline constexpr int membership_wait_ms = 1'000;
 
 [[nodiscard]] std::string_view outcome_name(MembershipReply::Outcome outcome);

@@ -67,8 +67,8 @@ Result<std::unique_ptr<Image>> make_image(StopState stop_state) {
   return image;
 }
 
-/// Checks a reader on the corrupt journal before recovery. It must return only correct batches. If it stops before the
-/// last acknowledged batch, it must report an error or possible data loss (TailClass::ambiguous).
+/// Reads the corrupt journal without running recovery. The reader must return only correct batches. If it stops before
+/// the last acknowledged batch, it must report an error or possible data loss (TailClass::ambiguous).
 Result<void> check_reader(MemoryDisk& disk, const Expectations& expected) {
   auto reader = JournalReader::open(disk, data_directory, 0);
   if (!reader) return {};
@@ -91,7 +91,7 @@ struct Injection {
   const std::string& file;
   std::uint64_t at;
   bool thorough;                           ///< Also run the slower checks.
-  std::string_view expected_verdict = {};  ///< Required outcome. Empty accepts any.
+  std::string_view expected_verdict = {};  ///< Outcome that check_restart() must return. Empty allows any outcome.
 };
 
 /// Corrupts a copy of the journal's disk and checks recovery.
@@ -142,7 +142,7 @@ void flip_each_bit(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Flips each segment header bit. Recovery must discard a preallocated segment, and repair must restore a used one.
+/// Flips segment header bits one at a time. Recovery must discard an unused segment, and repair must fix a used one.
 void flip_headers(Campaign& campaign, const Image& image) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 61;
   for (const std::string& file : image.files) {
@@ -171,7 +171,7 @@ void lose_headers(Campaign& campaign, const Image& image) {
   }
 }
 
-/// Writes garbage into unused segments. Recovery must tolerate it, except directly after a closed (sealed) segment.
+/// Writes garbage into unused segments. Recovery must succeed, unless the segment directly follows a closed one.
 void corrupt_preallocated(Campaign& campaign, const Image& image, StopState stop_state) {
   const std::uint64_t stride = campaign.is_long() ? 1 : 5;
   bool after_seal = stop_state == StopState::restarted;

@@ -19,8 +19,8 @@ using namespace lockstep::faults;
 /// The writes that precede the power cut.
 struct Scenario {
   const char* name;
-  std::vector<std::uint32_t> before;     ///< Record sizes of the durable batches, one record each.
-  bool idle;                             ///< Idle after `before`, so that the writer records them as durable.
+  std::vector<std::uint32_t> before;     ///< Size of the single record in each batch that is already durable.
+  bool idle;                             ///< If true, the writer gets time to record that those batches are durable.
   std::vector<std::uint32_t> in_flight;  ///< Record sizes of the in-flight batches.
   std::size_t completed;                 ///< Number of in-flight batches written but not synced.
   std::size_t schema_bytes;
@@ -76,7 +76,7 @@ Result<std::unique_ptr<State>> prepare(const Scenario& scenario) {
   const std::vector<std::byte> schema(scenario.schema_bytes, std::byte{7});
   state->run =
       LOCKSTEP_TRY(JournalRun::start(state->disk, data_directory, state->expected.history, 1, small_journal, schema));
-  for (int i = 0; i < 10; ++i) state->run->poll();  // Preallocate segments.
+  for (int i = 0; i < 10; ++i) state->run->poll();  // Give the writer time to preallocate segment files.
   for (const std::uint32_t bytes : scenario.before)
     if (!state->run->append(batch_of(state->run->maker(), bytes)) || !state->run->settle())
       return fail(ErrorCode::io, "test setup failed");
@@ -94,7 +94,7 @@ Result<std::unique_ptr<State>> prepare(const Scenario& scenario) {
 
 struct Granularity {
   std::size_t piece_bytes;
-  std::uint64_t max_states_short;  ///< Maximum number of crash states tested with --short.
+  std::uint64_t max_states_short;  ///< Maximum combinations of kept and lost sectors to test with --short.
   std::uint64_t max_states_long;
 };
 constexpr Granularity granularities[] = {{disk_block_bytes, 4'096, 65'536}, {device_piece_bytes, 5'200, 131'072}};

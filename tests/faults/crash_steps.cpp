@@ -19,7 +19,7 @@ using namespace lockstep::faults;
 constexpr std::uint64_t disk_seed = 11;
 constexpr std::uint64_t start_operations = 24;  ///< Roughly the most disk operations that one recovery performs.
 
-/// A fault that interrupts a procedure.
+/// A disk fault to inject partway through a scenario.
 struct Interruption {
   const char* name;
   DiskFault fault;

@@ -43,7 +43,7 @@ std::string verdict_of(const std::vector<Finding>& findings, bool accepted) {
 /// If only the end of the journal is damaged, truncating it (accept_tail) must let recovery succeed.
 Result<std::string> check_repair(MemoryDisk& disk, const Expectations& expected) {
   const auto report = repair_journal(disk, data_directory, false);
-  if (!report) return std::string();  // The hard state is missing or the files are incompatible.
+  if (!report) return std::string();  // Repair cannot run: the hard state file is missing or files are incompatible.
   const auto again = repair_journal(disk, data_directory, false);
   if (!again || !again->done.empty()) return violation("repair is not idempotent");
   const auto info = inspect_journal(disk, data_directory, InspectDepth::records);
@@ -93,7 +93,7 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expect
   return verdict + *remedy;
 }
 
-/// Extends `history` with the journal's remaining batches, which the test did not append itself.
+/// Adds to `history` the headers of any later batches in the journal, which the code under test wrote on its own.
 Result<void> adopt_unknown_batches(MemoryDisk& disk, std::vector<BatchHeader>& history) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, data_directory, 0));
   for (;;) {

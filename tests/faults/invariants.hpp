@@ -25,16 +25,16 @@ struct Expectations {
   std::uint64_t acknowledged = 0;     ///< Recovery must reach at least this index.
   std::uint64_t first_index = 1;      ///< The journal must start at or before this index.
   std::uint64_t unknown_batches = 0;  ///< Number of batches the journal may hold beyond those in `history`.
-  bool may_reject = false;            ///< Corruption was injected, so recovery may fail.
+  bool may_reject = false;            ///< If true, recovery is allowed to fail, because corruption was injected.
   bool accept_tail = false;           ///< Lets recovery truncate a damaged tail that may have been acknowledged.
-  bool thorough = true;               ///< Also test appending after recovery, or repair if recovery fails.
+  bool thorough = true;               ///< If true, also tests appends after recovery, or repair if recovery fails.
 };
 
 /// Returns the error for a violated invariant.
 [[nodiscard]] std::unexpected<Error> violation(std::string what);
 
-/// Recovers the disk repeatedly and checks the invariants. Returns an outcome such as "clean", "torn" or "rejected:
-/// corrupt, repaired", or an Error describing the violation.
+/// Runs journal recovery several times and checks the invariants. Returns an outcome such as "clean", "torn" or
+/// "rejected: corrupt, repaired", or an Error describing the violation.
 [[nodiscard]] Result<std::string> check_restart(MemoryDisk& disk, const Expectations& expected);
 
 /// Reads the whole journal and compares each batch with `history`. Returns the last index.

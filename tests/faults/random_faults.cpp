@@ -43,7 +43,7 @@ class RandomCase {
   bool reports_all_faults_;  ///< If true, no silent corruption is injected.
   Expectations expected_;
   std::uint64_t provably_durable_ = 0;  ///< Recovery must detect silent corruption of batches up to this index.
-  bool silent_fault_ = false;           ///< A silent fault was injected during or after this run.
+  bool silent_fault_ = false;           ///< The latest run corrupted data without the disk reporting an error.
 };
 
 void RandomCase::plan_faults() {
@@ -88,7 +88,7 @@ void RandomCase::run_workload(JournalRun& run) {
 void RandomCase::stop_process(std::unique_ptr<JournalRun> run) {
   const std::uint64_t durable = run->writer().durable_index();
   expected_.acknowledged = std::max(expected_.acknowledged, durable);
-  // The journal itself may hold no record that its last max_inflight batches became durable.
+  // Exclude the last max_inflight batches: recovery may be unable to distinguish corruption there from a torn write.
   provably_durable_ = durable - std::min<std::uint64_t>(durable, small_journal.max_inflight);
   const bool loses_power = disk_.faults().dead() || chance(2);
   if (!loses_power) {

@@ -40,7 +40,7 @@ void start_only(ScenarioState& context) {
   context.start(2);
 }
 
-// Segment preallocation and rollover, including the hard state updates.
+// Scenario: the writer preallocates segment files, switches to the next one and records that in the hard state file.
 
 bool prepare_start(ScenarioState& context) {
   return context.start(2);
@@ -115,7 +115,7 @@ Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& le
   return verdict;
 }
 
-// Repair, without a peer, of two segments whose closing (SEAL) blocks are corrupt.
+// Scenario: local repair of two journal segments whose end markers (SEAL blocks) are corrupt.
 
 bool prepare_corrupt(ScenarioState& context) {
   if (!context.start(2) || !context.append(26)) return false;
@@ -239,7 +239,7 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
   return verdict;
 }
 
-// Appending, while the node is stopped, a journal record that makes replay skip a message.
+// Scenario: an offline command appends a journal record that makes replay skip one message.
 
 bool skip_first_record(MemoryDisk& disk) {
   return append_skip(disk, data_directory, 1, 1, 1'000'000, small_journal).has_value();
@@ -269,7 +269,7 @@ Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
   return verdict;
 }
 
-// Replacing outdated entries in the log of state hashes after the journal was truncated.
+// Scenario: after a journal truncation, the state hashes stored for the discarded batches are overwritten.
 
 constexpr std::uint64_t kept_entries = 20;
 constexpr std::uint64_t stale_entries = 40;
@@ -312,7 +312,7 @@ Result<std::string> check_hash_log(const ScenarioState& context, MemoryDisk& lef
   auto log = open_hash_log(left, context.entries);
   if (!log) return violation("cannot open the hash log: " + log.error().message);
   if (log->last_index() < context.entries_synced) return violation("synced hash log entries were lost");
-  // Replayed entries must match the stored ones.
+  // Append the same entries again, as replay would. append() fails if one differs from the stored entry.
   for (std::uint64_t i = 1; i <= context.entries; ++i)
     if (auto appended = log->append(entry_of(i, false)); !appended)
       return violation(fmt::format("entry {}: {}", i, appended.error().message));

@@ -18,11 +18,11 @@ struct ScenarioState {
 
   MemoryDisk disk;
   Expectations expected;
-  std::unique_ptr<JournalRun> run;  ///< The process under test.
-  std::vector<std::byte> corrupt;   ///< File content before truncation or repair.
+  std::unique_ptr<JournalRun> run;  ///< The running journal writer, which represents one process.
+  std::vector<std::byte> corrupt;   ///< Contents of the corrupt segment file before truncation or repair.
   std::uint64_t snapshot = 0;       ///< Index of the newest snapshot reported as stored.
-  bool done = false;                ///< The action reported success.
-  std::uint64_t entries = 0;        ///< Number of hash log entries appended.
+  bool done = false;                ///< True if the operation under test reported success.
+  std::uint64_t entries = 0;        ///< Number of entries appended to the log of state hashes.
   std::uint64_t entries_synced = 0;
 
   /// Recovers the directory and opens a writer.

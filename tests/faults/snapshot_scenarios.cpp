@@ -67,7 +67,7 @@ Result<std::uint64_t> snapshot_to_start_from(MemoryDisk& left) {
 
 Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& left) {
   Expectations expected = context.expected;
-  expected.first_index = snapshot_batches[1] + 1;  // Even an interrupted third snapshot may prune earlier batches.
+  expected.first_index = snapshot_batches[1] + 1;  // Batches up to the second snapshot may already be deleted.
   auto verdict = check_restart(left, expected);
   if (!verdict) return verdict;
   const auto first = LOCKSTEP_TRY(snapshot_to_start_from(left));
@@ -135,12 +135,12 @@ void cut(ScenarioState& context) {
   context.done = cut_slice(context.disk, request).has_value();
 }
 
-/// Checks that the new directory is complete, empty or rejected by recovery.
+/// Checks that an interrupted restore or copy leaves a directory that is complete, empty or rejected by recovery.
 Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk& left, std::uint64_t snapshot) {
   const auto files = list_journal(left, data_directory);
   const auto source = load_hard_state(left, source_directory);
   const auto made = load_hard_state(left, data_directory);
-  // Recovering an empty directory creates a journal with a different cluster id.
+  // Compare cluster ids to distinguish a finished copy from a fresh journal that recovery created.
   const bool whole = source && made && made->cluster_id == source->cluster_id;
   if (context.done && !whole) return violation("a directory reported as complete was lost");
   if (files && files->is_incomplete()) {

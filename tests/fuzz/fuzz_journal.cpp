@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Fuzzes the on-disk parsers. The first byte selects the target: batch records with a valid header, a genesis record,
-/// or a data directory (segment, hard state and hash log).
+/// Fuzzes the parsers of on-disk data. The first input byte selects how the rest is parsed: as the records of a batch,
+/// as the journal's initial (genesis) record, or as the files of a data directory.
 
 #include <cstddef>
 #include <cstdint>

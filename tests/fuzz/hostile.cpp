@@ -13,8 +13,8 @@
 namespace lockstep::testing {
 namespace {
 
-/// A node shared by all inputs, with one well-behaved client per protocol. Limits are small so that inputs reach them
-/// often.
+/// The node under attack, reused for all fuzz inputs. It also serves one well-behaved client per protocol. Its size and
+/// connection limits are small so that inputs often reach them.
 class Victim {
  public:
   Victim() : fixture_(options()) {

@@ -10,11 +10,11 @@
 
 namespace lockstep::testing {
 
-/// Sends `input` as a native client. In the first byte, bit 0 prepends a valid handshake, bit 1 treats the rest as
-/// patches to valid frames, and the other bits set the chunk size.
+/// Sends `input` to a node over the binary client protocol. The first byte holds options: bit 0 sends a valid handshake
+/// first, bit 1 uses the remaining bytes to mutate valid frames, and the other bits control how the data is fragmented.
 void drive_native(std::span<const std::uint8_t> input);
 
-/// Like drive_native(), for a RESP client.
+/// Sends `input` to a node over the Redis protocol (RESP). The first byte holds options, as in drive_native().
 void drive_resp(std::span<const std::uint8_t> input);
 
 /// Verifies `input` as a message payload and reads every field if it is accepted.

@@ -63,7 +63,7 @@ class TestPeer {
   std::unique_ptr<PeerLink> link_;
 };
 
-/// A member shared by all inputs, with one well-behaved peer. The clock is frozen, so nothing times out.
+/// The member under attack, reused for all fuzz inputs. It has one well-behaved peer, and its clock never advances.
 class Victim final : RaftHandler, SnapshotHandler {
  public:
   Victim() : mesh_(network_, options()) {

@@ -95,7 +95,7 @@ std::string some_resp(Random& random) {
   return bytes;
 }
 
-TEST_CASE("random bytes do not affect other clients") {
+TEST_CASE("a client that sends random bytes does not affect other clients") {
   Random random(1);
   for (int i = 0; i != 300; ++i) {
     drive(drive_native, random_bytes(random, random() % 400));
@@ -117,7 +117,7 @@ TEST_CASE("malformed and fragmented RESP commands do not affect other clients") 
   for (int i = 0; i != 1'000; ++i) drive(drive_resp, static_cast<char>(random()) + mutated(random, some_resp(random)));
 }
 
-TEST_CASE("mutated messages are rejected or read within bounds") {
+TEST_CASE("a randomly corrupted message either fails validation or can be read without out-of-bounds access") {
   Random random(4);
   for (int i = 0; i != 5'000; ++i) drive(drive_verify, mutated(random, some_order(random)));
 }
@@ -133,7 +133,7 @@ TEST_CASE("huge length fields do not exhaust memory or hang the node") {
   }
 }
 
-TEST_CASE("a deeply pipelined client does not affect other clients") {
+TEST_CASE("a client that pipelines thousands of requests does not affect other clients") {
   std::string native(1, '\1');
   std::string resp(1, '\0');
   for (std::uint64_t request = 1; request <= 2'000; ++request) {

@@ -17,7 +17,7 @@
 namespace lockstep::testing {
 
 struct ChildResult {
-  bool ended = false;  ///< If true, `output` is the return value. Otherwise it describes the crash.
+  bool ended = false;  ///< True if the function returned. `output` is then its result, otherwise the crash reason.
   std::string output;
 };
 

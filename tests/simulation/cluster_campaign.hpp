@@ -14,7 +14,7 @@ struct CampaignStats {
   std::uint64_t replied = 0;
   std::uint64_t queries = 0;  ///< Completed queries.
   std::uint64_t terms = 0;
-  std::uint64_t roots = 0;  ///< State hashes compared.
+  std::uint64_t roots = 0;  ///< Number of state hash comparisons made.
   FaultStats faults;
   std::uint64_t repaired = 0;  ///< Journals repaired from peers.
 

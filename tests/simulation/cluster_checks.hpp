@@ -8,7 +8,7 @@
 
 namespace lockstep::testing {
 
-/// Restarts each node that requests it after a repair or snapshot install. Returns the number restarted.
+/// Restarts each node that is waiting for a restart after a repair or snapshot install. Returns the number restarted.
 inline std::uint64_t reopen_pending(SimulatedMembers& members, TestClients& test_clients) {
   std::uint64_t reopened = 0;
   for (std::uint32_t i = 0; i < members.size(); ++i) {

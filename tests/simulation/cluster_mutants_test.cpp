@@ -40,7 +40,7 @@ std::string directed(std::uint64_t seed, const EngineFaults& faults) {
   if (members.violation().empty()) check_convergence(members, test_clients);
   return verdict(members.oracle());
 }
-/// Makes node 3's state diverge. A correct cluster detects this and takes the node out of service (fences it).
+/// Makes node 3's state differ from the others'. A correct cluster detects this and takes the node out of service.
 std::string bias(std::uint64_t seed, const EngineFaults& faults) {
   SimulatedMembers members(application<BiasedBranch>(), 3, seed, faults);
   if (injected_bug != NodeBug::ignore_checkpoints) members.oracle().disable_state_checks();
@@ -52,7 +52,7 @@ std::string bias(std::uint64_t seed, const EngineFaults& faults) {
 
 struct Mutant {
   std::string_view name;
-  Invariants breaks = {};  ///< One of these must be violated.
+  Invariants breaks = {};  ///< The injected bug must violate one of these invariants.
   EngineFaults engine = {};
   NodeBug bug = NodeBug::none;
   Scenario scenario = campaign;
@@ -73,7 +73,7 @@ Mutant without_rule(std::string_view name, bool consensus::RaftRules::* rule, In
   return mutant;
 }
 
-/// Diverging committed logs can surface as a violation of any of these invariants.
+/// A bug that makes members commit different entries can show up as a violation of any of these invariants.
 const Invariants two_journals{invariant::same_journal, invariant::one_leader,      invariant::one_vote,
                               invariant::equal_states, invariant::members_stay_up, invariant::members_start};
 
@@ -103,7 +103,7 @@ std::vector<Mutant> mutants() {
       mutant_in_node("does not rewind the sequencer after truncation", NodeBug::skip_rewind, two_journals),
       mutant_in_node("forgets the previous batch's timestamp", NodeBug::drop_timestamps, {invariant::time_monotonic}),
       mutant_in_node("does not deduplicate requests", NodeBug::skip_deduplication,
-                     {invariant::exactly_once, invariant::convergence}),  // Duplicate replies may be dropped.
+                     {invariant::exactly_once, invariant::convergence}),  // A request may also get no reply.
       mutant_in_node("serves queries without confirming leadership", NodeBug::skip_leadership_check,
                      {invariant::linearizable}, directed<leaders_are_cut_off>),
       mutant_in_node("ignores state hash mismatches", NodeBug::ignore_checkpoints, {invariant::equal_states}, bias),

@@ -73,7 +73,7 @@ struct RepairFixture {
   std::uint64_t oldest_segment_of(std::uint32_t member) {
     return load_hard_state(members.at(member).disk(), "/node")->oldest_segment_id;
   }
-  /// Makes the oldest batches unavailable: kills the member, waits until its peers prune them, then deletes its copy.
+  /// Removes the oldest batches everywhere: kills `member`, lets its peers prune, then deletes its first segment.
   void lose_pruned_batches(std::uint32_t member) {
     kill(member);
     const auto have_pruned = [&] {
@@ -160,7 +160,7 @@ TEST_CASE("a lost journal tail is restored from the leader") {
   }
 }
 
-TEST_CASE("a member with a higher term than the leader can be repaired") {
+TEST_CASE("a member repairs its journal even if its term is higher than the leader's") {
   RepairFixture fixture(1);
   fixture.kill(1);
   fixture.corrupt_disk(1, [&](MemoryDisk& disk, const std::vector<std::string>& segments) {
@@ -252,7 +252,7 @@ TEST_CASE("repair replaces a former leader's corrupt uncommitted batches with co
   CHECK(was_first);
 }
 
-TEST_CASE("batches with unknown commit status are repaired after all members crash") {
+TEST_CASE("after all members crash they repair corrupt batches that were replicated but not known to be committed") {
   RepairFixture fixture(1);
   const std::uint32_t leader = fixture.members.leader().value();
   // New batches reach every disk, but the leader receives no acknowledgements.
@@ -272,7 +272,7 @@ TEST_CASE("batches with unknown commit status are repaired after all members cra
   fixture.check_all();
 }
 
-TEST_CASE("repair handles corruption in a discarded batch or in the block that records the log truncation") {
+TEST_CASE("after a log truncation a member repairs corruption in a discarded batch or in the truncation record") {
   for (const BlockType lost : {BlockType::batch, BlockType::truncate}) {
     CAPTURE(lost);
     RepairFixture fixture(1);
@@ -294,7 +294,7 @@ TEST_CASE("repair handles corruption in a discarded batch or in the block that r
   }
 }
 
-/// Marks the last hash log entry as durable, as a clean shutdown does.
+/// Flags the last stored state hash as belonging to a durable batch, as a clean shutdown does.
 void mark_durable(MemoryDisk& disk) {
   const std::string path = std::string("/node/") + hash_log_name;
   HashEntry root = read_hash_log(disk, "/node")->entries.back();
@@ -311,7 +311,7 @@ std::vector<FoundBlock> truncate_blocks(const MemoryDisk& disk) {
   return orders;
 }
 
-TEST_CASE("repair handles a corrupt truncation record when more batches were discarded than appended afterwards") {
+TEST_CASE("a corrupt truncation record is repaired while the log is still shorter than before the truncation") {
   bool covered = false;
   for (std::uint64_t seed = 1; seed <= 40 && !covered; ++seed) {
     CAPTURE(seed);
@@ -399,7 +399,7 @@ TEST_CASE("repair switches peers if the snapshot source crashes") {
   }
 }
 
-TEST_CASE("repair can install a snapshot that the member already has") {
+TEST_CASE("repair succeeds when the snapshot fetched from a peer is the same as the member's own") {
   // Members schedule snapshots independently. Try seeds until all three have the same one.
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);

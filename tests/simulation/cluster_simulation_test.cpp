@@ -144,7 +144,7 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
       CHECK(entry.flags == (entry.index <= status.durable_index ? hash_entry_durable : 0));
       ahead += entry.flags == 0 ? 1 : 0;
     }
-    // The unwritten batches were never durable locally, so the node restarts normally and catches up.
+    // The crash loses only batches that were never durable on this node, so it restarts without repair and catches up.
     test_clients.on_member_crash(*first);
     members.kill(*first);
     members.start(*first);
@@ -153,7 +153,7 @@ TEST_CASE("a state hash is marked durable only after its batch is on the local d
   CHECK(ahead >= 10);
 }
 
-TEST_CASE("a member enters recovery if its state hash log shows that durable batches are missing from its journal") {
+TEST_CASE("a member recovers from its peers if its stored state hashes show that its journal lost durable batches") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   members.wait([&] { return test_clients.act(), test_clients.replied() > 100; });
@@ -233,7 +233,7 @@ TEST_CASE("random faults lose no acknowledged writes and all members converge") 
     progress.report(run + 1);
   }
   MESSAGE(run, " seeds: ", sum.text());
-  if (one != 0) return;  // A single seed may complete few requests.
+  if (one != 0) return;  // Skip the minimum request counts, which a single seed may not reach.
   CHECK(sum.replied > 100 * run);
   CHECK(sum.queries > 50 * run);
 }

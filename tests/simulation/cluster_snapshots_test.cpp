@@ -51,7 +51,7 @@ std::optional<std::uint64_t> wait(SimulatedMembers& members, TestClients& test_c
   return held ? std::optional(reopened) : std::nullopt;
 }
 
-TEST_CASE("snapshots of the same batch are byte-identical across members") {
+TEST_CASE("snapshots taken at the same log index are byte-identical across members") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1, {}, 100'000);
   TestClients test_clients(members, 3, 1);
   REQUIRE(members.wait([&] { return test_clients.act(), test_clients.replied() > 2000; }));

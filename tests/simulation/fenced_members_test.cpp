@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests that members that stop executing (fenced: diverged; halted: kept crashing) still replicate, vote and recover.
+// Tests members that stop applying the log because their state differs from the majority's (fenced) or because a
+// handler keeps crashing (halted). They must still replicate and vote, and be able to return to service.
 #include <doctest/doctest.h>
 
 #include <map>
@@ -30,7 +31,7 @@ void halt(SimulatedMembers& members, std::uint32_t member) {
   members.start(member);
 }
 
-/// A three-member cluster in which a non-zero `bias` makes a member's state diverge.
+/// A three-member cluster in which setting `bias[i]` makes member i compute a different state from the others.
 struct BiasedCluster {
   explicit BiasedCluster(std::uint64_t seed, std::uint64_t snapshot_every_bytes = 0)
       : members(application<BiasedBranch>(), 3, seed, {}, snapshot_every_bytes), test_clients(members, 3, seed) {
@@ -43,7 +44,7 @@ struct BiasedCluster {
     return members.wait([&] { return reopen_pending(members, test_clients), test_clients.act(), holds(); },
                         60'000'000'000);
   }
-  /// Returns true if more than `requests` further requests complete in time.
+  /// Runs the clients. Returns true if they get more than `requests` new replies before the timeout.
   bool serves(std::uint64_t requests) {
     const std::uint64_t before = test_clients.replied();
     return wait([&] { return test_clients.replied() > before + requests; });
@@ -53,7 +54,7 @@ struct BiasedCluster {
     test_clients.on_member_crash(member);
     members.kill(member, how);
   }
-  /// Returns a diverged member to service: stops it, runs cluster::unfence() on its disk and restarts it.
+  /// Returns a member to service after a state mismatch: stops it, runs cluster::unfence() on its disk and restarts it.
   cluster::Unfenced unfence_member(std::uint32_t member) {
     crash_member(member, SimulatedMembers::Crash::process_crash);
     MemoryDisk disk = members.disk_of(member).copy();
@@ -62,7 +63,7 @@ struct BiasedCluster {
     members.start(member);
     return unfenced;
   }
-  /// Checks that the cluster converges and all hash logs match.
+  /// Checks that all members catch up and have recorded the same state hashes.
   void check_convergence_and_hashes() {
     REQUIRE_MESSAGE(serves(300), members.describe());
     // A lagging member may need to install a snapshot and restart.
@@ -103,7 +104,7 @@ struct Roles {
   std::uint32_t follower = 0;
 };
 
-TEST_CASE("a member fenced for diverging still counts toward the quorum, and converges after unfencing") {
+TEST_CASE("a member whose state differs still counts toward the quorum and recovers after `cluster unfence`") {
   for (std::uint64_t seed = 1; seed <= 4; ++seed) {
     CAPTURE(seed);
     BiasedCluster cluster(seed, seed > 2 ? 30'000 : 0);
@@ -118,7 +119,7 @@ TEST_CASE("a member fenced for diverging still counts toward the quorum, and con
     REQUIRE(dead != wrong);
     cluster.crash_member(dead);
     REQUIRE_MESSAGE(cluster.serves(300), members.describe());
-    // Restart the diverged member now that its log has far more batches than fit in memory.
+    // Restart the member with the wrong state, now that it has far more unapplied batches than fit in memory.
     cluster.crash_member(wrong);
     members.start(wrong);
     REQUIRE(cluster.is_fenced(wrong));
@@ -134,7 +135,7 @@ TEST_CASE("a member fenced for diverging still counts toward the quorum, and con
   }
 }
 
-TEST_CASE("a diverged member returned to service is fenced again at startup if its state still differs") {
+TEST_CASE("a member whose state still differs after `cluster unfence` is taken out of service again at startup") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   const std::uint32_t wrong = Roles(cluster).follower;
@@ -153,7 +154,7 @@ TEST_CASE("a diverged member returned to service is fenced again at startup if i
   cluster.check_convergence_and_hashes();
 }
 
-TEST_CASE("if all members diverge, they stop and cannot restart until `cluster unfence` is run") {
+TEST_CASE("members that all have different states stop and cannot restart until `cluster unfence` is run") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(100));
   for (std::uint32_t i = 0; i < 3; ++i) cluster.bias[i] = i;
@@ -169,7 +170,7 @@ TEST_CASE("if all members diverge, they stop and cannot restart until `cluster u
   }
 }
 
-TEST_CASE("the cluster stops if two members disagree on the state while the third has stopped executing") {
+TEST_CASE("the cluster stops if two members disagree on the state while the third has stopped applying the log") {
   BiasedCluster cluster(1);
   REQUIRE(cluster.serves(300));
   const Roles roles(cluster);
@@ -215,7 +216,7 @@ TEST_CASE("`cluster unfence` is crash-safe and can be retried") {
   CHECK(cluster::unfence(whole, "/node").error().code == ErrorCode::usage);
 }
 
-TEST_CASE("a member that stopped executing after repeated crashes still votes and serves stale reads") {
+TEST_CASE("a member that stops applying the log after repeated handler crashes still votes and serves stale reads") {
   SimulatedMembers members(application<bank::Branch>(), 3, 1);
   TestClients test_clients(members, 3, 1);
   const auto serves = [&](std::uint64_t requests) {
@@ -234,7 +235,7 @@ TEST_CASE("a member that stopped executing after repeated crashes still votes an
     const auto balance = must(balance_at(members, halted, client->account()));
     CHECK(balance < static_cast<std::int64_t>(client->replied()) / 2);
   }
-  // The simulated restart drops the record of earlier crashes, so the halted member resumes executing.
+  // The simulated restart clears the record of handler crashes, so the member resumes applying the log.
   for (const std::uint32_t each : {halted, dead}) {
     if (each == halted) members.kill(each, SimulatedMembers::Crash::process_crash);
     members.start(each);

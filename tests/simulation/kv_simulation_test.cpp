@@ -53,7 +53,7 @@ SimulatedNode& start(SimulatedMembers& simulation, std::uint32_t executors, std:
   return simulated;
 }
 
-/// Starts the node and returns the total number of writes acknowledged before it loses power.
+/// Starts the node and sends writes until it loses power. Returns the number acknowledged, including earlier runs.
 int write_until_power_cut(SimulatedMembers& simulation, std::uint64_t seed, int already_sent, std::uint64_t cut_at = 0,
                           std::uint64_t snapshot_every_bytes = 0) {
   std::mt19937_64 random(seed);
@@ -106,7 +106,7 @@ TEST_CASE("after a power cut the node has every acknowledged write") {
 
 TEST_CASE("T50: a power cut at any step of a snapshot loses no acknowledged writes") {
   constexpr std::uint64_t every_bytes = 64 << 10;
-  constexpr std::uint64_t first_cut = 40;  // Disk operations before the power cut: enough for several state hashes.
+  constexpr std::uint64_t first_cut = 40;  // Earliest disk operation at which the power is cut.
   std::size_t named = 0;
   std::size_t half_made = 0;
   for (std::uint64_t cut_at = first_cut; cut_at < first_cut + 120; ++cut_at) {

@@ -126,7 +126,7 @@ TEST_CASE("a member is replaced under load by a new node with an empty disk") {
   }
 }
 
-TEST_CASE("a removed member can rejoin with an empty disk and replay its own removal") {
+TEST_CASE("a removed member can rejoin with an empty disk even though the log it replays contains its removal") {
   for (std::uint64_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     Operator cluster(seed);

@@ -17,9 +17,9 @@ enum class NodeBug {
   skip_rewind,
 };
 
-/// Applies to all nodes in this process.
+/// The bug currently injected into all nodes in this process.
 inline NodeBug injected_bug = NodeBug::none;
-/// Calls intercepted for `injected_bug`. Stays 0 if a wrapped function shares an object file with its caller.
+/// Number of calls that ran the injected bug. The linker's --wrap cannot intercept calls within one object file.
 inline std::uint64_t intercepted_calls = 0;
 
 }  // namespace lockstep::testing

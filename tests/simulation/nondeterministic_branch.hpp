@@ -8,7 +8,7 @@
 namespace lockstep::testing {
 
 struct BiasedBranch {
-  static inline std::int64_t extra = 0;  ///< Set before polling each node.
+  static inline std::int64_t extra = 0;  ///< Added to account 0 on every deposit. Tests vary it per node.
 
   static constexpr auto name = bank::Branch::name;
   using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance>;

@@ -2,14 +2,14 @@
 #pragma once
 
 /// A SimulatedClient that reads and writes shared registers and records each operation for linearizability checking.
-/// Its reads go through the log; RegisterReader uses queries.
+/// Its reads go through the Raft log. RegisterReader tests reads that bypass the log.
 
 #include "tests/simulation/simulated_client.hpp"
 #include "tools/sim/register_history.hpp"
 
 namespace lockstep::testing {
 
-/// An actor holding one register. Deposit writes its amount as the new value.
+/// An actor that holds one integer. It reuses the bank's messages: a Deposit overwrites the value with its amount.
 struct Register {
   static constexpr auto name = "simulated.Register";
   using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance, bank::GetTotal>;

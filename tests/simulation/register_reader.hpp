@@ -21,7 +21,7 @@ class RegisterReader {
  public:
   RegisterReader(SimulatedMembers& members, std::uint64_t seed) : members_(members), random_(seed) {}
 
-  /// Performs one random step.
+  /// Connects if needed and reads replies. Then, at random, sends a query or switches to another member.
   void act() {
     if (!session_.is_connected()) return connect();
     read();
@@ -96,7 +96,7 @@ class RegisterReader {
   MessageBuilder builder_{1024};
   client::Session session_;
   std::size_t nodes_ = 0;
-  std::optional<client::ConnectAttempt> attempt_;  ///< Planned but not yet started.
+  std::optional<client::ConnectAttempt> attempt_;  ///< The next connection attempt, waiting for its start time.
   client::Instant handshake_by_;
   std::uint32_t member_ = 0;
   io::ConnectionId connection_{};

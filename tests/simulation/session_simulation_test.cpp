@@ -92,7 +92,7 @@ class Campaign {
       simulation_.clock().advance(100'000);
     }
     REQUIRE(done());
-    // Process any remaining duplicates.
+    // Let the node process any duplicate requests still in flight.
     simulation_.settle();
   }
 
@@ -135,20 +135,20 @@ TEST_CASE("every request runs once despite retries and power cuts") {
   CHECK(whole.unknown > 0);
 }
 
-TEST_CASE("a session expiry error may arrive before the last replies") {
+TEST_CASE("a client tolerates replies that arrive after its session has expired") {
   Campaign(44).run();
 }
 
-TEST_CASE("a disconnected client does not read another client's replies") {
+TEST_CASE("a disconnected test client does not read the replies of a client that reuses its connection id") {
   Campaign(463).run();
 }
 
-TEST_CASE("a client reads data sent before its connection closed") {
+TEST_CASE("a client still reads data that the node sent just before closing the connection") {
   Campaign(116).run();
 }
 
 TEST_CASE("with relaxed durability a power cut loses only unsynced writes") {
-  // The journal and hash log may end anywhere after the last sync. Recovery must not treat this as corruption.
+  // The power cut may keep any part of the unsynced batches and state hashes. Recovery must not report corruption.
   for (std::uint64_t seed = 1; seed <= 20; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);

@@ -28,7 +28,7 @@ class SimulatedClient {
   }
   virtual ~SimulatedClient() = default;
 
-  /// Performs one random step.
+  /// Reads replies, then randomly sends a new request, resends pending ones, disconnects or does nothing.
   void act(FakeNetwork& network) {
     if (!poll(network)) return;
     switch (below(8)) {
@@ -68,7 +68,7 @@ class SimulatedClient {
   [[nodiscard]] const std::string& violation() const { return violation_; }
 
  protected:
-  /// Sets the target and type in `header` and returns the payload.
+  /// Builds the next request: sets the target actor and message type in `header` and returns the payload.
   virtual std::span<const std::byte> compose(wire::FrameHeader& header, std::uint64_t /*number*/) {
     header.message_type = message_id<bank::Deposit>;
     header.actor_type = name_id(bank::Branch::name);
@@ -89,14 +89,14 @@ class SimulatedClient {
  private:
   [[nodiscard]] bool is_ready() const { return session_.state() == client::Session::State::ready; }
 
-  /// Exchanges data and reconnects after a random delay, even after a fatal error. Returns is_ready().
+  /// Sends and receives pending bytes. If disconnected for any reason, reconnects at random. Returns is_ready().
   bool poll(FakeNetwork& network) {
     read(network);
     if (!session_.is_connected() && below(3) == 0) {
       connection_ = network.connect();
       session_.on_connected();
     }
-    // Sometimes drop the requests that the session resends, so that they first reach the node out of order.
+    // Sometimes drop the in-order resend after a reconnect, so that send_duplicates() delivers requests out of order.
     if (is_ready() && !session_.output().empty() && below(2) == 0) session_.on_written(session_.output().size(), {});
     write_all(session_, network, connection_);
     return is_ready();
@@ -134,7 +134,7 @@ class SimulatedClient {
         replies_[response.request] = amount_of(response);
         return on_first_reply(response.request, replies_[response.request]);
       case client::Response::Kind::error:
-        // A delayed duplicate is rejected as stale once its reply has been acknowledged.
+        // The node rejects a late duplicate request as stale once this client has acknowledged the original reply.
         if (is_duplicate && response.error.code == wire::WireError::stale) return;
         return report_violation("request rejected with error " +
                                 std::to_string(static_cast<unsigned>(response.error.code)));
@@ -148,8 +148,8 @@ class SimulatedClient {
   MessageBuilder builder_{1024};
   io::ConnectionId connection_{};
   client::Session session_;
-  std::map<std::uint64_t, std::int64_t> replies_;   ///< Request number to balance.
-  std::map<std::int64_t, std::uint64_t> balances_;  ///< Balance to request number.
+  std::map<std::uint64_t, std::int64_t> replies_;   ///< Balance returned for each request number.
+  std::map<std::int64_t, std::uint64_t> balances_;  ///< Number of the request that returned each balance.
   std::uint64_t unknown_ = 0;
   std::uint64_t resumed_ = 0;
   std::string violation_;

@@ -24,7 +24,7 @@ inline void write_all(client::Session& session, FakeNetwork& network, io::Connec
 /// no_session error would retry its expired session forever.
 void read_all(client::Session& session, FakeNetwork& network, io::ConnectionId connection, client::Instant now,
               auto handle) {
-  if (!session.is_connected()) return;  // A restarted node may have reused the connection id.
+  if (!session.is_connected()) return;  // The old connection id may now belong to another client.
   const std::string input = network.client_reads(connection);
   for (std::string_view rest = input; !rest.empty();) {
     const auto space = session.input_space();

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The client workload of a simulated cluster. Deposit and register clients follow the leader. Register readers query
-/// any member. Not thread-safe.
+/// All clients of a simulated cluster. Clients that write are pointed at the current leader. Read-only clients
+/// (RegisterReader) search for the leader themselves, so they may query any member. Not thread-safe.
 
 #include <algorithm>
 #include <deque>
@@ -40,7 +40,7 @@ class TestClients {
   void finish() {
     each([](SimulatedClient& client, FakeNetwork& network) { client.finish(network); });
   }
-  /// Reads replies that the member already sent, then disconnects. Call before killing it.
+  /// Makes the member's clients read the replies already sent, then disconnect. Call before killing the member.
   void on_member_crash(std::uint32_t member) {
     for (RegisterReader& reader : readers_) reader.on_member_crash(member);
     if (at_ != member) return;

@@ -17,7 +17,7 @@ namespace {
 
 struct BenchOptions {
   Program program;
-  std::string connect;    ///< HOST:PORT.
+  std::string connect;    ///< The node's client address, as HOST:PORT.
   LoadOptions load;       ///< Host and port are taken from `connect`.
   std::string hgrm_file;  ///< Optional HdrHistogram output file.
   bool json = false;

@@ -73,7 +73,7 @@ Result<ChangeReply> send_to_leader(const std::string& path, const ClusterChangeO
       auto reply = send_change(admin, path, until);
       const bool has_leader_hint = last && last->outcome() == "not_leader";
       if (reply && reply->outcome() != "not_leader") return reply;
-      if (reply || !has_leader_hint) last = std::move(reply);  // Prefer a leader hint to a connection error.
+      if (reply || !has_leader_hint) last = std::move(reply);  // Prefer not_leader to a connection error.
     }
     std::this_thread::sleep_for(retry_interval);
   } while (SteadyClock::now() < until);

@@ -7,7 +7,7 @@ namespace lockstep {
 
 void add_cluster(cli::Command parent);
 
-/// Subcommands that add_cluster() adds to its group.
+/// These functions register the subcommands of `lockstep cluster`. Called by add_cluster().
 void add_cluster_changes(cli::Command parent);
 void add_cluster_unfence(cli::Command parent);
 void add_force_reconfigure(cli::Command parent);

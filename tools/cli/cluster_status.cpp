@@ -18,7 +18,7 @@ namespace {
 
 using nlohmann::json;
 
-/// A member in this role does not vote.
+/// Role reported by a member that is repairing its journal. Such a member does not vote.
 constexpr std::string_view repairing_role = "repairing";
 
 std::uint64_t number_in(const json& page, const char* key) {
@@ -100,7 +100,7 @@ const ClusterRow* most_authoritative(const std::vector<ClusterRow>& rows) {
   return best;
 }
 
-/// Adds notes for divergences reported by peers. This also covers unreachable members.
+/// Adds a note to each member, reachable or not, whose state a peer reports as different from the majority's.
 void note_divergence(ClusterReport& summary) {
   for (ClusterRow& row : summary.rows) {
     for (const ClusterRow& other : summary.rows) {
@@ -132,7 +132,7 @@ void add_missing_members(ClusterReport& summary, const ClusterRow& authority) {
   for (const KnownMember& known : authority.members)
     if (std::ranges::find(summary.rows, known.node, &ClusterRow::node) == summary.rows.end()) missing.push_back(known);
   const auto is_unreachable = [](const ClusterRow& row) { return row.error && row.node == 0; };
-  if (missing.size() == 1 && std::ranges::count_if(summary.rows, is_unreachable) == 1) {  // They must be the same node.
+  if (missing.size() == 1 && std::ranges::count_if(summary.rows, is_unreachable) == 1) {
     ClusterRow& row = *std::ranges::find_if(summary.rows, is_unreachable);
     row.node = missing[0].node, row.address = missing[0].address, row.role = missing[0].role;
     return;
@@ -158,7 +158,7 @@ void assess_health(ClusterReport& summary) {
                                    summary.roots.last_equal_batch, summary.roots.first_different_batch));
   if (summary.roots.kind == HashVerdict::Kind::incompatible)
     return set_verdict(ExitCode::incompatible, summary.roots.reason);
-  // A fenced (diverged) member stops producing hashes, so the hash comparison above does not cover it.
+  // A member stops hashing once its state is known to differ, so the comparison above does not cover that member.
   for (const ClusterRow& row : summary.rows)
     if (row.fenced_at)
       return set_verdict(

@@ -14,47 +14,47 @@
 
 namespace lockstep {
 
-/// One member's view of another.
+/// An entry in the member list of a /status response.
 struct KnownMember {
   std::uint64_t node = 0;
   std::string address;                         ///< Peer address.
   std::string role;                            ///< "voter", "learner" or "spare".
-  std::optional<std::uint64_t> durable_batch;  ///< Reported by the leader only.
+  std::optional<std::uint64_t> durable_batch;  ///< The member's match index. Only the leader reports it.
   std::string catch_up;                        ///< Learner's catch-up state; empty if unknown.
-  std::uint64_t diverged_at = 0;               ///< Batch at which it diverged, or 0.
+  std::uint64_t diverged_at = 0;               ///< Batch at which the member's state differed from the majority, or 0.
 };
 
 /// The status of one member.
 struct ClusterRow {
-  std::string admin;           ///< Empty if the member was not queried.
-  std::optional<Error> error;  ///< If set, only node, address and role below are valid.
-  std::uint64_t node = 0;      ///< 0 if unknown.
+  std::string admin;           ///< Admin address; empty if the member was not queried.
+  std::optional<Error> error;  ///< Why the status is unavailable. If set, only node, address and role below are valid.
+  std::uint64_t node = 0;      ///< Member ID, or 0 if unknown.
   std::string address;
   std::string role;   ///< leader, follower, candidate, learner, repairing or non-member.
   std::string build;  ///< Short build ID.
   std::uint64_t term = 0;
-  std::uint64_t leader = 0;  ///< According to this member.
+  std::uint64_t leader = 0;  ///< ID of the leader known to this member, or 0.
   std::uint64_t last_batch = 0;
   std::uint64_t durable_batch = 0;
   std::uint64_t committed_batch = 0;
   std::uint64_t applied_batch = 0;
-  bool is_recovering = false;              ///< Recovering, or repairing its journal.
-  bool has_lost_data = false;              ///< Acknowledged batches are missing from its disk.
-  std::optional<std::uint64_t> fenced_at;  ///< Batch at which it diverged.
-  std::optional<std::uint64_t> lag;        ///< Leader's batches not yet durable on this member.
-  std::optional<Checkpoint> checkpoint;    ///< The latest checkpoint.
-  std::vector<std::string> notes;          ///< Printed below the row.
-  std::vector<KnownMember> members;        ///< According to this member.
+  bool is_recovering = false;              ///< True while the member refetches lost or corrupt batches.
+  bool has_lost_data = false;              ///< True if batches that the member acknowledged are missing from its disk.
+  std::optional<std::uint64_t> fenced_at;  ///< Batch at which the member's state differed from the majority's.
+  std::optional<std::uint64_t> lag;        ///< Number of the leader's batches not yet durable on this member.
+  std::optional<Checkpoint> checkpoint;    ///< The member's latest state hash.
+  std::vector<std::string> notes;          ///< Remarks printed below the member's row in the status table.
+  std::vector<KnownMember> members;        ///< The cluster membership as this member reports it.
 };
 
 struct ClusterReport {
   std::vector<ClusterRow> rows;  ///< Sorted by node ID.
-  std::uint64_t leader = 0;      ///< 0 if no leader is reachable.
+  std::uint64_t leader = 0;      ///< ID of the leader, or 0 if no leader is reachable.
   std::size_t voters = 0;
   std::size_t reachable = 0;  ///< Reachable voters.
   HashVerdict roots;          ///< Hash comparison of the reachable members.
   ExitCode verdict = ExitCode::incomplete;
-  std::string reason;  ///< Empty if healthy.
+  std::string reason;  ///< Why the cluster is unhealthy; empty if it is healthy.
 };
 
 /// Parses a /status response. Fails unless it comes from a cluster member.

@@ -81,7 +81,7 @@ TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
   CHECK(summary.voters == 3);
   CHECK(summary.reachable == 2);
   CHECK(summary.roots.batch == 64);
-  REQUIRE(summary.rows.size() == 5);  // The unreachable address could be node 3 or 4.
+  REQUIRE(summary.rows.size() == 5);  // Four members, plus an unreachable address that could be node 3 or 4.
   CHECK(node_in(summary, 1).lag == 0);
   CHECK(node_in(summary, 1).build == "15066fc4bb66");
   CHECK(node_in(summary, 2).lag == 20);
@@ -90,7 +90,7 @@ TEST_CASE("a cluster with a quorum, a leader and equal states is healthy") {
   CHECK(summary.rows.back().error->message == "no connection");
 }
 
-TEST_CASE("a newly started member is shown with its own role and durable index") {
+TEST_CASE("a member that has just started is shown with the role and durable index that it reports") {
   json page = page_of({.node = 2, .last = 95});
   page["cluster"]["members"] = json::array();
   auto started = must(read_cluster_row("127.0.0.1:9002", page.dump()));
@@ -136,7 +136,7 @@ TEST_CASE("different state hashes at the same batch are reported as a divergence
   CHECK(summary.reason.find("different at 64") != std::string::npos);
 }
 
-TEST_CASE("a single unreachable address is matched to the single missing member") {
+TEST_CASE("if one address is unreachable and one member is missing, they are shown as the same node") {
   const auto leader = row_of({.node = 1, .role = "leader"});
   const auto summary =
       make_cluster_report({leader, row_of({.node = 2}), row_of({.node = 4}), unreachable_row("c:1")}, {});
@@ -170,7 +170,7 @@ TEST_CASE("cluster status reports a member's fatal error and full disk") {
   CHECK(row.notes[0] == "FAILED: the disk is gone");
 }
 
-TEST_CASE("the status of a diverged member shows the unfence command and which peer saw the divergence") {
+TEST_CASE("a member whose state differs is shown with the command that fixes it and the peer that noticed") {
   const auto note_of = [](const ClusterRow& row, std::string_view part) {
     return std::ranges::any_of(row.notes, [&](const std::string& note) { return note.contains(part); });
   };

@@ -18,7 +18,7 @@ namespace {
 struct ForceReconfigureOptions {
   std::string data;          ///< Directory of a stopped member.
   std::string address;       ///< New peer address; empty keeps the old one.
-  bool accept_tail = false;  ///< Truncate a corrupt tail.
+  bool accept_tail = false;  ///< Allow truncating a corrupt end of the journal.
   bool json = false;
 };
 

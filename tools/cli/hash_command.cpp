@@ -34,7 +34,7 @@ struct HashCompareOptions {
   bool json = false;
 };
 
-/// Reads the genesis from the first batch or a snapshot. If neither is readable, only the cluster ID is set.
+/// Identifies a directory's journal from its first batch or a snapshot. If both are unreadable, sets only `cluster`.
 HashOrigin origin_of_directory(Disk& disk, const std::string& directory, const HardState& state) {
   HashOrigin origin{.cluster = state.cluster_id, .application = 0, .genesis = {}};
   std::optional<Genesis> genesis;

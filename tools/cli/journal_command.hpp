@@ -7,7 +7,7 @@ namespace lockstep {
 
 void add_journal(cli::Command parent);
 
-/// Subcommands that add_journal() adds to its group.
+/// These functions register the subcommands of `lockstep journal`. Called by add_journal().
 void add_journal_readers(cli::Command parent);
 void add_journal_cut(cli::Command parent);
 void add_journal_repair(cli::Command parent);

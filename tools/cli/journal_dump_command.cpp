@@ -19,10 +19,10 @@ namespace {
 
 struct JournalDumpOptions {
   std::string data;
-  std::string range;         ///< See parse_seq_range().
+  std::string range;         ///< Sequence numbers to print; see parse_seq_range().
   std::string message_type;  ///< Substring filter on the type name.
-  std::uint64_t limit = 0;   ///< 0 means no limit.
-  std::uint64_t last = 10;   ///< Existing messages that `follow` prints first.
+  std::uint64_t limit = 0;   ///< Maximum number of records to print; 0 means no limit.
+  std::uint64_t last = 10;   ///< Number of existing messages that `journal follow` prints before new ones.
   bool json = false;
 };
 
@@ -32,7 +32,7 @@ class RecordLines {
   RecordLines(const JournalDumpOptions& options, const SeqRange& range)
       : printer_(options.message_type, options.json), range_(range), limit_(options.limit) {}
 
-  /// Returns false at the limit or the end of the range.
+  /// Prints the batch's matching records. Returns false once the record limit or the end of the range is reached.
   bool print(const JournalReader& reader, const BatchView& batch) {
     printer_.use_schema(reader, batch.header->schema_id);
     if (batch.header->record_count != 0 && first_seq_ == 0) first_seq_ = batch.header->first_seq;
@@ -65,7 +65,7 @@ class RecordLines {
   SeqRange range_;
   std::uint64_t limit_;
   std::uint64_t printed_ = 0;
-  std::uint64_t first_seq_ = 0;  ///< 0 until a record is read.
+  std::uint64_t first_seq_ = 0;  ///< Sequence number of the first record read, or 0 if none yet.
   std::uint64_t last_seq_ = 0;
   bool in_range_ = false;
   bool corrupt_ = false;  ///< A record did not match its schema.
@@ -108,7 +108,7 @@ class SkippingReader {
   }
 
   JournalReader& reader_;
-  std::uint64_t lost_from_ = 0;  ///< First seq of the current gap, or 0.
+  std::uint64_t lost_from_ = 0;  ///< First sequence number of the corrupt region being skipped, or 0.
   bool corrupt_ = false;
 };
 
@@ -127,7 +127,7 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
 }
 
 Result<ExitCode> dump(const JournalDumpOptions& options) {
-  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Stands for `end`, to avoid scanning for the last seq.
+  constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Used as the last sequence number, to save a journal scan.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);

@@ -21,7 +21,7 @@ namespace {
 
 struct JournalRepairOptions {
   std::string data;
-  bool accept_tail = false;  ///< Truncate a corrupt tail that may have been acknowledged.
+  bool accept_tail = false;  ///< Allow truncating a corrupt end of the journal, which may lose acknowledged writes.
   bool json = false;
 };
 

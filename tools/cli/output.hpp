@@ -24,8 +24,8 @@ ExitCode report(const Error& error);
 /// Flushes stdout and fails if any output was lost.
 [[nodiscard]] Result<void> flush_stdout();
 
-/// Opens /dev/null on closed standard descriptors. Otherwise a journal file could reuse one and receive printed output.
-/// Writes to a closed stdout still fail.
+/// Opens /dev/null in place of a closed stdin, stdout or stderr. Otherwise a journal file could get that descriptor and
+/// receive printed output. The replacement for stdout is read-only, so writes to it still fail.
 void hold_standard_descriptors();
 
 }  // namespace lockstep

@@ -37,7 +37,7 @@ class Option {
   Option comma_separated();
   /// Limits a list to one value.
   Option single();
-  /// Shows the target's initial value in the help text.
+  /// Shows the bound variable's initial value as the default in the help text.
   Option show_default();
   /// Describes the valid values of an integer in the help text.
   Option show_range(const std::string& range);
@@ -77,7 +77,7 @@ class Command {
 
 class Parser {
  public:
-  /// An empty `name` stands for argv[0].
+  /// `name` is the program name in the help text. If it is empty, argv[0] is used.
   explicit Parser(const char* description, const char* name = "");
   ~Parser();
 

@@ -21,9 +21,9 @@ namespace {
 
 struct QueryOptions {
   std::string connect;        ///< Comma-separated HOST:PORT list.
-  std::string actor;          ///< For example, bank.Branch/3.
-  std::string message;        ///< For example, bank.GetBalance.
-  std::string fields = "{}";  ///< A JSON object.
+  std::string actor;          ///< Actor type and key, such as bank.Branch/3.
+  std::string message;        ///< Query type, such as bank.GetBalance.
+  std::string fields = "{}";  ///< The query's fields, as a JSON object.
   int timeout_ms = 10'000;
   bool stale = false;  ///< Allow a stale read from any member.
   bool json = false;

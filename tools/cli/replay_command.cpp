@@ -43,7 +43,7 @@ struct Replayed {
   std::uint64_t equal_up_to = 0;  ///< Last batch that matched the hash log.
   std::string not_compared = {};  ///< Reason for an incomplete comparison, or empty.
   std::optional<Finding> tail;
-  bool journal_ends_before = false;  ///< The journal ended before the requested stop.
+  bool journal_ends_before = false;  ///< True if the journal ended before `stop_before_seq` was reached.
   double seconds = 0;
 };
 
@@ -119,7 +119,7 @@ std::string why_incomplete(const Recorded& live, const RecordedRoots& recorded, 
   return recorded.compared() == 0 ? "no recorded hashes to compare with" : "";
 }
 
-/// Returns null without --log.
+/// Sends the actors' log output to the --log file. Returns null if --log was not given.
 Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& options, Execution& execution) {
   if (options.log_file.empty()) return nullptr;
   auto opened = LOCKSTEP_TRY(ActorLog::open(options.log_file, options.executors, RecordLogOptions::WhenFull::block));
@@ -235,7 +235,7 @@ void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
                      {"seconds", replayed.seconds}};
   if (options.mode == ReplayCommandOptions::Mode::until) out["journal_ends_before"] = replayed.journal_ends_before;
   if (options.mode == ReplayCommandOptions::Mode::verify) {
-    out["checkpoints"] = replayed.compared + replayed.missing;  // Includes the final state.
+    out["checkpoints"] = replayed.compared + replayed.missing;  // Also counts the hash of the final state.
     out["verdict"] = replayed.not_compared.empty() ? "equal" : "incomplete";
     if (!replayed.not_compared.empty()) out["reason"] = replayed.not_compared;
   }

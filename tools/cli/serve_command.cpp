@@ -33,11 +33,11 @@ namespace {
 struct ServeOptions {
   Program program;
   NodeConfig config;
-  std::string ready_file;  ///< Receives the node's addresses once it is serving.
+  std::string ready_file;  ///< File to which the node's addresses are written once it is serving.
 };
 
-/// Signals that the node is serving. The file is opened before startup so that a bad path fails early. It is published
-/// by rename, so readers never see partial content.
+/// A file whose appearance signals that the node is serving. A temporary file is opened before startup, so that a bad
+/// path fails early, and is renamed when complete, so that readers never see partial content.
 class ReadyFile {
  public:
   [[nodiscard]] static Result<ReadyFile> open(const std::string& path) {
@@ -108,7 +108,7 @@ class NodeSupervisor {
         signals_(signals),
         ready_(std::move(ready)) {}
 
-  /// Opens and starts the node. A node in repair mode becomes ready only after it is reopened.
+  /// Opens and starts the node. If the journal needs repair, the ready file is not written until the next start().
   [[nodiscard]] Result<void> start();
   /// Returns true if a signal interrupted startup.
   [[nodiscard]] bool stopped_at_start() const { return stopped_at_start_; }
@@ -124,7 +124,7 @@ class NodeSupervisor {
   const ServeOptions& options_;
   NodeConfig config_;
   const StopSignals& signals_;
-  std::optional<ReadyFile> ready_;  ///< Reset once written.
+  std::optional<ReadyFile> ready_;  ///< Empty once the file has been written, or without --ready-file.
   SystemClock clock_;
   std::unique_ptr<Node> node_;
   bool stopped_at_start_ = false;

@@ -29,7 +29,7 @@ struct SnapshotOptions {
 };
 
 struct SnapshotTakeOptions {
-  std::string admin;  ///< HOST:PORT.
+  std::string admin;  ///< The node's admin address, as HOST:PORT.
   int timeout_ms = 60'000;
   bool json = false;
 };
@@ -37,7 +37,7 @@ struct SnapshotTakeOptions {
 struct SnapshotRestoreOptions {
   std::string snapshot;  ///< Snapshot file.
   std::string data;      ///< Directory to create.
-  std::string journal;   ///< Optional data directory with later batches.
+  std::string journal;   ///< Optional data directory from which to copy the batches after the snapshot.
   bool json = false;
 };
 

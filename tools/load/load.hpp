@@ -46,7 +46,7 @@ struct LoadOptions {
   std::uint64_t requests = 100'000;
   double rate = 0;  ///< Total requests per second, or 0 to send as fast as replies arrive.
   std::uint32_t connections = 16;
-  std::uint32_t depth = 64;                        ///< In-flight requests per connection, capped by the node.
+  std::uint32_t depth = 64;                        ///< In-flight request limit per connection. The node may lower it.
   std::uint32_t threads = 1;                       ///< Connections are divided among the threads.
   std::uint64_t warmup = 0;                        ///< Initial requests excluded from measurement.
   std::int64_t reply_timeout_ns = 30'000'000'000;  ///< The run ends after this long without a reply.
@@ -59,9 +59,9 @@ struct LoadResult {
   std::uint64_t rejected = 0;
   std::uint64_t trapped = 0;
   std::uint64_t lost = 0;       ///< Requests that got no reply before a disconnect or timeout.
-  std::uint64_t unsent = 0;     ///< Not sent because of a disconnect or timeout.
-  std::int64_t elapsed_ns = 0;  ///< From the first measured request to the last reply.
-  Histogram latency_ns;         ///< From scheduled send time to reply.
+  std::uint64_t unsent = 0;     ///< Requests never sent because of a disconnect or timeout.
+  std::int64_t elapsed_ns = 0;  ///< Time from the first request after warm-up to the last reply.
+  Histogram latency_ns;         ///< Time from each request's scheduled send to its reply.
   bool disconnected = false;    ///< A connection closed before finishing its requests.
   std::string first_error;      ///< Error text of the first rejected request or failed handler, if any.
   std::string ended_by;         ///< Reason for lost or unsent requests, if any.
@@ -78,8 +78,8 @@ struct LoadResult {
 [[nodiscard]] Result<LoadResult> run_load(const LoadOptions& options, const WorkloadFactory& workload,
                                           const std::function<void(std::uint64_t replied)>& progress = {});
 
-/// Runs the load over open connections, ignoring the host, port, connections and depth options. After a complete run,
-/// the connections can be used again.
+/// Like run_load(), but uses already open `connections`, so the host, port, connections and depth options are ignored.
+/// If every request was answered, the connections can be used again.
 [[nodiscard]] Result<LoadResult> run_load_on(const LoadAdapters& connections, LoadOptions options,
                                              const std::function<void(std::uint64_t replied)>& progress = {});
 

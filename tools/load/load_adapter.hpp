@@ -15,9 +15,9 @@ namespace lockstep {
 struct LoadReply {
   enum class Status : std::uint8_t { ok, rejected, trapped };
 
-  std::int64_t planned_ns = 0;  ///< The value passed to send().
+  std::int64_t planned_ns = 0;  ///< The request's scheduled send time, as passed to send().
   Status status = Status::ok;
-  std::string_view error = {};  ///< Valid until the next call to the adapter.
+  std::string_view error = {};  ///< Error message, if any. Valid until the next call to the adapter.
 };
 
 class LoadAdapter {
@@ -25,7 +25,7 @@ class LoadAdapter {
   virtual ~LoadAdapter() = default;
 
   [[nodiscard]] virtual bool can_send() const = 0;
-  /// Buffers request `index`. Requires can_send().
+  /// Encodes request number `index` into the output buffer, which flush() writes. Requires can_send().
   virtual void send(std::uint64_t index, std::int64_t planned_ns) = 0;
   /// Writes any buffered output. Returns false if some remains.
   virtual bool flush() = 0;
@@ -36,7 +36,7 @@ class LoadAdapter {
 
   [[nodiscard]] virtual std::uint32_t in_flight() const = 0;
   [[nodiscard]] virtual int descriptor() const = 0;
-  /// Returns nullopt while the connection is open.
+  /// Returns why the connection closed, or nullopt while it is open.
   [[nodiscard]] virtual std::optional<std::string_view> close_reason() const = 0;
 };
 using LoadAdapters = std::vector<std::unique_ptr<LoadAdapter>>;

@@ -16,7 +16,7 @@ namespace {
 
 constexpr std::chrono::seconds connect_timeout{20};
 
-/// A constant passed to the client session as the current time. LoadWorker enforces the reply timeout instead.
+/// Passed to client::Session as the current time, so its timeouts never fire. LoadWorker has its own reply timeout.
 constexpr client::Instant no_time;
 
 /// Classifies a failed handshake: `incompatible` for a protocol mismatch, `busy` for a retryable rejection.
@@ -87,7 +87,7 @@ void LoadConnection::receive() {
 
 std::optional<LoadConnection::Reply> LoadConnection::next_reply() {
   while (const auto response = session_.next_response()) {
-    // Expired requests stay in flight, so that they are counted as lost.
+    // If the session expired, keep counting its requests as in flight, so that the run reports them as lost.
     if (!response->was_pending || response->kind == client::Response::Kind::expired) continue;
     --in_flight_;
     return Reply{.planned_ns = std::exchange(planned_ns_[slot(response->request)], unused),

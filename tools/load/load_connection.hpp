@@ -33,7 +33,7 @@ class LoadConnection {
   struct Reply {
     std::int64_t planned_ns = 0;
     bool is_reply = false;
-    wire::ErrorBody error;  ///< Set if is_reply is false.
+    wire::ErrorBody error;  ///< The node's error response. Valid only if is_reply is false.
     std::string_view text;  ///< Error message.
   };
   /// Reads available bytes. Call next_reply() to parse them.

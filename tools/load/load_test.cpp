@@ -121,11 +121,11 @@ TEST_CASE_FIXTURE(Served, "the load generator does not exceed the target rate") 
   CHECK(result.elapsed_ns >= 199 * 500'000);  // The last request is due after 99.5 ms.
 }
 
-TEST_CASE_FIXTURE(Served, "latency during a stall is measured from the scheduled send time") {
+TEST_CASE_FIXTURE(Served, "reported latency includes the time a request waits to be sent while the node is stalled") {
   options.requests = 400;
   options.rate = 4'000;  // The 400 requests are scheduled over 100 ms.
   options.connections = 1;
-  options.depth = 1;  // Timing from the actual send would record only one slow request.
+  options.depth = 1;  // Later requests must wait in the client until the stalled one is answered.
   node.set_silent(true);
   std::thread end_of_stall([&] {
     std::this_thread::sleep_for(std::chrono::milliseconds(60));
@@ -138,7 +138,7 @@ TEST_CASE_FIXTURE(Served, "latency during a stall is measured from the scheduled
   CHECK(result->latency_ns.percentile(75) > 1'000'000);
 }
 
-TEST_CASE_FIXTURE(Served, "rejections are counted separately from replies") {
+TEST_CASE_FIXTURE(Served, "the load generator counts rejected requests separately from successful ones") {
   options.requests = 1'000;
   const auto result = must(run_load(options, deposits(10)));
   CHECK(result.rejected == 100);
@@ -196,7 +196,7 @@ TEST_CASE_FIXTURE(Served, "the reply timeout runs only while requests are in fli
   CHECK(silent.ended_by == "no reply within 0.1 s");
 }
 
-TEST_CASE("invalid options and unreachable addresses are errors") {
+TEST_CASE("run_load fails on invalid options or an unreachable address") {
   LoadOptions options;
   options.connections = 0;
   CHECK(run_load(options, deposits()).error().code == ErrorCode::usage);

@@ -17,7 +17,7 @@
 namespace lockstep {
 namespace {
 
-/// Maximum frames buffered per flush. Bounds client-side queueing in deep pipelines.
+/// Maximum requests buffered before writing to the socket. Limits how long a request waits in the client.
 constexpr int sends_per_flush = 32;
 constexpr std::int64_t longest_wait_ns = 100'000'000;
 
@@ -96,7 +96,7 @@ std::int64_t LoadWorker::send_due(std::int64_t now_ns) {
   return next_plan_ns;
 }
 
-/// Enables or disables EPOLLOUT. The connection sends no new requests while waiting for it.
+/// Starts or stops waiting for a connection's socket to become writable. While waiting, it sends no new requests.
 void LoadWorker::watch(std::size_t index, bool for_write) {
   Member& member = members_[index];
   if (member.is_writable != for_write) return;

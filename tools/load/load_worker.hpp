@@ -30,22 +30,22 @@ class LoadWorker {
   /// Returns this worker's results after run(). elapsed_ns is not set; the caller computes it across all workers.
   [[nodiscard]] const LoadResult& result() const { return result_; }
   [[nodiscard]] std::int64_t last_reply_ns() const { return last_reply_ns_; }
-  /// Returns the scheduled time of the first measured request, or INT64_MAX if none.
+  /// Returns the scheduled send time of the first request after warm-up, or INT64_MAX if there was none.
   [[nodiscard]] std::int64_t measured_from_ns() const { return measured_from_ns_; }
-  /// Returns the reply count. Thread-safe; relaxed because it publishes no other data.
+  /// Returns the number of replies so far. Thread-safe. Relaxed ordering suffices, as the count guards no other data.
   [[nodiscard]] std::uint64_t replies() const { return replies_.load(std::memory_order_relaxed); }
 
  private:
   struct Member {
     LoadAdapter& connection;
-    std::uint64_t next_index = 0;  ///< Global index of the next request.
+    std::uint64_t next_index = 0;  ///< Index of this connection's next request. All connections share one numbering.
     bool is_writable = true;
     bool is_retired = false;  ///< The connection closed or timed out, and its lost requests have been counted.
   };
 
   explicit LoadWorker(const LoadOptions& options);
   [[nodiscard]] std::int64_t plan_ns(std::uint64_t index) const;
-  /// Sends all due requests and returns the next scheduled time.
+  /// Sends the requests scheduled up to `now_ns`. Returns when the next one is due, or INT64_MAX if none can be sent.
   std::int64_t send_due(std::int64_t now_ns);
   void receive(Member& member);
   void count(const LoadReply& reply, std::int64_t now_ns);
@@ -62,7 +62,7 @@ class LoadWorker {
   double interval_ns_ = 0;  ///< Time between requests, or 0 if there is no target rate.
   std::int64_t measured_from_ns_ = INT64_MAX;
   std::int64_t last_reply_ns_ = 0;
-  std::int64_t silent_since_ns_ = 0;  ///< Start of the reply timeout.
+  std::int64_t silent_since_ns_ = 0;  ///< Time of the last reply or first send after idling. Starts the reply timeout.
   LoadResult result_;
   std::atomic<std::uint64_t> replies_{0};
 };

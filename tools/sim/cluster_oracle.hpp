@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Checks cluster invariants after every step, using engine output (see watch()) and recorded state hashes. Keeps
-/// the first violation. Replies are checked by the workload. Not thread-safe.
+/// Checks a simulated cluster's invariants by observing each member's Raft engine and state hashes. Keeps only the
+/// first violation. The test clients check replies themselves. Not thread-safe.
 
 #include <cstdint>
 #include <map>
@@ -49,7 +49,7 @@ class ClusterOracle {
   void voted(consensus::NodeId voter, consensus::Term term, consensus::NodeId candidate);
   /// Records that `node` committed `entry`. Each node reports its entries in order.
   void committed(consensus::NodeId node, consensus::Index index, const Entry& entry);
-  /// Disables state hash comparison, for tests of the cluster's own divergence detection.
+  /// Stops comparing state hashes, for tests in which the cluster itself must detect that a member's state differs.
   void disable_state_checks() { compares_roots_ = false; }
   void fenced(consensus::NodeId node);
   void recorded(consensus::NodeId node, const HashEntry& entry);

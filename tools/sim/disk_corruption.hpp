@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Journal corruption helpers. Each takes a path from used_segments() and returns a description for the trace.
+/// Helpers that corrupt a journal segment file. Each returns a description of the damage for failure reports.
 
 #include <random>
 #include <span>

@@ -21,7 +21,7 @@ struct FaultStats {
 
 class FaultInjector {
  public:
-  /// `before_crash` is called with the member's index, so that its clients can read their last replies.
+  /// Calls `before_crash` with a member's index just before killing it, so that clients can read its last replies.
   FaultInjector(SimulatedMembers& members, std::uint64_t seed, std::function<void(std::uint32_t)> before_crash)
       : members_(members), random_(seed), before_crash_(std::move(before_crash)) {}
 

@@ -8,7 +8,7 @@
 namespace lockstep::testing {
 namespace {
 
-/// Time bounds of all operations on one value.
+/// The time interval between the earliest end and the latest start of the operations that wrote or read one value.
 struct Zone {
   std::int64_t value = 0;
   std::int64_t first_end_ns = RegisterHistory::never;

@@ -24,7 +24,7 @@ class RegisterHistory {
     bool is_write = false;
     std::int64_t value = 0;  ///< Value read or written. Registers start at 0.
     std::int64_t begin_ns = 0;
-    std::int64_t end_ns = never;  ///< `never` means that the outcome is unknown.
+    std::int64_t end_ns = never;  ///< Completion time, or `never` if no reply arrived.
   };
 
   void add(const Operation& operation);

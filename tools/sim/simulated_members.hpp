@@ -60,7 +60,7 @@ class SimulatedMembers {
   /// Stops the member and excludes it from further checks.
   void retire(std::uint32_t member);
   [[nodiscard]] bool is_retired(std::uint32_t member) const { return members_[member].is_retired; }
-  /// Returns the member's peer address.
+  /// Returns the address at which other members connect to this member.
   static std::string address(std::uint32_t member) { return fmt::format("10.0.0.{}:7100", member + 1); }
 
   [[nodiscard]] std::uint32_t size() const { return static_cast<std::uint32_t>(members_.size()); }
@@ -70,7 +70,7 @@ class SimulatedMembers {
   [[nodiscard]] ManualClock& clock() { return clock_; }
   [[nodiscard]] PeerFabric& fabric() { return fabric_; }
 
-  /// Starts the member. Returns false if startup fails, which violates an invariant unless `may_reject` is set.
+  /// Starts the member. Returns false if startup fails, which also fails the test unless `may_reject` is set.
   bool start(std::uint32_t member, bool may_reject = false);
 
   /// Speed at which a disk completes I/O.
@@ -98,10 +98,10 @@ class SimulatedMembers {
     silent_cut,     ///< Like power_cut, but peers see no connection reset.
     process_crash,  ///< All written data survives.
   };
-  /// `seed` selects the sectors that survive a power cut. By default it is drawn from the simulation's seed.
+  /// Crashes the member. `seed` selects the unsynced sectors that survive a power cut, and defaults to a random value.
   void kill(std::uint32_t member, Crash how = Crash::power_cut, std::optional<std::uint64_t> seed = {});
 
-  /// Returns true if the node has stopped and needs reopen().
+  /// Returns true if the node is waiting to be restarted with reopen(), for example after installing a snapshot.
   [[nodiscard]] bool wants_reopening(std::uint32_t member) const;
   void reopen(std::uint32_t member);
 
@@ -146,7 +146,7 @@ class SimulatedMembers {
 
  private:
   struct Member {
-    MemoryDisk disk;                               ///< Valid while the member is down.
+    MemoryDisk disk;                               ///< Disk contents while the member is down. Moved into `node`.
     std::unique_ptr<MemberClock> clock = nullptr;  // Must outlive the node.
     std::unique_ptr<SimulatedNode> node = nullptr;
     std::int64_t paused_until_ns = 0;

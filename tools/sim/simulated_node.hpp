@@ -18,8 +18,8 @@ class SimulatedNode {
  public:
   static constexpr std::uint32_t resp_listener = 1;
 
-  /// Opens the node in "/node" with small buffers and segments. Listener 0 serves native clients. A null `resp`
-  /// disables RESP. `peers` is null for a standalone node.
+  /// Starts a node on data directory "/node" with small buffers and segments. Listener 0 serves the binary client
+  /// protocol. A null `resp` disables the Redis protocol. `peers` is null for a standalone node.
   SimulatedNode(const Application& application, const resp::Application* resp, NodeConfig config, MemoryDisk disk,
                 Clock& clock, io::Network* peers);
 

@@ -19,11 +19,11 @@ namespace lockstep {
 
 struct ActorHeader {
   Address self = {};
-  std::int64_t last_now_ns = 0;      ///< now() of the last successful handler.
-  std::uint64_t invocations = 0;     ///< Successful handler calls; an input to random().
+  std::int64_t last_now_ns = 0;      ///< Timestamp of the actor's last successful handler call.
+  std::uint64_t invocations = 0;     ///< Number of successful handler calls; an input to Context::random().
   std::uint64_t sends = 0;           ///< Number of sends and replies so far; used to order them.
-  std::uint64_t timers_created = 0;  ///< Source of timer serial numbers.
-  Link timer_slots = {};             ///< Array of TimerSlot.
+  std::uint64_t timers_created = 0;  ///< Number of timers ever set; used to make timer ids unique.
+  Link timer_slots = {};             ///< Arena offset of the actor's TimerSlot array.
   std::uint32_t timer_capacity = 0;
   std::uint32_t free_timer_slot = 0;  ///< Index + 1 of the first free slot, or 0 if none.
   std::uint32_t timer_count = 0;

@@ -36,9 +36,9 @@ struct ActorType {
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
   std::uint64_t layout = 0;                            ///< Hash of the state's memory layout; see layout_digest().
-  std::uint64_t arena_bytes = 0;                       ///< Arena capacity per actor.
-  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor in memory that must be zeroed.
-  void (*start)(std::byte* root, Context&) = nullptr;  ///< Null if the type has no start().
+  std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
+  void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor at `root`. The caller zeroes it first.
+  void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
 };

@@ -14,7 +14,7 @@ constexpr std::uint32_t units(std::uint32_t bytes) {
 }
 
 void copy_units(std::byte* to, const std::byte* from, std::uint32_t count) {
-  if (count == 1) {  // Common case: a fixed-size copy is inlined.
+  if (count == 1) {  // The common case. A constant size lets the compiler inline memcpy.
     std::memcpy(to, from, 16);
   } else {
     std::memcpy(to, from, std::size_t{count} << 4);
@@ -76,7 +76,7 @@ Link Arena::take_fresh_block(std::uint64_t bytes) {
   const std::uint64_t offset = header().high_water_bytes;
   if (bytes > capacity_ - offset) barrier_->raise(TrapKind::arena_exhausted);
   mark_page(0);
-  // The last page is hashed only up to the high-water mark, so both the old and the new last page become dirty.
+  // Only the used part of the last page is hashed, so growth changes the hashes of the old and the new last page.
   if (offset % page_bytes != 0) mark_page(offset / page_bytes);
   mark_page((offset + bytes - 1) / page_bytes);
   mutable_header().high_water_bytes = offset + bytes;
@@ -136,7 +136,7 @@ void Arena::undo_growth(std::uint64_t high_water_bytes) {
   mutable_header().high_water_bytes = high_water_bytes;
   const std::uint64_t first_page = (high_water_bytes + page_bytes - 1) / page_bytes;
   std::memset(base_ + high_water_bytes, 0, std::min(end, first_page * page_bytes) - high_water_bytes);
-  // Clean pages are still zero. Skip them so that a rollback does not fault in untouched memory.
+  // Zero the pages that the handler added. Those not marked dirty are still zero, so skip them to avoid page faults.
   for (std::uint64_t page = first_page; page * page_bytes < end; ++page) {
     std::uint64_t& word = marks_.pages[page / 64];
     const std::uint64_t bit = std::uint64_t{1} << (page % 64);
@@ -175,7 +175,7 @@ bool Arena::join() {
 
 /// Saves the old bytes to the undo log. This is the fast path, for a write within one aligned 16-byte unit.
 void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
-  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U))  // 0 - 1 wraps.
+  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U))
     return save_for_undo_slow(offset, bytes);
   const std::uint64_t unit = offset >> 4;
   std::byte* const old = barrier_->append({static_cast<std::uint32_t>(unit), 1, 0, WriteBarrier::Kind::write, 0});

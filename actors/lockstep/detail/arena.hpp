@@ -5,7 +5,7 @@
 /// offset (Link). Unused memory is zero and the free lists are part of the image. The bytes therefore depend only on
 /// the messages that the actor has handled, not on the process or compiler.
 ///
-/// Containers call before_write() before every write. It saves the old bytes so that a trapped handler can be rolled
+/// Containers call before_write() before every write. It saves the old bytes so that a failed handler can be rolled
 /// back, and marks 4 KiB pages dirty for hashing and snapshots. Application code does not call it.
 ///
 /// An Arena object is a non-owning handle, used only by the executor that owns the actor's shard. Capacity is 4 KiB to
@@ -38,9 +38,9 @@ struct Link {
 ///      64  free_blocks[112]                       One free list per size class. A free block is zero except for
 ///                                                 the link to the next block in its first 4 bytes.
 struct ArenaHeader {
-  std::uint32_t layout;  ///< Equals current_layout.
+  std::uint32_t layout;  ///< Version of the arena format. Must equal current_layout.
   std::uint32_t zero;
-  std::uint64_t capacity_bytes;    ///< A multiple of 4096.
+  std::uint64_t capacity_bytes;    ///< Maximum size of the arena; a multiple of 4096.
   std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
   std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
   std::uint64_t blocks;            ///< Number of live blocks.
@@ -56,9 +56,9 @@ static_assert(offsetof(ArenaHeader, blocks) == 32 && offsetof(ArenaHeader, free_
 /// Dirty bitmaps: one bit per page, and one bit per arena so that a shard can find its dirty arenas. The arena only
 /// sets bits; the code that reads them clears them.
 struct PageMarks {
-  std::uint64_t* pages;  ///< capacity / 4096 bits, rounded up to whole words.
+  std::uint64_t* pages;  ///< Dirty bitmap with one bit per 4 KiB page of the arena.
   std::uint64_t* arenas;
-  std::uint64_t arena_bit;  ///< Set in *arenas when a page becomes dirty.
+  std::uint64_t arena_bit;  ///< This arena's bit in *arenas. It is set when any page becomes dirty.
 };
 
 class Arena {
@@ -67,7 +67,7 @@ class Arena {
   /// pages dirty. `memory` must be 64-byte aligned, and its unused part must be zero.
   Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barrier, PageMarks marks);
 
-  /// Validates external arena contents. Returns true if their header matches image.size() and `capacity_bytes`.
+  /// Returns true if `image`, a copy of an arena's used bytes, has a header that matches its size and `capacity_bytes`.
   [[nodiscard]] static bool is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes);
 
   /// Returns the arena of the handler running on this thread. Containers use it to convert offsets to pointers.
@@ -85,8 +85,8 @@ class Arena {
   /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Throws TrapError{arena_exhausted} if full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
   /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). To keep the undo log
-  /// small, a block over 4096 bytes from an earlier handler call is freed only at commit. Failures are reported by
-  /// WriteBarrier::raised().
+  /// small, freeing a block over 4096 bytes from an earlier handler call is deferred until this handler succeeds. If
+  /// the undo log is full, WriteBarrier::raised() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
 
   [[nodiscard]] std::byte* at(Link link) { return base_ + offset_of(link); }
@@ -95,8 +95,8 @@ class Arena {
   [[nodiscard]] Link link_to(const void* address) const { return link_at(offset_of(address)); }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) < capacity_; }
 
-  /// Must be called before each write to [address, address + bytes). Ignores addresses outside the arena, such as the
-  /// stack. Throws TrapError{write_budget}, so destructors may call free() but must not write.
+  /// Saves a range in the undo log and marks its pages dirty. Call it before every write. Ignores addresses outside the
+  /// arena. Throws TrapError if the undo log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes) {
     const std::uint64_t offset = offset_of(address);
     if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
@@ -106,11 +106,11 @@ class Arena {
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
-  /// Starts undo logging for one handler call. Saves the given allocated range up front, because every handler may
-  /// write it. Returns false if the range does not fit in the undo log.
+  /// Starts undo logging for one handler call and saves the given range (normally the actor struct), so the handler can
+  /// write there without calling before_write(). Returns false if the range does not fit in the undo log.
   [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
 
-  /// Returns the bytes up to the high-water mark. These are hashed and snapshotted.
+  /// Returns the used part of the arena. These bytes are hashed and snapshotted.
   [[nodiscard]] std::span<const std::byte> image() const { return {base_, header().high_water_bytes}; }
   [[nodiscard]] const ArenaHeader& header() const { return *reinterpret_cast<const ArenaHeader*>(base_); }
   [[nodiscard]] std::uint64_t capacity_bytes() const { return capacity_; }
@@ -162,7 +162,7 @@ class Arena {
 
   std::byte* base_;
   std::uint64_t capacity_;
-  std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo; 0 in a FinalStep.
+  std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
   WriteBarrier* barrier_;
   PageMarks marks_;
 };
@@ -179,7 +179,7 @@ inline bool WriteBarrier::enter(Arena& arena) {
   return true;
 }
 
-/// Makes an arena the current one for a scope.
+/// Makes this thread's lockstep containers use the given arena until the end of the scope.
 class CurrentArena {
  public:
   explicit CurrentArena(Arena& arena) : before_(Arena::set_current(&arena)) {}
@@ -191,8 +191,8 @@ class CurrentArena {
   Arena* before_;
 };
 
-/// A scope for the executor's own writes between handlers, which are never rolled back. They mark pages dirty but
-/// bypass the undo log and its size limit. Also makes `arena` this thread's current arena.
+/// Disables undo logging for a scope. The executor uses it for its own writes between handlers, which are never rolled
+/// back. Writes still mark pages dirty. Also makes `arena` this thread's current arena.
 class FinalStep {
  public:
   explicit FinalStep(Arena& arena) : arena_(arena), current_(arena) {

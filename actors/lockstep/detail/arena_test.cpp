@@ -18,7 +18,7 @@ namespace lockstep::arena_test {
 
 using lockstep::page_bytes;
 
-/// Stores a value through the write barrier, as a container does.
+/// Saves the old bytes in the undo log and then writes `value`, as a container does.
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
   std::byte* const address = arena.at(block) + at;
   arena.before_write(address, sizeof value);
@@ -30,7 +30,7 @@ class RandomWorkload {
  public:
   RandomWorkload(StandaloneArena& fixture, std::uint64_t seed) : fixture_(&fixture), random_(seed) {}
 
-  /// Simulates a handler of up to 40 operations, rolled back at random. On hitting a limit, undoes and returns false.
+  /// Runs random operations, then randomly commits or undoes them. If a memory limit is hit, undoes and returns false.
   bool step() {
     fixture_->use();
     const std::vector<Block> before = blocks_;
@@ -102,7 +102,7 @@ std::span<const std::byte> page_of(std::span<const std::byte> image, std::uint64
 }
 
 constexpr std::array<std::byte, page_bytes> zero_page{};
-constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough to run out occasionally.
+constexpr std::uint64_t workload_capacity = 96 * page_bytes;  // Small enough that the arena sometimes fills up.
 constexpr std::size_t workload_budget = 24'000;
 
 TEST_CASE("allocations are zeroed, 16-byte aligned and placed after the header") {
@@ -146,7 +146,7 @@ TEST_CASE("undo exactly reverts writes, growth, frees and block reuse") {
   CHECK(fixture.is_zero_beyond_image());
 }
 
-TEST_CASE("arenas at different addresses get identical bytes and failures from the same operations") {
+TEST_CASE("the same operations produce the same contents and errors in two arenas at different addresses") {
   for (std::uint64_t seed = 1; seed <= 8; ++seed) {
     StandaloneArena one(workload_capacity, workload_budget);
     StandaloneArena other(workload_capacity, workload_budget);
@@ -220,7 +220,7 @@ TEST_CASE("an arena remains usable after its bytes are copied to another address
   CHECK(moved.has_image(other.copy_image()));
 }
 
-TEST_CASE("freed blocks are reused by size class, large blocks only after commit") {
+TEST_CASE("a freed block is reused for a similar size, but a large block only after the free is committed") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link large = arena.allocate(50'000);
@@ -252,7 +252,7 @@ TEST_CASE("an arena is exhausted exactly at its capacity") {
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(UINT32_MAX)), TrapError);
 }
 
-TEST_CASE("overflowing the undo log fails the handler, and free records the failure without throwing") {
+TEST_CASE("when the undo log is full, a write throws, but free() records the failure without throwing") {
   StandaloneArena fixture(workload_capacity, 8'192);
   Arena& arena = fixture.arena();
   const Link block = arena.allocate(100'000);
@@ -274,7 +274,7 @@ TEST_CASE("overflowing the undo log fails the handler, and free records the fail
   CHECK(fixture.has_image(before));
 }
 
-TEST_CASE("rewriting the first or the most recently saved range adds nothing to the undo log") {
+TEST_CASE("the undo log does not grow on repeated writes to the first or the latest range that it saved") {
   StandaloneArena fixture;
   Arena& arena = fixture.arena();
   const Link root = arena.allocate(64);
@@ -296,7 +296,7 @@ TEST_CASE("writes to memory allocated since the last commit add nothing to the u
   CHECK(fixture.barrier().used_bytes() == used);
 }
 
-TEST_CASE("writes in a FinalStep bypass the undo log but produce the same bytes and dirty pages as normal writes") {
+TEST_CASE("writes with undo logging disabled (FinalStep) produce the same bytes and dirty pages as normal writes") {
   constexpr std::uint32_t large_bytes = 3 * page_bytes;
   StandaloneArena fixture;
   StandaloneArena final_fixture(StandaloneArena::default_capacity_bytes, WriteBarrier::min_log_bytes);
@@ -378,7 +378,7 @@ TEST_CASE("undo reverts interleaved writes to several arenas") {
   CHECK(*reinterpret_cast<const std::uint64_t*>(guest.at(in_guest)) == 1);
 }
 
-TEST_CASE("is_image rejects a wrong size or capacity") {
+TEST_CASE("validation rejects a copy of an arena whose size or capacity does not match its header") {
   StandaloneArena fixture;
   static_cast<void>(fixture.arena().allocate(100));
   auto image = fixture.copy_image();
@@ -393,7 +393,7 @@ TEST_CASE("a fixed workload produces arena contents with a known hash") {
   StandaloneArena fixture(workload_capacity, workload_budget);
   RandomWorkload workload(fixture, 42);
   for (int step = 0; step < 300; ++step) workload.step();
-  // A change here invalidates the state hashes of every journal. Increment ArenaHeader::current_layout with it.
+  // If this hash changes, so do the state hashes of existing journals: increment ArenaHeader::current_layout.
   CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "ab465ea05177ce0862bb619a078a5f57");
 }
 

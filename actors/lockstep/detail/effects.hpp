@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// EffectStage buffers the running handler's effects in preallocated memory. The executor flushes them when the handler
-/// returns, or drops them if it traps. The limits come from the genesis record, so every replica traps at the same
-/// point. Each executor owns one stage. Not thread-safe.
+/// EffectStage buffers the running handler's effects (replies, sends and timers) in preallocated memory. The executor
+/// flushes them when the handler returns, or drops them if it fails. The size limits are stored in the journal, so they
+/// are the same on every replica. Each executor owns one EffectStage. Not thread-safe.
 ///
 /// An effect is an EffectHeader and a payload, zero-padded to a multiple of 16 bytes. The same bytes are added to the
-/// effects hash and passed to the receiving executor.
+/// running hash of all effects and passed to the receiving executor.
 ///
 ///      0        4      5        6      8              12       16          24           32        40
 ///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
@@ -38,7 +38,7 @@ enum class EffectKind : std::uint8_t {
   nothing = 0,    ///< The client's request completed without a reply.
   reply = 1,      ///< Reply to the originating client.
   send = 2,       ///< Message to an actor.
-  trap = 3,       ///< The handler failed; this replaces its replies and sends.
+  trap = 3,       ///< Reports that the handler failed. Its replies and sends were discarded.
   rejection = 4,  ///< The request did not run, or its reply is no longer cached; `detail` is the reason.
   session = 5,    ///< Session notification for a client; `detail` is the event.
 };
@@ -50,15 +50,15 @@ struct EffectHeader {
   TrapKind trap = TrapKind::none;
   std::uint32_t message_type = 0;
   std::uint32_t origin = 0;        ///< Shard that received the request and replies to the client.
-  std::uint64_t cause_seq = 0;     ///< Sequence number of the causing record (for a timer, the first in its batch).
+  std::uint64_t cause_seq = 0;     ///< Journal record that led to this effect. Timers use their batch's first record.
   std::int64_t cause_time_ns = 0;  ///< Timestamp of the originating record or timer.
   std::uint64_t session = 0;       ///< Session of the originating request, or 0.
   std::uint64_t request = 0;
   std::uint32_t sender_type = 0;
-  std::uint32_t target_type = 0;  ///< 0 if addressed to a client.
+  std::uint32_t target_type = 0;  ///< Type id of the destination actor, or 0 if the destination is a client.
   std::uint64_t sender_key = 0;
   std::uint64_t target_key = 0;
-  std::uint64_t counter = 0;  ///< Position among the sending actor's sends and replies.
+  std::uint64_t counter = 0;  ///< Number of messages and replies that the sender produced before this one.
 
   [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
   [[nodiscard]] Address target() const { return {target_type, 0, target_key}; }
@@ -84,16 +84,16 @@ static_assert(std::has_unique_object_representations_v<EffectHeader>);
   return chained;
 }
 
-/// Returns the size of an effect, including header and padding.
+/// Returns the buffer space that a reply or sent message needs, including header and padding.
 [[nodiscard]] constexpr std::size_t effect_bytes(std::size_t payload_bytes) {
   return sizeof(EffectHeader) + ((payload_bytes + 15) & ~std::size_t{15});
 }
 
 /// Limits on one handler call's output, stored in the journal's genesis record. Exceeding one aborts the handler.
 struct EffectLimits {
-  std::uint32_t handler_effects = 1024;           ///< Number of replies, sends and timers.
-  std::uint32_t handler_effect_bytes = 1U << 20;  ///< Total size of headers and payloads.
-  std::uint32_t message_bytes = 256U << 10;       ///< Size of one payload.
+  std::uint32_t handler_effects = 1024;           ///< Maximum number of replies, sends and timers.
+  std::uint32_t handler_effect_bytes = 1U << 20;  ///< Maximum total size of headers and payloads.
+  std::uint32_t message_bytes = 256U << 10;       ///< Maximum size of one message payload.
 };
 
 /// How many more replies, sends and timers, and how many more bytes, a shard may produce in the current batch.
@@ -102,7 +102,7 @@ struct EffectBudget {
   std::uint64_t bytes = 0;
 };
 
-/// A new timer, added to the executor's deadline index when the handler returns.
+/// A timer set by the running handler. The executor schedules it only if the handler succeeds.
 struct StagedTimer {
   std::int64_t deadline_ns = 0;
   std::uint64_t id = 0;
@@ -125,8 +125,8 @@ class EffectStage {
     raised_ = TrapKind::none;
   }
 
-  /// Stages an `M` with a copy of `header`, filling in the length and message type. Returns the copy, which the caller
-  /// must complete before adding another effect. Throws TrapError if a limit is exceeded.
+  /// Buffers an outgoing `M` with a copy of `header`, filling in the length and message type. Returns the copy, which
+  /// the caller must complete before adding another message. Throws TrapError if a limit is exceeded.
   template <Message M, class... Args>
   EffectHeader& add(const EffectHeader& header, const Args&... args) {
     count_one();
@@ -169,7 +169,7 @@ class EffectStage {
     throw TrapError{raised_};
   }
 
-  /// Buffers output from the executor itself rather than from a handler. Only the buffer size limits it.
+  /// Buffers a message that the executor itself generates. Handler limits do not apply, but it must fit in the buffer.
   void add_bytes(const EffectHeader& header, std::span<const std::byte> payload) {
     LOCKSTEP_ASSERT(lockstep::effect_bytes(payload.size()) <= limits_.handler_effect_bytes - used_bytes_,
                     "effect must fit in the staging buffer");
@@ -196,7 +196,7 @@ class EffectStage {
     void operator()(std::byte* block) const { ::operator delete(block, std::align_val_t{64}); }
   };
 
-  /// Checks the size limits and reserves space for an effect. The caller writes the payload.
+  /// Checks the size limits and reserves space for an outgoing message. The caller writes the payload.
   EffectHeader& open(const EffectHeader& header, std::size_t payload_bytes) {
     if (payload_bytes > limits_.message_bytes) raise(TrapKind::effect_bytes);
     const std::size_t bytes = lockstep::effect_bytes(payload_bytes);

@@ -6,8 +6,8 @@
 /// * An all-zero container is valid and empty.
 /// * Unused memory is zero, so the same operations produce the same bytes.
 /// * Elements are moved with memcpy, so state must not depend on its own address.
-/// * A container records only writes to its blocks. Its own fields are part of the enclosing object, which was saved
-///   for undo when the mutable reference was obtained. The executor saves the root object.
+/// * A container undo-logs only the blocks it allocates. Its own fields belong to the enclosing object, which was saved
+///   for undo when the mutable reference was obtained. The executor saves the actor struct.
 /// * Destructors free memory but never write, so they cannot throw.
 
 #include <algorithm>
@@ -46,7 +46,7 @@ template <class T>
   return reinterpret_cast<T*>(Arena::current().at(link));
 }
 
-/// Saves `count` elements for undo and marks them dirty. Call it before writing. Throws TrapError{write_budget}.
+/// Saves `count` elements in the undo log. Call it before modifying them. Throws TrapError if the log is full.
 template <class T>
 void record_write(T* first, std::size_t count) {
   Arena::current().before_write(first, count * sizeof(T));

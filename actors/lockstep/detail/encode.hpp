@@ -38,7 +38,7 @@
 
 namespace lockstep {
 
-/// Omits a string, vector, struct or table field.
+/// Pass `absent` as an argument to omit a string, vector, struct or table field from a message.
 struct Absent {};
 inline constexpr Absent absent{};
 
@@ -76,9 +76,9 @@ concept ScalarFits = std::same_as<Arg, Field> ||
                       !std::same_as<Field, bool> && sizeof(Arg) <= sizeof(Field)) ||
                      (std::is_floating_point_v<Arg> && std::is_floating_point_v<Field> && sizeof(Arg) <= sizeof(Field));
 
-/// Converts an argument to a parameter of a generated Create function.
+/// Converts an encode() argument to the type that the flatc-generated Create function expects for that field.
 template <class Field>
-struct FieldMaker {  // Scalars and enums.
+struct FieldMaker {  // The primary template handles scalars and enums.
   template <class Arg>
   static constexpr bool accepts = ScalarFits<std::remove_cvref_t<Arg>, Field>;
   template <class Arg>
@@ -142,7 +142,7 @@ struct FieldMaker<flatbuffers::Offset<flatbuffers::String>> {
   }
 };
 
-/// Vectors. `Element` is flatc's element type: a scalar, `const Struct*`, `Offset<String>` or `Offset<Table>`.
+/// Builds vector fields. `Element` is a scalar, `const Struct*`, `Offset<String>` or `Offset<Table>`.
 template <class Element>
 struct FieldMaker<flatbuffers::Offset<flatbuffers::Vector<Element>>> {
   using Field = flatbuffers::Offset<flatbuffers::Vector<Element>>;

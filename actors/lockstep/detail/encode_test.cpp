@@ -126,7 +126,7 @@ void check_same_bytes(MessageBuilder& builder, Fields... fields) {
   CHECK(written[end] == std::byte{0xEE});
 }
 
-TEST_CASE("scalar table encoding matches FlatBufferBuilder") {
+TEST_CASE("the fast encoder for scalar-only tables produces the same bytes as FlatBufferBuilder") {
   MessageBuilder builder(max_bytes);
   for (const std::uint64_t value : {std::uint64_t{0}, std::uint64_t{1}, std::uint64_t{0x8000'0000'0000'0001}}) {
     const auto amount = static_cast<std::int64_t>(value);
@@ -146,13 +146,13 @@ TEST_CASE("fixed-size and variable-size messages can alternate, even after a fai
   const Payload first = text();
   check_same_bytes<Leg>(builder, std::uint64_t{1}, std::int64_t{2});
   CHECK_THROWS_AS(static_cast<void>(builder.encode<Do>(1u, 2u, 3u, std::string(100'000, 'x'))), TrapError);
-  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // Alarm's first use builds its cached encoder.
+  check_same_bytes<Alarm>(builder, std::uint64_t{7});  // A message type that has not been encoded before.
   const Payload again = text();
   REQUIRE(again.size == first.size);
   CHECK(std::memcmp(again.bytes, first.bytes, first.size) == 0);
 }
 
-TEST_CASE("an oversized scalar table is rejected") {
+TEST_CASE("encoding a scalar-only table throws if it exceeds the message size limit") {
   MessageBuilder builder(16);
   CHECK_THROWS_AS(static_cast<void>(builder.encode<Leg>(1u, 1)), TrapError);
 }
@@ -196,7 +196,7 @@ TEST_CASE("narrowing or mismatched argument types are rejected") {
   CHECK_FALSE(encodable<Leg, std::uint64_t, Side>);
 }
 
-TEST_CASE("verify rejects shared subtables that would take exponential time") {
+TEST_CASE("verify rejects a message whose shared subtables would take exponential time to traverse") {
   flatbuffers::FlatBufferBuilder fbb;
   auto node = CreateNode(fbb);
   for (int depth = 0; depth < 15; ++depth) node = CreateNode(fbb, node, node);
@@ -224,7 +224,7 @@ TEST_CASE("a truncated message is either rejected or safe to read") {
     // Use an exact-size copy so that a sanitizer detects any overread.
     const std::vector<std::byte> cut(payload.bytes, payload.bytes + size);
     if (!verify<Order>(cut)) continue;
-    CHECK(size > payload.size - 8);  // Only padding was removed.
+    CHECK(size > payload.size - 8);  // A truncated message is valid only if it lost nothing but padding.
     CHECK(decode<Order>(cut.data()).memo()->string_view() == "memo");
   }
 }

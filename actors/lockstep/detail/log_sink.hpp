@@ -47,7 +47,7 @@ class LogLine {
   }
 
  private:
-  /// Not inline, because it instantiates fmt's whole formatter.
+  /// Defined in the .cpp file so that fmt's formatting code is compiled only once.
   void append(fmt::string_view format, fmt::format_args args);
   void finish_text(std::size_t bytes);
 

@@ -33,7 +33,7 @@ class MapEntry {
   V* value_ = nullptr;
 };
 
-/// `V` is const for a const map.
+/// An iterator over a Map. With a const `V`, it serves as the const_iterator.
 template <class K, class V>
 class MapIterator {
   using Layout = detail::MapLayout<K, std::remove_const_t<V>>;

@@ -16,8 +16,8 @@ namespace lockstep::detail {
 
 struct MapNode {
   std::uint32_t count = 0;  ///< Entries in a leaf, or children in an inner node.
-  std::uint32_t level = 0;  ///< 0 for a leaf.
-  Link prev;                ///< Sibling links; leaves only.
+  std::uint32_t level = 0;  ///< Height in the tree; 0 for a leaf.
+  Link prev;                ///< `prev` and `next` link adjacent leaves. Both are null in inner nodes.
   Link next;
 };
 static_assert(sizeof(MapNode) == 16);
@@ -58,7 +58,7 @@ struct MapLayout {
   static std::uint32_t min_count(const MapNode* node) { return node->level == 0 ? leaf_min_count : inner_min_count; }
   static void record_node_write(MapNode* node) { Arena::current().before_write(node, bytes(node)); }
 
-  /// Allocates a node that is ready for writing.
+  /// Allocates an empty tree node. The caller can write to it without calling before_write().
   static Link make(std::uint32_t level) {
     const Link link = allocate_block(level == 0 ? leaf_bytes : inner_bytes);
     auto* const node = block_at<MapNode>(link);
@@ -67,7 +67,7 @@ struct MapLayout {
     return link;
   }
 
-  /// Returns the number of sorted keys less than `key` (or equal to it, with `or_equal`). Does not branch on keys.
+  /// Counts the keys in a sorted array that are < `key` (<= if `or_equal`), using a branchless search.
   template <bool or_equal>
   static std::uint32_t rank(const K* first, std::uint32_t count, KeyArg<K> key) {
     using Traits = KeyTraits<K>;
@@ -98,7 +98,7 @@ struct MapLayout {
       for (std::uint32_t i = 0; i < count; ++i) at += static_cast<std::uint32_t>(before(first[i]));
       return at;
     }
-    at = std::min(at, count - window);  // Stay in bounds. The next line recounts any keys that this steps back over.
+    at = std::min(at, count - window);  // Move the last window back so that it ends within the array.
     return at + count_before(first + at, before, std::make_integer_sequence<std::uint32_t, window>());
   }
 
@@ -138,7 +138,7 @@ struct MapLayout {
     right->count = moved;
   }
 
-  /// Appends `right` to `left`. Merging inner nodes consumes `separator`.
+  /// Appends the entries of `right` to `left`. For inner nodes, the parent's key `separator` also moves into `left`.
   static void merge(MapNode* left, MapNode* right, K* separator) {
     if (left->level == 0) {
       move_out(keys(left) + left->count, keys(right), right->count);
@@ -152,7 +152,7 @@ struct MapLayout {
     right->count = 0;
   }
 
-  /// Moves the first `moved` entries of `right` to the end of `left`. Inner nodes rotate through `separator`.
+  /// Moves the first `moved` entries of `right` to the end of `left`. For inner nodes, also updates `separator`.
   static void move_left(MapNode* left, MapNode* right, std::uint32_t moved, K* separator) {
     const std::uint32_t rest = right->count - moved;
     if (left->level == 0) {
@@ -170,7 +170,7 @@ struct MapLayout {
     right->count = rest;
   }
 
-  /// Moves the last `moved` entries of `left` to the front of `right`. Inner nodes rotate through `separator`.
+  /// Moves the last `moved` entries of `left` to the front of `right`. For inner nodes, also updates `separator`.
   static void move_right(MapNode* left, MapNode* right, std::uint32_t moved, K* separator) {
     const std::uint32_t rest = left->count - moved;
     if (left->level == 0) {

@@ -122,7 +122,7 @@ consteval StateFault class_fault() {
   } else if constexpr (field_count<T> > max_fields) {
     return StateFault::too_many_fields;
   } else if constexpr (field_count<T> == 0) {
-    return StateFault::none;  // An empty struct's single byte is never written.
+    return StateFault::none;  // An empty struct is valid: its one padding byte is never written.
   } else {
     return sum_of_sizes(FieldTypes<T>{}) == sizeof(T) ? StateFault::none : StateFault::padding;
   }
@@ -184,7 +184,7 @@ consteval StateFault fault_of() {
 template <class T>
 concept Persistent = detail::fault_of<T, false>() == StateFault::none;
 
-/// A valid container element. Floats are accepted here and checked with the enclosing actor.
+/// A type that a lockstep container can hold. Floats pass here; the check of the whole actor type may reject them.
 template <class T>
 concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 

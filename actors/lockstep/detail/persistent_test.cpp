@@ -123,7 +123,7 @@ inline constexpr bool lockstep::allow_floating_point<lockstep::persistent_test::
 namespace lockstep::persistent_test {
 
 TEST_SUITE("persistent") {
-  TEST_CASE("fields are counted through nested aggregates, arrays and move-only members") {
+  TEST_CASE("field_count counts a nested struct, an array or a move-only member as one field") {
     CHECK(lockstep::field_count<Pair> == 2);
     CHECK(lockstep::field_count<Arrays> == 6);
     CHECK(lockstep::field_count<Wide> == 32);
@@ -147,7 +147,7 @@ TEST_SUITE("persistent") {
     CHECK(arrays.word == 2);
   }
 
-  TEST_CASE("types with a deterministic representation are Persistent") {
+  TEST_CASE("types with a deterministic byte representation are accepted as actor state") {
     CHECK(Persistent<std::uint64_t>);
     CHECK(Persistent<bool>);
     CHECK(Persistent<Color>);

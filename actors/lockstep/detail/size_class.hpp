@@ -15,11 +15,11 @@ inline constexpr std::uint32_t size_class_count = 112;
 [[nodiscard]] constexpr std::uint32_t size_class(std::uint32_t bytes) {
   const std::uint32_t last_unit = bytes == 0 ? 0 : (bytes - 1) >> 4;
   if (last_unit < 16) return last_unit;
-  const auto width = static_cast<std::uint32_t>(std::bit_width(last_unit));  // At least 5.
+  const auto width = static_cast<std::uint32_t>(std::bit_width(last_unit));  // At least 5, because last_unit >= 16.
   return 16 + (width - 5) * 4 + ((last_unit >> (width - 3)) & 3);
 }
 
-/// Returns the block size of a class.
+/// Returns the size in bytes of the blocks in a size class.
 [[nodiscard]] constexpr std::uint64_t class_bytes(std::uint32_t size_class) {
   if (size_class < 16) return (std::uint64_t{size_class} + 1) << 4;
   const std::uint32_t doubling = (size_class - 16) / 4;

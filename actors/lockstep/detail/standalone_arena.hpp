@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// StandaloneArena is an arena for tests that owns its memory, dirty bitmap and write barrier. It is the thread's
-/// current arena during its lifetime. If instances nest, the newest is current. Not thread-safe.
+/// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, dirty bitmap and
+/// undo log. Containers on this thread allocate from the newest live instance. Not thread-safe.
 
 #include <cstring>
 #include <memory>
@@ -41,7 +41,7 @@ class StandaloneArena {
   [[nodiscard]] WriteBarrier& barrier() { return barrier_; }
   void commit() { barrier_.commit(); }
   void undo() { barrier_.undo(); }
-  /// Makes this arena current, even if a newer instance exists.
+  /// Makes containers on this thread use this arena, even if another StandaloneArena was created later.
   void use() { Arena::set_current(&arena_); }
 
   [[nodiscard]] std::vector<std::byte> copy_image() const { return {arena_.image().begin(), arena_.image().end()}; }
@@ -49,7 +49,7 @@ class StandaloneArena {
     const std::span<const std::byte> image = arena_.image();
     return image.size() == expected.size() && std::memcmp(image.data(), expected.data(), image.size()) == 0;
   }
-  /// Returns true if all memory above the high-water mark is zero.
+  /// Returns true if all memory after the used part of the arena is zero.
   [[nodiscard]] bool is_zero_beyond_image() const {
     const std::span rest(memory_.get() + arena_.image().size(), memory_.get() + arena_.capacity_bytes());
     return rest.empty() || (rest[0] == std::byte{0} && std::memcmp(&rest[0], &rest[0] + 1, rest.size() - 1) == 0);

@@ -61,7 +61,7 @@ void ActorTimers::grow() {
     std::memcpy(fresh, slots(), old_capacity * sizeof(TimerSlot));
     arena_.free(header_.timer_slots, old_capacity * static_cast<std::uint32_t>(sizeof(TimerSlot)));
   }
-  // Push in reverse so that slots are allocated in ascending order.
+  // Add the new slots to the free list in reverse, so that they are allocated in ascending order.
   for (std::uint32_t i = capacity; i > old_capacity; --i) {
     fresh[i - 1].next_free = header_.free_timer_slot;
     header_.free_timer_slot = i;

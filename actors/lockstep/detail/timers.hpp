@@ -20,7 +20,7 @@ namespace lockstep {
 enum class TimerId : std::uint64_t { none = 0 };
 
 struct TimerSlot {
-  TimerId id = TimerId::none;  ///< `none` if the slot is free.
+  TimerId id = TimerId::none;  ///< Id of the timer in this slot, or `none` if the slot is free.
   std::int64_t deadline_ns = 0;
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
@@ -46,7 +46,7 @@ class ActorTimers {
   /// Returns the timer's message, or nullopt if it has fired or was cancelled.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
-  /// Calls visit(deadline_ns, id) for each timer in slot order. Used to rebuild the deadline index after a restore.
+  /// Calls visit(deadline_ns, id) for each timer in slot order. Used to reschedule the timers after loading a snapshot.
   template <class Visit>
   void for_each(Visit&& visit) const {
     for (std::uint32_t i = 0; i < header_.timer_capacity; ++i) {

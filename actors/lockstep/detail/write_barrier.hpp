@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// WriteBarrier is the undo log for the current step. A step is one handler call and ends with commit() or undo(). The
-/// fixed-size log stores the old contents of each overwritten range. undo() applies it in reverse and restores every
-/// arena exactly, including allocator state. An arena joins the step on its first write.
+/// WriteBarrier is the undo log for one handler call (a "step"), which ends with commit() or undo(). The fixed-size log
+/// stores the old contents of each overwritten range. undo() applies it in reverse and restores every arena exactly,
+/// including allocator state. An `enter` entry names the arena that the following entries apply to.
 ///
 ///     | enter A | old bytes, trailer | trailer | old bytes, trailer | ...
 ///
-/// The log size is the write budget. Exceeding it raises TrapError{write_budget}. Usage depends only on the handler's
-/// writes, and the budget must be the same on every replica.
+/// Overflowing the log throws TrapError{write_budget}. Its usage depends only on the handler's writes, and its size
+/// must be the same on every replica.
 ///
 /// Each executor owns one barrier. Not thread-safe.
 
@@ -67,10 +67,10 @@ class WriteBarrier {
     push,      ///< A block was freed. Undo reallocates and restores it.
     deferred,  ///< A block will be freed at commit(). Undo ignores it.
   };
-  struct Trailer {          // Offsets and sizes are in 16-byte units.
+  struct Trailer {          // Ends each undo log entry. Offsets and sizes are in 16-byte units.
     std::uint32_t at;       ///< Offset in the arena.
-    std::uint32_t payload;  ///< Size of the log data before this trailer.
-    std::uint32_t dirty;    ///< Size of the block prefix that may be nonzero.
+    std::uint32_t payload;  ///< Size of this entry's saved data, which precedes the trailer.
+    std::uint32_t dirty;    ///< Used size of the allocated or freed block. The rest of the block is zero.
     Kind kind;
     std::uint16_t size_class;
   };
@@ -86,7 +86,7 @@ class WriteBarrier {
   struct Range {
     std::uintptr_t begin = 0;
     std::size_t size = 0;
-    /// Unsigned wraparound rejects addresses on either side with one predictable comparison.
+    /// Returns true if [from, from + bytes) is inside this range. Relies on unsigned wraparound if `from` is below it.
     [[nodiscard]] bool contains(std::uintptr_t from, std::size_t bytes) const {
       return from - begin < size && bytes <= size - (from - begin);
     }
@@ -120,7 +120,7 @@ class WriteBarrier {
   Arena* arena_ = nullptr;  // The arena that the newest undo log entries apply to.
   Range first_;
   Range last_;
-  Enter* last_enter_ = nullptr;  // Heads of linked lists within the log.
+  Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   DeferredFree* last_deferred_ = nullptr;
   TrapKind raised_ = TrapKind::none;
   PageObserver* observer_ = nullptr;

@@ -40,7 +40,7 @@ class TwinState {
     start_bytes_ = allocated_bytes(*twins_[0]);
   }
 
-  /// Returns the first copy and makes its arena current.
+  /// Returns the first of the two copies of the state, and makes containers on this thread use its arena.
   [[nodiscard]] const State& state() { return enter(*twins_[0]); }
 
   template <class Step>
@@ -61,7 +61,7 @@ class TwinState {
     REQUIRE(twins_[1]->has_image(twins_[0]->arena().image()));
   }
 
-  /// Moves the first copy to a new address.
+  /// Moves the first of the two copies of the state to a new memory address.
   void relocate() {
     auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, budget_bytes);
     std::swap(twins_[0], moved);

@@ -50,7 +50,7 @@ AgreementVerdict CheckpointAgreement::evaluate(std::uint64_t number, Batch& batc
     if (is_majority(count)) majority = &checkpoint;
   }
   if (majority == nullptr) {
-    // Count the voters that may still report a state hash. Diverged and log-only voters do not execute, so will not.
+    // Count the voters that may still report a state hash. Exclude those that have stopped applying the log.
     const auto silent = static_cast<std::size_t>(std::ranges::count_if(voters_, [&](consensus::NodeId voter) {
       return !batch.by_node.contains(voter) && !differing_.contains(voter) && !log_only_nodes_.contains(voter);
     }));

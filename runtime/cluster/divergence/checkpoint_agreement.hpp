@@ -28,7 +28,7 @@ namespace lockstep::cluster {
 enum class Agreement : std::uint8_t {
   pending,
   agreed,
-  other_differs,  ///< `node` diverged from the majority.
+  other_differs,  ///< A peer's state differs from the majority's.
   self_differs,
   undecided,
 };
@@ -36,8 +36,8 @@ enum class Agreement : std::uint8_t {
 struct AgreementVerdict {
   Agreement kind = Agreement::pending;
   std::uint64_t batch = 0;
-  consensus::NodeId node = 0;  ///< The diverged peer, for other_differs.
-  /// The majority's checkpoint, for self_differs.
+  consensus::NodeId node = 0;  ///< The peer whose state differs, if `kind` is other_differs.
+  /// The majority's state hashes, if `kind` is self_differs.
   std::optional<Checkpoint> majority = std::nullopt;
 };
 
@@ -50,17 +50,17 @@ class CheckpointAgreement {
       : self_(self), voters_(std::move(voters)) {}
 
   [[nodiscard]] consensus::NodeId self() const { return self_; }
-  /// Replaces the voter set. The new set also applies to retained checkpoints.
+  /// Replaces the voter set. The new set also applies to state hashes that were reported earlier.
   void set_voters(std::vector<consensus::NodeId> voters) { voters_ = std::move(voters); }
   /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
-  /// Records a member's checkpoint and ignores duplicates. Learners are compared but do not count toward a majority.
-  /// Each batch's verdict is returned once and each diverged member once per batch. Other calls return `pending`.
+  /// Records a member's state hashes and ignores duplicates. Learners are compared but do not count toward a majority.
+  /// Returns `pending` unless this report decides the batch or shows that one more member's state differs.
   [[nodiscard]] AgreementVerdict note(consensus::NodeId node, const Checkpoint& checkpoint);
 
   /// Returns the last batch at which this member's state hash matched the majority's, or 0.
   [[nodiscard]] std::uint64_t agreed_batch() const { return agreed_batch_; }
-  /// Maps each peer whose last compared state hash differed from the majority's to the batch index of that hash.
+  /// Returns the peers whose state differs from the majority's, each with the batch index of its latest mismatch.
   [[nodiscard]] const std::map<consensus::NodeId, std::uint64_t>& differing() const { return differing_; }
   /// Formats the checkpoints reported for `batch`, one line per member.
   [[nodiscard]] std::string describe(std::uint64_t batch) const;

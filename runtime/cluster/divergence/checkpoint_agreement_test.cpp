@@ -28,7 +28,7 @@ TEST_CASE("a state hash is agreed once two of three voters report it") {
   CHECK(agreement.note(1, at(20, 8)).kind == Agreement::agreed);
 }
 
-TEST_CASE("a diverged member and its peers both detect the divergence") {
+TEST_CASE("when one member's state differs from the majority's, both it and its peers detect the mismatch") {
   CheckpointAgreement right(1, {1, 2, 3});
   CheckpointAgreement wrong(3, {1, 2, 3});
   (void)right.note(1, at(10, 7));
@@ -47,7 +47,7 @@ TEST_CASE("a diverged member and its peers both detect the divergence") {
   CHECK(std::ranges::count(wrong.describe(10), '\n') == 3);
 }
 
-TEST_CASE("a peer stays marked as diverged until a newer checkpoint matches") {
+TEST_CASE("a peer's state mismatch is remembered until its hash for a later batch matches the majority's") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   const auto report_all = [&](std::uint64_t batch, std::uint64_t third) {
     for (const consensus::NodeId node : {3U, 1U, 2U}) (void)agreement.note(node, at(batch, node == 3 ? third : 7));
@@ -55,7 +55,7 @@ TEST_CASE("a peer stays marked as diverged until a newer checkpoint matches") {
   report_all(10, 99);
   CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 10}});
   report_all(30, 98);
-  report_all(20, 7);  // An older checkpoint arrives late.
+  report_all(20, 7);  // A matching hash for an older batch does not clear the mismatch.
   CHECK(agreement.differing() == std::map<consensus::NodeId, std::uint64_t>{{3, 30}});
   report_all(40, 7);
   CHECK(agreement.differing().empty());
@@ -70,12 +70,12 @@ TEST_CASE("the verdict is undecided once no state hash can reach a majority") {
   CheckpointAgreement left(1, {1, 2, 3});
   for (const consensus::NodeId node : {1U, 2U, 3U}) (void)left.note(node, at(10, node == 3 ? 99 : 7));
   CHECK(left.note(1, at(20, 1)).kind == Agreement::pending);
-  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Diverged node 3 cannot break the tie.
+  CHECK(left.note(2, at(20, 2)).kind == Agreement::undecided);  // Node 3 stopped reporting after its mismatch.
 
   CheckpointAgreement halted(1, {1, 2, 3});
   halted.note_log_only(3, true);
   CHECK(halted.note(1, at(10, 1)).kind == Agreement::pending);
-  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Log-only node 3 cannot break the tie.
+  CHECK(halted.note(2, at(10, 2)).kind == Agreement::undecided);  // Node 3 reports no hash to break the tie.
   halted.note_log_only(3, false);
   CHECK(halted.note(1, at(20, 1)).kind == Agreement::pending);
   CHECK(halted.note(2, at(20, 2)).kind == Agreement::pending);
@@ -96,7 +96,7 @@ TEST_CASE("a mismatch in the state hash, effects hash or journal chain hash coun
   }
 }
 
-TEST_CASE("non-voters do not count and old checkpoints are evicted") {
+TEST_CASE("state hashes from non-voters do not count toward a majority, and old hashes are evicted") {
   CheckpointAgreement agreement(1, {1, 2, 3});
   CHECK(agreement.note(1, at(1, 7)).kind == Agreement::pending);
   CHECK(agreement.note(9, at(1, 7)).kind == Agreement::pending);
@@ -116,7 +116,7 @@ TEST_CASE("a new voter set also applies to state hashes reported before the chan
   CHECK(agreement.agreed_batch() == 10);
 }
 
-TEST_CASE("a learner detects its divergence but does not count toward a majority") {
+TEST_CASE("a learner detects that its state differs, but its hash does not count toward a majority") {
   CheckpointAgreement learner(4, {1, 2, 3});
   (void)learner.note(4, at(10, 99));
   CHECK(learner.note(1, at(10, 7)).kind == Agreement::pending);

@@ -15,7 +15,7 @@ void DivergenceMonitor::take_checkpoint(const Checkpoint& checkpoint) {
   handle_verdict(parts_.agreement.note(parts_.agreement.self(), checkpoint));
 }
 
-/// Resends the newest checkpoint. The old connection may have lost it, and an idle cluster produces no new one.
+/// Resends the newest state hash. The old connection may have lost it, and an idle cluster produces no new one.
 void DivergenceMonitor::on_handshake_done(consensus::NodeId peer, bool is_log_only) {
   parts_.agreement.note_log_only(peer, is_log_only);
   if (newest_checkpoint_)
@@ -53,7 +53,7 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
                                         verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
-/// Stops this diverged member from executing or leading. Writes a marker file first, so that this survives a crash.
+/// Stops this member from executing or leading because its state differs. Records this in a marker file first.
 void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
   const std::string known = parts_.agreement.describe(verdict.batch);
   if (auto written =

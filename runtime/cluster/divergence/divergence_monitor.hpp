@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// DivergenceMonitor exchanges checkpoints with peers and acts on the verdicts of CheckpointAgreement. If this member
-/// differs from the majority, it is fenced and reopens as log-only. A checkpoint without a majority is fatal.
+/// DivergenceMonitor exchanges state hashes with peers. If this member's state differs from the majority's, the member
+/// is fenced: it restarts, then stores the log and votes but applies nothing. If no state has a majority, it stops.
 ///
 /// Runs on the replicator's thread.
 
@@ -33,12 +33,13 @@ class DivergenceMonitor final : public CheckpointHandler {
 
   explicit DivergenceMonitor(const Parts& parts) : parts_(parts) {}
 
-  /// Broadcasts a local checkpoint and compares it with those of peers.
+  /// Broadcasts this member's state hashes and compares them with those of peers.
   void take_checkpoint(const Checkpoint& checkpoint);
-  /// Restarts a diverged member as log-only once any leadership transfer has ended. Drops the batch being filled.
+  /// If this member's state differs from the majority's, requests a restart after which it no longer applies the log.
+  /// Waits for any leadership transfer to end first. The batch being filled is dropped.
   void reopen_if_fenced();
 
-  /// Returns true if the local state diverged. No further batch may be executed.
+  /// Returns true if this member's state differs from the majority's. The member must then execute no more batches.
   [[nodiscard]] bool is_fenced() const { return fenced_; }
   [[nodiscard]] std::uint64_t agreed_batch() const { return parts_.agreement.agreed_batch(); }
 
@@ -49,7 +50,7 @@ class DivergenceMonitor final : public CheckpointHandler {
   void fence(const AgreementVerdict& verdict);
 
   Parts parts_;
-  std::optional<Checkpoint> newest_checkpoint_;  ///< The last local checkpoint.
+  std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   bool fenced_ = false;
 };
 

@@ -26,10 +26,10 @@ namespace lockstep::cluster {
 inline constexpr const char* evidence_name = "diverged";
 inline constexpr const char* removal_name = "removed";
 
-/// Records where a member's state diverged. The member does not execute until an operator unfences it.
+/// Records a state hash mismatch. The member applies no batches until an operator runs `cluster unfence`.
 struct Fence {
-  std::uint64_t batch = 0;             ///< The batch of the mismatched checkpoint.
-  std::optional<Checkpoint> majority;  ///< Empty if the member detected the mismatch locally.
+  std::uint64_t batch = 0;             ///< Index of the batch after which the hashes differed.
+  std::optional<Checkpoint> majority;  ///< The majority's hashes; empty if a local check found the mismatch.
 };
 
 /// Formats a header line of the `diverged` file.
@@ -49,7 +49,7 @@ struct Fence {
 struct Evidence {
   std::optional<Fence> fence;
   bool is_undecided = false;
-  std::uint64_t undecided_at = 0;  ///< Batch index; 0 if unreadable.
+  std::uint64_t undecided_at = 0;  ///< Batch at which no state hash had a majority; 0 if unreadable.
 };
 [[nodiscard]] Result<Evidence> read_evidence(Disk& disk, const std::string& directory);
 

@@ -17,7 +17,7 @@ struct Directory {
   MemoryDisk disk;
 };
 
-TEST_CASE("the divergence marker file preserves the majority's hashes, and its detail lines are ignored") {
+TEST_CASE("the majority's state hashes round-trip through the `diverged` marker file") {
   Directory at;
   CHECK_FALSE(at.look().value());
   REQUIRE(write_evidence(at.disk, "data", first_line({64, right}) + "node 1: batch 64, seq 7, root and so on\n"));
@@ -43,7 +43,7 @@ TEST_CASE("a member does not start if it was removed or if no state hash had a m
   CHECK(removed.look().error().code == ErrorCode::incompatible);
 }
 
-TEST_CASE("a torn header line is ignored and does not corrupt the next one") {
+TEST_CASE("a partly written line in the marker file is ignored and does not corrupt the next line") {
   const std::string whole = first_line({64, right});
   const std::string later_piece = std::string(512, '\0') + "7, root 0f\nnode 2: batch 64, seq 7\n";
   for (const std::string& torn :

@@ -89,7 +89,7 @@ TEST_CASE("force_reconfigure rejects an ineligible directory and leaves it uncha
     REQUIRE(write_evidence(disk, directory, "by batch 2", removal_name));
     CHECK(rejection_of(disk, {}) == ErrorCode::incompatible);
   }
-  SUBCASE("fenced member") {
+  SUBCASE("member whose state differs from the majority's") {
     make_member(disk, 1);
     REQUIRE(write_evidence(disk, directory, first_line({2, {}})));
     CHECK(rejection_of(disk, {}) == ErrorCode::diverged);

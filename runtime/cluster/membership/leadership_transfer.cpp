@@ -12,8 +12,8 @@ Result<void> LeadershipTransfer::start(std::uint64_t now_ms, consensus::NodeId n
   return parts_.engine.transfer(now_ms, node == 0 ? next_target() : node, update);
 }
 
-/// Returns the connected, non-diverged voter with the longest log, or 0 to let the engine choose. A target may silently
-/// decline, so every candidate is tried before any is repeated.
+/// Returns the connected voter with the longest log and no state mismatch, or 0 to let Raft choose. A target may
+/// silently decline, so every candidate is tried before any is repeated.
 consensus::NodeId LeadershipTransfer::next_target() {
   consensus::NodeId target = 0;
   for (const bool is_new_round : {false, true}) {

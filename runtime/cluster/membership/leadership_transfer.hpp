@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// LeadershipTransfer records requests to give up leadership and chooses the target. A request stays pending until this
-/// node is the leader. Only request() and is_requested() are thread-safe.
+/// LeadershipTransfer records requests to give up leadership and chooses the target. A request made on a follower takes
+/// effect if that node later becomes leader. Only request() and is_requested() are thread-safe.
 
 #include <atomic>
 #include <cstdint>
@@ -37,7 +37,7 @@ class LeadershipTransfer {
 
   Parts parts_;
   std::atomic<bool> requested_{false};  // Release in clear_request(), acquire in is_requested().
-  std::set<consensus::NodeId> tried_;   ///< Targets already tried. Cleared when none is left.
+  std::set<consensus::NodeId> tried_;   ///< Targets already tried. Cleared once every candidate was tried.
 };
 
 }  // namespace lockstep::cluster

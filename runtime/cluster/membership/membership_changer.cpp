@@ -222,7 +222,7 @@ void MembershipChanger::watch_transfer(const consensus::Status& status) {
 
 void MembershipChanger::catch_up_learners(const consensus::Engine& engine, MembershipLog& log) {
   const consensus::Status& status = engine.status();
-  // A catch-up blocks membership changes, so do not start one while a request is pending.
+  // Catching up a learner blocks membership changes, so do not start while a change is pending.
   if (stage_ != Stage::idle || now_ms_ < next_catch_up_ms_ || status.role != Role::leader || !status.settled) return;
   next_catch_up_ms_ = now_ms_ + options_.catch_up_interval_ms;
   const auto progress_of = [&](const Member& member) {

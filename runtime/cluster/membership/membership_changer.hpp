@@ -9,8 +9,8 @@
 ///        ├──────▶ not_leader  nothing changed; retry on the leader
 ///        └──────▶ unknown     leadership or the quorum was lost; the change may still commit
 ///
-/// Transient failures (previous change not applied, lagging learner, no free slab) are retried until a timeout. On the
-/// leader, this class also starts learner catch-up.
+/// Transient failures (previous change not applied, lagging learner, no free buffer) are retried until a timeout.
+/// On the leader, this class also starts learner catch-up.
 ///
 /// post() and reply() are thread-safe. The replicator calls work() once per poll iteration.
 
@@ -27,16 +27,16 @@ namespace lockstep::cluster {
 struct MembershipRequest {
   enum class Kind : std::uint8_t { add, promote, remove, transfer };
   Kind kind = Kind::add;
-  consensus::NodeId node = 0;  ///< For transfer, 0 selects the most up-to-date voter.
-  std::string address = {};    ///< For add: the peer address.
-  bool below_three = false;    ///< For remove: allow fewer than three voters.
+  consensus::NodeId node = 0;  ///< The node to act on. In a transfer, 0 selects the most up-to-date voter.
+  std::string address = {};    ///< Peer address of the node to add.
+  bool below_three = false;    ///< Allows a removal that leaves only two voters.
 };
 
 struct MembershipReply {
   enum class Outcome : std::uint8_t { waiting, done, rejected, not_leader, unknown };
   Outcome outcome = Outcome::waiting;
   std::string message;
-  consensus::NodeId leader = 0;  ///< For not_leader: the leader, if known.
+  consensus::NodeId leader = 0;  ///< The leader to retry on after `not_leader`; 0 if unknown.
   consensus::Index index = 0;    ///< Index of the membership entry, if any.
 };
 
@@ -60,19 +60,19 @@ class MembershipChanger {
   struct Options {
     /// How long transient failures are retried. An unresponsive learner's catch-up can block changes for 5 s.
     std::uint64_t retry_timeout_ms = 8'000;
-    std::uint64_t commit_timeout_ms = 10'000;  ///< Commit timeout; the outcome is then `unknown`.
+    std::uint64_t commit_timeout_ms = 10'000;  ///< Time to wait for the commit before replying `unknown`.
     std::uint64_t catch_up_interval_ms = 200;
-    int leadership_transfers = 5;  ///< Maximum attempts. Each one stalls clients.
+    int leadership_transfers = 5;  ///< Maximum transfer attempts per request. Each one stalls clients.
   };
 
   explicit MembershipChanger(consensus::NodeId self) : MembershipChanger(self, Options()) {}
   MembershipChanger(consensus::NodeId self, const Options& options) : self_(self), options_(options) {}
 
-  /// Returns the request ID for reply(). Fails with `busy` while another request is in progress.
+  /// Submits a request and returns its ID for reply(). Fails with `busy` while another request is in progress.
   [[nodiscard]] Result<std::uint64_t> post(MembershipRequest request);
   /// Returns the ID of the last request, or 0.
   [[nodiscard]] std::uint64_t last() const;
-  /// Returns nullopt if a newer request has replaced this one.
+  /// Returns the request's outcome so far, or nullopt if a newer request has been posted.
   [[nodiscard]] std::optional<MembershipReply> reply(std::uint64_t request_id) const;
 
   void work(std::uint64_t now_ms, const consensus::Engine& engine, MembershipLog& log);
@@ -93,7 +93,7 @@ class MembershipChanger {
 
   mutable std::mutex mutex_;  // Guards the next three members.
   std::uint64_t request_id_ = 0;
-  std::optional<MembershipRequest> posted_;  ///< Not yet picked up by work().
+  std::optional<MembershipRequest> posted_;  ///< A request that work() has not started yet.
   MembershipReply reply_{MembershipReply::Outcome::unknown, "no request was posted", 0, 0};
 
   // Accessed only on the replicator's thread.
@@ -101,7 +101,7 @@ class MembershipChanger {
   MembershipRequest request_;
   std::uint64_t now_ms_ = 0;
   std::uint64_t since_ms_ = 0;    ///< Start of the current stage.
-  consensus::Term term_ = 0;      ///< Term of the last attempt.
+  consensus::Term term_ = 0;      ///< Term in which the request was last attempted.
   consensus::Index index_ = 0;    ///< The change is done once this index is applied.
   bool is_no_op_ = false;         ///< The log already has the requested membership.
   int leadership_transfers_ = 0;  ///< Attempts for the current request.

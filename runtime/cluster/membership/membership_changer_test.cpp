@@ -103,7 +103,7 @@ std::string rejection_of(const Membership& members, const MembershipRequest& req
   return planned ? "" : planned.error().message;
 }
 
-TEST_CASE("plan_change applies valid requests and explains rejections") {
+TEST_CASE("plan_change returns the new membership, or the reason why the request is invalid") {
   const auto added = must(plan_change(voters(3), {Kind::add, 4, "10.0.0.4:7100"}));
   CHECK(added.back() == Member{4, "10.0.0.4:7100", MemberRole::learner});
   CHECK(plan_change(added, {Kind::add, 4, "10.0.0.4:7100"}) == added);
@@ -145,14 +145,14 @@ TEST_CASE("membership changes run one at a time and complete when applied") {
   const auto next = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(next, 4).outcome == Outcome::done);  // Node 9 is not a member.
   CHECK_FALSE(fixture.changer.reply(request_id));
-  fixture.engine.status_.last_index = 101;  // Even a redundant request must wait for this entry to commit.
+  fixture.engine.status_.last_index = 101;  // Even a request that changes nothing waits for this entry to commit.
   const auto last = fixture.post({Kind::remove, 9});
   CHECK(fixture.work(last, 5).outcome == Outcome::waiting);
   fixture.engine.status_.applied_index = 101;
   CHECK(fixture.work(last, 6).message == "no change needed");
 }
 
-TEST_CASE("a follower redirects to the leader, and losing leadership makes the outcome unknown") {
+TEST_CASE("a follower redirects a membership change, and a leader deposed mid-change reports an unknown outcome") {
   Fixture fixture;
   fixture.engine.status_.role = Role::follower;
   fixture.engine.status_.leader = 2;
@@ -224,7 +224,7 @@ TEST_CASE("leadership is transferred only to the requested voter") {
   CHECK(fixture.work(request_id, 3).outcome == Outcome::done);
 }
 
-TEST_CASE("learner catch-up runs one at a time, restarts after an abort and yields to pending changes") {
+TEST_CASE("the leader catches up a lagging learner and retries if aborted, but not during a membership change") {
   Fixture fixture;
   fixture.engine.membership_.push_back({4, "10.0.0.4:7100", MemberRole::learner});
   fixture.changer.work(0, fixture.engine, fixture.log);

@@ -13,7 +13,7 @@ MembershipHistory::MembershipHistory(const consensus::StoredState& stored) {
 
 bool MembershipHistory::append(consensus::Index first_index, std::span<const consensus::Entry> entries) {
   bool changed = false;
-  // Drop only uncommitted changes. A committed entry that is appended again is identical.
+  // Drop the changes that the new entries overwrite. Keep committed ones, because those can never differ.
   for (; changes_.size() > committed_ && changes_.back().index >= first_index; changed = true) changes_.pop_back();
   for (std::size_t at = 0; at < entries.size(); ++at) {
     const consensus::Index index = first_index + at;

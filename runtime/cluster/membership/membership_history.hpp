@@ -26,7 +26,7 @@ class MembershipHistory {
   MembershipHistory() = default;
   explicit MembershipHistory(const consensus::StoredState& stored);
 
-  /// Replaces the log from `first_index` with `entries`. Returns true if a membership was added or dropped.
+  /// Records that `entries` replaced the log from `first_index`. Returns true if a membership was added or dropped.
   bool append(consensus::Index first_index, std::span<const consensus::Entry> entries);
   /// Advances the commit index. Returns true if a membership became committed.
   bool commit(consensus::Index index);

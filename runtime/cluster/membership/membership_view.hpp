@@ -13,14 +13,14 @@ namespace lockstep::cluster {
 
 struct MemberView {
   consensus::Member member;
-  /// Set only on the leader, and only for its peers.
+  /// The member's replication progress. Only the leader has it, and only for its peers.
   std::optional<consensus::PeerProgress> progress;
-  bool is_connected = false;  ///< Always false for the local node.
-  /// The batch at which the member last diverged from the majority, or 0.
+  bool is_connected = false;  ///< This node has a connection to the member. False for this node itself.
+  /// The last batch at which the member's state differed from the majority's, or 0.
   std::uint64_t differs_at = 0;
 };
 
-/// Ordered like the newest membership in the log.
+/// All members, in the order of the newest membership entry in the log.
 using MembershipView = std::vector<MemberView>;
 
 template <class IsConnected>

@@ -12,7 +12,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// After an append request, peers' claims that this node was removed are ignored for this long (many heartbeats).
+/// For this long after an append request from a leader, this node ignores notices that it was removed.
 constexpr std::uint64_t recent_append_ms = 1000;
 
 }  // namespace
@@ -33,7 +33,7 @@ void PeerRoster::update() {
                                 .is_log_only = parts_.state.is_log_only()});
   if (!membership_changed_) return;
   membership_changed_ = false;
-  if (membership_.newest() == nullptr) return;  // Keep the configured peers.
+  if (membership_.newest() == nullptr) return;  // The log has no membership yet, so keep the configured peers.
   const PeerAddresses known = peer_addresses(membership_, self);
   parts_.peers.set_peers(known.peers, known.removed);
   if (membership_.committed() == nullptr) return;

@@ -36,7 +36,7 @@ class PeerRoster final : public RemovalHandler {
     if (membership_.append(append.first_index, append.entries)) membership_changed_ = true;
   }
   void note_append_request() { last_append_ms_ = parts_.state.now_ms(); }
-  /// Connects to the members of the newest and committed memberships. Only committed voters' state hashes count.
+  /// Applies membership changes to the peer connections. Once a change commits, also updates whose state hashes count.
   void update();
 
  private:

@@ -33,12 +33,12 @@
 
 namespace lockstep::cluster {
 
-/// Target frame size, small enough not to delay heartbeats. The last batch in a frame may exceed it.
+/// Soft limit on frame size, small enough not to delay heartbeats. No batch is added once a frame reaches it.
 inline constexpr std::size_t batch_piece_bytes = 256U << 10U;
 
 /// The requester needs a snapshot.
 inline constexpr std::uint32_t batch_fetch_snapshot = 1;
-/// The requester can verify batches against the chain hash at `last`, so it also accepts uncommitted ones.
+/// The requester also accepts uncommitted batches, because it knows the chain hash of batch `last` and can verify them.
 inline constexpr std::uint32_t batch_fetch_proven = 2;
 
 struct BatchFetch {

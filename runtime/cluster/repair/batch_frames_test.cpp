@@ -42,7 +42,7 @@ std::string piece_of(const std::deque<OwnedBatch>& batches) {
   return piece.finish();
 }
 
-TEST_CASE("batch_piece round-trips batches, terms and the sender's status") {
+TEST_CASE("a repair reply round-trips batches, terms and the sender's status") {
   const auto batches = make_batches({100, 0, 5000});
   Body body(piece_of(batches));
   const auto read = read_batch_piece(body.bytes());

@@ -56,7 +56,7 @@ int JournalRepair::advance() {
   return done;
 }
 
-/// Chooses the initial strategy for the next gap.
+/// Starts repairing the next range of missing batches, and chooses how to repair it.
 void JournalRepair::begin_gap() {
   if (gaps_.empty()) return;
   restart_fetch();
@@ -100,7 +100,7 @@ void JournalRepair::on_batch_piece(consensus::NodeId peer, const BatchPieceView&
   const bool leads = piece.term != 0;
   if (leads && piece.term >= state().term && piece.committed != 0)
     leader_status_ = LeaderStatus{peer, piece.term, piece.committed, piece.last_index};
-  // Send our higher term to the leader, which may not have seen it: our vote requests may have reached no peer.
+  // Send our higher term to the stale leader so that it steps down. Our vote requests may never have reached it.
   if (leads && piece.term < state().term)
     peers_.send(peer, PeerFrameKind::append_reply, object_bytes(AppendReplyBody{state().term, 0, 0}));
   if (peer != asked_) return;
@@ -168,7 +168,7 @@ void JournalRepair::fill() {
     batches.push_back({{&each.header, each.payload}, each.term, each.is_committed});
   repair_source_.forget();
   Gap to_fill = gap;
-  if (up_to_snapshot_) to_fill.chain.reset();  // This hash came from the snapshot, not from later journal blocks.
+  if (up_to_snapshot_) to_fill.chain.reset();  // The journal has no block after this gap to check the hash against.
   const auto filled = fill_gap(disk_, recovered_.directory, to_fill, batches);
   if (!filled && filled.error().code == ErrorCode::diverged) return fall_back(filled.error().message);
   if (!filled) return fail_with(filled.error());
@@ -213,8 +213,8 @@ void JournalRepair::switch_to_snapshot(std::string_view why) {
   publish_progress("waiting for a leader and a snapshot");
 }
 
-/// Persists that this node may lack acknowledged batches; call before discarding any. If no vote is stored for the
-/// leader's term, records one for the leader, because a directory restored from backup may have lost its vote.
+/// Records on disk that this node may lack batches it acknowledged. Call before discarding any batch. Also records a
+/// vote for the current leader if its term has none, because a restore from backup may have erased a vote.
 bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
@@ -230,8 +230,8 @@ void JournalRepair::end_before() {
   if (begin_recovering()) refetch_from_gap(gaps_.front().chain.has_value());
 }
 
-/// Rewinds to the last batch known to be committed. Used when the batches before the gap conflict with the committed
-/// log. This happens when they were truncated earlier and the corruption destroyed the record of that truncation.
+/// Discards and refetches everything after the last batch known to be committed. This is needed when corruption has
+/// destroyed a truncation record, so that truncated batches reappear and conflict with the committed log.
 void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
@@ -316,7 +316,7 @@ void JournalRepair::finish() {
         {ErrorCode::corrupt, fmt::format("{}/{}, even after repair; check the disk and replace this member with "
                                          "'lockstep cluster add' and 'lockstep cluster remove'",
                                          recovered_.directory, describe(next))});
-  // The tail is still incomplete: a new leader's commit index may lag what this member executed. Ask again later.
+  // Batches this member once executed are still missing, because a new leader's commit index can lag. Retry later.
   if (end_ && next.before == *end_) leader_status_.reset(), backoff_until_ns_ = now_ns_ + backoff_ns;
   first_gap_ = next;
   gaps_.assign(left->begin(), left->end());
@@ -376,7 +376,7 @@ void JournalRepair::on_snapshot_piece(consensus::NodeId, const SnapshotPiece& pi
   if (!has_ended()) fetch_.take_piece(piece, bytes, now_ns_);
 }
 
-/// Serves valid local batches during repair. The reply omits batch_piece_intact, so the peer must verify them.
+/// Serves readable batches to a peer while this journal is itself under repair. The peer must verify them.
 void JournalRepair::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   std::string body;
   if (has_ended()) return;

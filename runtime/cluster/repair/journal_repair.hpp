@@ -4,7 +4,7 @@
 /// JournalRepair runs in place of the Replicator when the journal has gaps, and fills them from peers. Meanwhile the
 /// member does not execute, vote or acknowledge. When no gap remains, the node is reopened.
 ///
-///     only a seal or header is lost               rewrite it locally
+///     only segment metadata is lost               rewrite it locally
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
 ///     all peers have pruned the batches           replace the journal with a peer's snapshot
@@ -53,7 +53,7 @@ class JournalRepair final : public Agent,
   static constexpr std::int64_t retry_ns = 1'000'000'000;  ///< Timeout before trying another peer.
   static constexpr std::int64_t backoff_ns = 100'000'000;  ///< Backoff after all peers were tried.
 
-  /// `recovered` must have gaps. `left` describes the readable part of the journal.
+  /// `recovered` must list at least one range of missing batches. `left` is the Raft state that is still readable.
   JournalRepair(PeerMesh& peers, Disk& disk, Recovered recovered, CorruptLog left);
 
   [[nodiscard]] std::string_view name() const override { return "journal repair"; }
@@ -126,9 +126,9 @@ class JournalRepair final : public Agent,
   std::deque<Gap> gaps_;
   Gap first_gap_;  ///< First gap found by the last scan. Repair fails if a rescan finds it again.
   Strategy strategy_ = Strategy::fill;
-  bool up_to_snapshot_ = false;         ///< Fetch only up to the snapshot: no later chain hash is known.
+  bool up_to_snapshot_ = false;         ///< Fetch only up to the local snapshot, as later batches cannot be verified.
   std::optional<JournalPosition> end_;  ///< New end of the journal, if the tail was lost.
-  std::uint64_t segment_bytes_ = 0;     ///< Size of the gap's segment; 0 if unknown.
+  std::uint64_t segment_bytes_ = 0;     ///< Size of the segment file under repair; 0 if unknown.
   JournalPosition position_;            ///< Position after the last fetched batch.
   std::vector<Gathered> gathered_;
   std::uint64_t gathered_bytes_ = 0;  ///< On-disk size of the fetched batches.

@@ -34,7 +34,7 @@ class RepairSource {
   Disk& disk_;
   std::string directory_;
   std::size_t max_body_;
-  std::map<consensus::NodeId, JournalReader> readers_;  ///< Positioned after the last batch sent to each peer.
+  std::map<consensus::NodeId, JournalReader> readers_;  ///< One reader per peer, positioned after the last batch sent.
 };
 
 }  // namespace lockstep::cluster

@@ -102,7 +102,7 @@ std::int64_t SnapshotFetch::deadline_ns() const {
   return stage_ == Stage::fetching ? asked_ns_ + retry_ns : 0;
 }
 
-/// Syncs the file first, so that the verified data survives a crash.
+/// Syncs the downloaded file, so that it survives a crash, and starts verifying it.
 void SnapshotFetch::begin_verifying() {
   if (auto synced = disk_.sync(file_.id()); !synced) return reject(synced.error().message);
   file_.close();

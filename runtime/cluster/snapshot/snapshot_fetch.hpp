@@ -49,7 +49,7 @@ class SnapshotFetch {
   /// Returns the time by which work() must be called again.
   [[nodiscard]] std::int64_t deadline_ns() const;
 
-  /// Returns the install request once, after its file is verified. The caller then owns the file.
+  /// Removes and returns the install request if its snapshot is downloaded and verified. The caller then owns the file.
   [[nodiscard]] std::optional<consensus::Message> take();
   /// Drops offers and downloads of snapshots at or below `committed`.
   void drop_through(consensus::Index committed);

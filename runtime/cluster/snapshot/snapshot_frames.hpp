@@ -62,7 +62,7 @@ static_assert(offsetof(SnapshotPiece, offset) == 24 && offsetof(SnapshotPiece, l
 [[nodiscard]] std::string encode(const consensus::InstallRequest& request);
 [[nodiscard]] Result<consensus::InstallRequest> read_install_request(std::span<const std::byte> body);
 
-/// Both decode the SnapshotPiece header and check the body length. In a snapshot_piece, the data follows the header.
+/// These two functions decode the SnapshotPiece header at the start of `body` and check the body's length.
 [[nodiscard]] Result<SnapshotPiece> read_snapshot_fetch(std::span<const std::byte> body);
 [[nodiscard]] Result<SnapshotPiece> read_snapshot_piece(std::span<const std::byte> body);
 

@@ -19,15 +19,15 @@ namespace lockstep::cluster {
 
 class SnapshotRetention {
  public:
-  /// Maximum entries (104 bytes each) that the engine keeps before a snapshot. A peer that lags further gets the
-  /// snapshot.
+  /// Maximum number of entries (104 bytes each) older than the snapshot that Raft keeps in memory. A peer that lags
+  /// further is sent the snapshot.
   static constexpr consensus::Index trailing_limit = 1U << 18U;
 
   /// A null `control` disables snapshots. `newest` is the snapshot the node started from.
   SnapshotRetention(SnapshotControl* control, JournalWriter& writer, const std::optional<consensus::Snapshot>& newest);
 
-  /// Records a newly written snapshot and prunes the journal, if a majority has confirmed the state up to its index
-  /// (`agreed`). Adds Raft engine actions to `update` and returns the amount of work done.
+  /// Records a newly written snapshot and prunes the journal. Waits until `agreed`, the last batch whose state a
+  /// majority confirmed, reaches the snapshot. Adds Raft actions to `update` and returns the amount of work done.
   [[nodiscard]] Result<int> keep(consensus::Engine& engine, std::uint64_t agreed, std::uint64_t now_ms,
                                  consensus::Update& update);
   /// Returns the newest stored snapshot.

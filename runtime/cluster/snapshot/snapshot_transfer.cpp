@@ -43,7 +43,7 @@ void SnapshotTransfer::offer_to(consensus::NodeId peer) {
 }
 
 /// Returns true if the newest snapshot may be offered to peers. The hard state records a snapshot only after a majority
-/// has agreed on its state. A fenced or log-only member offers none.
+/// has agreed on its state. A member that has stopped applying the log offers no snapshot.
 bool SnapshotTransfer::has_agreed_snapshot() const {
   return !parts_.divergence.is_fenced() && !parts_.state.is_log_only() && retention_.newest() &&
          retention_.newest()->mark.index <= parts_.writer.hard_state().snapshot_index;

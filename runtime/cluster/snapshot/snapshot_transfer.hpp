@@ -64,7 +64,7 @@ class SnapshotTransfer final : public SnapshotHandler {
   SnapshotControl* control_;
   SnapshotRetention retention_;
   SnapshotFetch fetch_;
-  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< Defers pruning while a peer downloads a snapshot.
+  std::uint64_t hold_snapshots_until_ms_ = 0;  ///< No pruning until this time, because a peer is downloading.
   /// The highest (snapshot index, offset) requested by each peer.
   std::map<consensus::NodeId, std::pair<std::uint64_t, std::uint64_t>> fetched_up_to_;
 };

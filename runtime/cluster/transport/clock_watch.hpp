@@ -27,8 +27,8 @@ class ClockWatch {
   void note(consensus::NodeId node, std::int64_t real_ns, const Now& now) {
     others_[node] = {real_ns - now.steady_ns, now.steady_ns};
   }
-  /// Returns 0 unless a majority disagrees with the local clock. Otherwise returns the offset from the nearest of their
-  /// clocks, which is positive if the local clock is ahead. Call periodically.
+  /// Returns the local clock's skew (positive if ahead), or 0 unless a majority of voters disagree with it. The skew is
+  /// measured against the closest clock in that majority. Call periodically.
   [[nodiscard]] std::int64_t evaluate(const consensus::Membership& members, const Now& now);
 
  private:

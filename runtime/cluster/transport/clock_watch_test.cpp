@@ -32,7 +32,7 @@ struct Watched {
   std::int64_t now_s = 0;
 };
 
-TEST_CASE("persistent skew against two of three voters is detected") {
+TEST_CASE("a clock that persistently differs from both other voters' clocks is reported as skewed") {
   Watched node;
   CHECK(node.after(10, 4, {0, 0}) == 0);
   CHECK(node.after(2, 60, {0, 1}) == 0);
@@ -53,7 +53,7 @@ TEST_CASE("when three clocks all disagree, only the median clock is not reported
   CHECK(Watched().after(10, 120, {0, 60}) == 60);
 }
 
-TEST_CASE("learners and stale samples are ignored") {
+TEST_CASE("clock samples are ignored if they are stale or come from a learner") {
   Watched node;
   node.members[2].role = MemberRole::learner;
   node.members.push_back({4, "d:1", MemberRole::voter});

@@ -91,19 +91,19 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
-/// A node's identity. The handshake fails unless cluster, application, schema and genesis match.
+/// The first handshake message. Both sides must have the same cluster, application, schema and genesis record.
 struct PeerHello {
   std::uint64_t magic = peer_magic;
   std::uint32_t version = peer_version;
   std::uint8_t is_empty = 0;     ///< 1 if the sender has no log and no recorded vote.
   std::uint8_t upgrades = 0;     ///< 1 if the sender accepts other builds (rolling upgrade).
-  std::uint8_t is_log_only = 0;  ///< 1 if the sender is log-only and will report no checkpoints.
+  std::uint8_t is_log_only = 0;  ///< 1 if the sender does not apply the log and so sends no state hashes.
   std::uint8_t zero = 0;
   ClusterId cluster_id;
   std::uint64_t node = 0;
   std::uint64_t application = 0;  ///< Application::digest(): messages, actors and state layout.
   std::uint64_t schema_id = 0;
-  Digest genesis;  ///< See genesis_digest().
+  Digest genesis;  ///< Hash of the genesis record, the first record in the journal.
   BuildId build;
   std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
 };

@@ -38,7 +38,7 @@ class RemovalHandler {
 class CheckpointHandler {
  public:
   virtual ~CheckpointHandler() = default;
-  /// Reports a completed handshake. A log-only peer sends no checkpoints on this connection.
+  /// Reports a completed handshake. If `is_log_only`, the peer does not apply the log and will send no state hashes.
   virtual void on_handshake_done(consensus::NodeId peer, bool is_log_only) = 0;
   virtual void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) = 0;
 };
@@ -46,7 +46,7 @@ class CheckpointHandler {
 class SnapshotHandler {
  public:
   virtual ~SnapshotHandler() = default;
-  /// Ignores the request by default, for nodes that only download.
+  /// Handles a request for a snapshot chunk. The default ignores it, which suits nodes that serve no snapshots.
   virtual void on_snapshot_fetch(consensus::NodeId, const SnapshotPiece&) {}
   virtual void on_snapshot_piece(consensus::NodeId peer, const SnapshotPiece& piece,
                                  std::span<const std::byte> bytes) = 0;
@@ -59,7 +59,7 @@ class RepairHandler {
   virtual void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) = 0;
 };
 
-/// Frames for a null handler are validated and then dropped.
+/// One handler per protocol. If a handler is null, its frames are validated and then dropped.
 struct PeerHandlers {
   RaftHandler* raft = nullptr;
   LeadershipHandler* leadership = nullptr;

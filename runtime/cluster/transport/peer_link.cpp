@@ -11,7 +11,7 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Larger than PeerHello, so that later versions can extend it.
+/// Size limit for handshake frames. It exceeds the size of PeerHello, so that later versions can add fields.
 constexpr std::size_t max_handshake_bytes = 1024;
 
 /// Returns true if the length field is really the start of a TLS handshake or alert record (type, then version 3.x).

@@ -37,12 +37,12 @@ class PeerLink {
     std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
     std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.
     std::vector<consensus::NodeId> removed;  ///< Former members. They may connect only to learn of their removal.
-    /// Admit any node that has the key. Set while no leader is known, because the local membership may be stale.
+    /// Admit any node with the cluster key. Set while no leader is known, because the local membership may be stale.
     bool accepts_non_members = false;
     std::size_t max_body = 0;
   };
 
-  /// `nonce` must be random and unique per link. `dialed` is the expected peer, or 0 for an acceptor.
+  /// `nonce` must be random and unique per link. `dialed` is the expected peer, or 0 for an incoming connection.
   PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[32], consensus::NodeId dialed);
 
   /// Consumes at most one frame and returns the number of bytes used. Discards all input after a failure.
@@ -57,9 +57,9 @@ class PeerLink {
 
   /// Returns true once the handshake is complete.
   [[nodiscard]] bool is_open() const { return stage_ == Stage::open; }
-  /// Returns the node ID claimed by the peer, or 0 until its hello is accepted.
+  /// Returns the node ID claimed by the peer, or 0 until its first handshake message is accepted.
   [[nodiscard]] consensus::NodeId peer() const { return peer_.node; }
-  /// Returns the peer's build. Valid once its hello is accepted.
+  /// Returns the peer's build ID. Valid once its first handshake message is accepted.
   [[nodiscard]] const BuildId& build() const { return peer_.build; }
   [[nodiscard]] bool is_log_only() const { return peer_.is_log_only != 0; }
   /// Returns the failure reason, or an empty string.

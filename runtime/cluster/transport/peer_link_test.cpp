@@ -129,7 +129,7 @@ TEST_CASE("different builds connect if either side enables upgrades") {
   }
 }
 
-TEST_CASE("a TLS peer is recognized by its first bytes") {
+TEST_CASE("a plaintext link detects from the first bytes that the peer uses TLS") {
   for (const std::string_view wire_bytes :
        {std::string_view("\x16\x03\x01\x01", 4), std::string_view("\x15\x03\x03\0", 4)}) {
     Pair pair;

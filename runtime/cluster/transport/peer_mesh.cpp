@@ -72,7 +72,7 @@ void PeerMesh::set_local_state(const State& state) {
 void PeerMesh::send_removal_notice(Connection& connection) {
   connection.is_removed = true;
   const auto gone = std::ranges::find(removed_, connection.link->peer(), &RemovedPeer::node);
-  if (gone == removed_.end()) return;  // The learner's addition was never committed, so no notice is needed.
+  if (gone == removed_.end()) return;  // The peer was never a committed member, so it needs no removal notice.
   write_frame(PeerFrameKind::removed, object_bytes(RemovedBody{gone->index}), connection.link->output());
 }
 

@@ -55,7 +55,7 @@ class PeerMesh {
   struct Options {
     PeerHello hello;  ///< This node's handshake message. Each connection adds a nonce.
     ClusterKey key;
-    std::vector<PeerAddress> peers;  ///< Excludes this node.
+    std::vector<PeerAddress> peers;  ///< The other members.
     std::size_t max_batch_bytes = 1 << 20;
     std::size_t max_output_bytes = 32 << 20;  ///< Per-peer backlog above which messages are dropped.
     std::int64_t handshake_timeout_ns = 2'000'000'000;
@@ -63,7 +63,7 @@ class PeerMesh {
     std::int64_t reverse_dial_delay_ns = 700'000'000;  ///< Time disconnected before dialing a node with a lower ID.
     std::int64_t keepalive_ns = 200'000'000;           ///< Idle time before a keepalive is sent.
     std::int64_t silence_ns = 1'000'000'000;           ///< Time without input before a connection is closed.
-    std::function<void(std::span<std::uint8_t>)> draw_nonce;  ///< Must be cryptographically secure.
+    std::function<void(std::span<std::uint8_t>)> draw_nonce;  ///< Fills a buffer with cryptographic random bytes.
   };
 
   /// `network` must outlive the mesh and must not be shared.
@@ -89,7 +89,7 @@ class PeerMesh {
   void send(const consensus::Message& message, BatchSource& batches);
   /// Queues a frame with an already encoded body.
   void send(consensus::NodeId node, PeerFrameKind kind, std::span<const std::byte> body);
-  /// Queues a checkpoint for every connected peer.
+  /// Queues this member's state hashes for every connected peer.
   void broadcast(const Checkpoint& checkpoint);
   /// Sends the queued frames. Call once per poll iteration.
   void flush();
@@ -103,7 +103,7 @@ class PeerMesh {
   struct Connection {
     io::ConnectionId id{};
     std::unique_ptr<PeerLink> link;
-    std::string in_flight;  ///< Must stay unchanged until the `sent` event.
+    std::string in_flight;  ///< Bytes being sent. They must stay unchanged until the `sent` event.
     bool sending = false;
     bool connected = false;
     bool is_removed = false;  ///< The peer was removed; close once the output is sent.
@@ -111,7 +111,7 @@ class PeerMesh {
     std::int64_t last_received_ns = 0;
     std::int64_t last_sent_ns = 0;
   };
-  /// Suppresses repeated faults in the log, and limits different faults to one per second.
+  /// Rate-limits logging of connection errors: repeats are dropped, and new errors are logged at most once a second.
   struct LoggedFault {
     std::string fault;
     std::int64_t quiet_until_ns = 0;
@@ -123,7 +123,7 @@ class PeerMesh {
     std::int64_t lost_ns = 0;    ///< Time of the last disconnect.
     bool is_non_member = false;  ///< Not a known member; erased on disconnect.
     LoggedFault logged;
-    BuildId logged_build;  ///< The last mismatched build that was logged.
+    BuildId logged_build;  ///< The peer's build ID when a build mismatch was last logged.
   };
 
   [[nodiscard]] Peer* find_node(consensus::NodeId node);
@@ -137,7 +137,7 @@ class PeerMesh {
   void take(Connection& connection, std::span<const std::byte> bytes, const PeerHandlers& handlers);
   /// Returns the peer that owns `connection`, or null if it is not attached to one.
   [[nodiscard]] Peer* owner(const Connection& connection);
-  /// Returns null for a removed member, which is sent a removal notice.
+  /// Assigns the connection to its peer and returns the peer. For a removed member, sends a notice and returns null.
   Peer* attach(Connection& incoming);
   void send_removal_notice(Connection& connection);
   [[nodiscard]] bool dials(const Peer& peer) const;
@@ -147,7 +147,7 @@ class PeerMesh {
   void log_fault(const Connection& connection, std::string_view fault);
   void drop(Connection& connection, const std::string& why);
   void closed(const io::NetworkEvent& event);
-  /// Takes ownership of `connection` and schedules a redial of its peer.
+  /// Removes `connection` from its owner and returns it. Schedules a reconnect to its peer.
   std::unique_ptr<Connection> detach(Connection& connection);
   void drop_silent();
   void send_keepalives();

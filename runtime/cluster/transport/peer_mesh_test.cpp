@@ -213,7 +213,7 @@ TEST_CASE("a peer is disconnected after a protocol violation and can reconnect")
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("peers and clients share a reactor with real sockets") {
+TEST_CASE("peer and client connections share one event loop over real sockets") {
   std::array<std::unique_ptr<io::Reactor>, 3> reactors;
   std::array<std::unique_ptr<io::NetworkSplit>, 3> splits;
   std::array<io::Endpoint, 3> at;
@@ -314,7 +314,7 @@ TEST_CASE("a node with an empty log may connect as a learner but not as a voter"
   CHECK(net.wait([&] { return net.all_connected(); }));
 }
 
-TEST_CASE("each handshake reports whether the peer is log-only") {
+TEST_CASE("each handshake reports whether the peer stores the log without applying it") {
   Simulated net(7);
   net.meshes[1]->set_local_state({.is_log_only = true});
   REQUIRE(net.wait([&] { return net.all_connected(); }));

@@ -76,7 +76,7 @@ class Server {
 
   std::map<ConnectionId, std::vector<std::byte>> received;
   std::map<ConnectionId, int> sent;
-  std::map<ConnectionId, int> closed_error;  ///< Set by the `closed` event.
+  std::map<ConnectionId, int> closed_error;  ///< The errno (or 0) of each closed connection.
   std::vector<ConnectionId> accepted;
   std::size_t closes = 0;
   std::function<void(const NetworkEvent&)> on_event = [](const NetworkEvent&) {};

@@ -18,7 +18,7 @@ namespace {
 /// Sends are encrypted in chunks of this size to bound buffering.
 constexpr std::size_t part_bytes = 256U << 10U;
 constexpr std::size_t record_bytes = SSL3_RT_MAX_PLAIN_LENGTH;
-/// Key update interval: at most 1 GiB, well below the AES-GCM limit (RFC 8446, 5.5).
+/// TLS records sent between key updates. They hold at most 1 GiB, well below the AES-GCM limit (RFC 8446, 5.5).
 constexpr std::uint32_t records_per_key = 1U << 16U;
 
 /// Fatal protocol_version alert (RFC 8446). Sent to a plaintext peer so that it can diagnose the mismatch.
@@ -49,7 +49,7 @@ struct TlsNetwork::Session {
   };
   std::unique_ptr<SSL, Free> ssl;
   bool received_any = false;    ///< At least one byte has arrived.
-  bool hello_sent = false;      ///< Outbound only: the ClientHello was sent.
+  bool hello_sent = false;      ///< This side opened the connection and has sent its ClientHello.
   bool closed_locally = false;  ///< The caller has called close().
   std::string fault;            ///< Error message, or empty if the session has not failed.
 
@@ -112,7 +112,7 @@ void TlsNetwork::take(const NetworkEvent& event) {
   }
   if (event.kind == NetworkEventKind::closed) return end(event);
   Session* const session = find(event.connection);
-  if (session == nullptr) return;  // NetworkSplit may have queued the event before close().
+  if (session == nullptr) return;  // The connection was closed after this event was queued.
   if (event.kind == NetworkEventKind::sent) return finish_send(event.connection, *session);
   if (event.kind == NetworkEventKind::received) return decrypt(event.connection, *session, event.data);
   events_.push_back(event);

@@ -58,7 +58,7 @@ class TlsNetwork final : public Network {
   Network& network_;
   TlsCredentials credentials_;
   std::unordered_map<ConnectionId, std::unique_ptr<Session>> sessions_;
-  std::vector<std::unique_ptr<Session>> ended_;  ///< Keeps the error text of `closed` events until the next poll().
+  std::vector<std::unique_ptr<Session>> ended_;  ///< Closed sessions, kept until the next poll() for their error text.
   std::vector<NetworkEvent> events_;
   std::vector<std::byte> received_;  ///< Plaintext for the events of the last poll().
   std::size_t received_bytes_ = 0;

@@ -178,7 +178,7 @@ TEST_CASE("a certificate from another CA is rejected and both sides report the r
   }
 }
 
-TEST_CASE("a connection between TLS and plaintext peers closes with a diagnosis") {
+TEST_CASE("a connection between a TLS peer and a plaintext peer closes with an error that explains the mismatch") {
   const Nodes nodes;
   Pair to_plain;
   to_plain.connect(&nodes.one, nullptr);

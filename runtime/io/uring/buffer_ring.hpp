@@ -28,7 +28,7 @@ class BufferRing {
   /// Returns the number of buffers available to the kernel.
   [[nodiscard]] std::uint32_t available() const { return available_; }
 
-  /// Must be called for every completion that carries a buffer id, even a failed one.
+  /// Records that the kernel took a buffer. Call for every completion that carries a buffer id, even a failed one.
   void consumed() { --available_; }
   void recycle(std::uint32_t index);
   /// Makes recycled buffers available to the kernel.

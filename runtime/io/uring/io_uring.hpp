@@ -71,7 +71,7 @@ class IoUring {
 
   /// Submits queued entries and runs deferred completions without blocking. Makes no system call when idle.
   void submit_and_gather();
-  /// Submits queued entries and waits for a completion or the timeout (negative: none).
+  /// Submits queued entries and waits for a completion or the timeout. A negative timeout never expires.
   void submit_and_sleep(std::int64_t timeout_ns);
 
   /// Returns true if completions are ready, or will be after submit_and_gather().
@@ -90,7 +90,8 @@ class IoUring {
     }
   }
 
-  /// Counts submit, collect and wait calls. With SQPOLL, few of them are system calls. Thread-safe.
+  /// Returns how often the ring was submitted to, polled or waited on. With SQPOLL, few of these operations need a
+  /// system call. Thread-safe.
   [[nodiscard]] std::uint64_t enters() const { return enters_.value(); }
   /// Counts completion queue overflows, on which the kernel buffers completions and ends multishot requests.
   /// Thread-safe.

@@ -49,7 +49,7 @@ std::vector<std::uint32_t> up_to(std::uint32_t count) {
   return all;
 }
 
-TEST_CASE("a completion tag survives packing into 64 bits and matches only its own generation") {
+TEST_CASE("a completion tag survives packing into 64 bits and does not match a reused slot") {
   const Tag tag{TagKind::send, 0x01ABCDEF, 0xFFFF'FFFE};
   const Tag back = Tag::unpack(tag.packed());
   CHECK(back.kind == TagKind::send);
@@ -111,7 +111,7 @@ TEST_CASE("the kernel rejects a thread that does not own the ring") {
   CHECK(result == -EEXIST);
 }
 
-TEST_CASE("closing another thread's ring keeps the caller's ring registered") {
+TEST_CASE("closing another thread's io_uring does not unregister the calling thread's own io_uring") {
   IoUring own;
   if (!open_or_skip(own, 8, 64)) return;
   REQUIRE(own.bind_to_this_thread() == 0);

@@ -11,7 +11,7 @@
 
 namespace lockstep::io::abi {
 
-// The kernel reads the tail at byte 14 of the first entry; a header that moved it would corrupt the ring silently.
+// The kernel reads the ring's tail at byte 14. A liburing version with another layout would silently corrupt the ring.
 static_assert(offsetof(io_uring_buf_ring, tail) == 14 && sizeof(io_uring_buf) == 16);
 static_assert(sizeof(io_uring_cqe) == 16 && sizeof(io_uring_sqe) == 64);
 
@@ -21,8 +21,8 @@ inline int enable_rings(const io_uring& ring) {
   return io_uring_register(static_cast<unsigned>(ring.ring_fd), IORING_REGISTER_ENABLE_RINGS, nullptr, 0);
 }
 
-/// Stops io_uring_queue_exit() from unregistering the ring descriptor. The index is per thread, so on another thread it
-/// would unregister the wrong ring.
+/// Stops io_uring_queue_exit() from unregistering the ring descriptor. Each thread has its own table of registered
+/// rings, so a call from another thread would unregister the wrong ring.
 inline void forget_registered_descriptor(io_uring& ring) {
   constexpr unsigned registered = 1;  // INT_FLAG_REG_RING in liburing.
   ring.int_flags = static_cast<decltype(ring.int_flags)>(ring.int_flags & ~registered);

@@ -29,7 +29,7 @@ class UringDisk final : public PosixFiles {
   void on_completion(const RingCompletion& completion);
   /// Collects finished background jobs. Returns the number of completions ready for poll().
   std::size_t gather();
-  /// Returns the number of incomplete writes and syncs.
+  /// Returns the number of writes and syncs still in flight.
   [[nodiscard]] std::uint32_t in_flight() const { return operations_.in_flight(); }
 
  private:

@@ -149,7 +149,7 @@ void UringNetwork::starve(std::uint32_t slot) {
 
 void UringNetwork::prepare() {
   buffer_ring_.publish();
-  // Rearm waiting connections in FIFO order, at most one per available buffer.
+  // Restart receiving on connections that ran out of buffers, oldest first, at most one per available buffer.
   std::size_t candidates = std::min<std::size_t>(starved_.size(), buffer_ring_.available());
   for (; candidates > 0; --candidates) {
     const ConnectionId id = starved_.front();
@@ -292,7 +292,7 @@ void UringNetwork::resume(ConnectionId id) {
   }
   const std::uint32_t slot = ConnectionTable<Connection>::slot_of(id);
   if (connection->peer_ended) return end(slot, connection->error);
-  // If the cancelled receive is still in flight, its final completion rearms it.
+  // If the receive that pause() cancelled is still in flight, its completion handler starts the new receive instead.
   if (!connection->receiving) arm_receive(slot);
 }
 

@@ -49,7 +49,7 @@ class UringNetwork final : public Network {
 
   // Called by the reactor.
   void on_completion(const RingCompletion& completion);
-  /// Publishes recycled buffers and rearms waiting receives and listeners. Call before submitting.
+  /// Returns recycled buffers to the kernel and restarts stalled receives and accepts. Call before submitting I/O.
   void prepare();
   [[nodiscard]] std::int64_t deadline_ns() const { return backoff_until_ns_; }
   /// Returns true if poll() must run before sleeping, to deliver events or to free buffers for waiting connections.
@@ -59,10 +59,10 @@ class UringNetwork final : public Network {
   struct Connection : ConnectionBase {
     std::unique_ptr<DialingSocket> dialed;  ///< Keeps the address valid during connect.
     bool ending = false;
-    bool receiving = false;         ///< A receive is armed.
+    bool receiving = false;         ///< A multishot receive is in flight.
     bool starved = false;           ///< Waiting for a receive buffer.
-    bool peer_ended = false;        ///< EOF or an error is deferred until resume().
-    int error = 0;                  ///< Reported in the `closed` event.
+    bool peer_ended = false;        ///< EOF or an error arrived while paused. resume() reports it.
+    int error = 0;                  ///< The errno to report in the `closed` event, or 0.
     std::uint32_t outstanding = 0;  ///< Operations in flight for this connection.
   };
   struct Listener {
@@ -81,7 +81,7 @@ class UringNetwork final : public Network {
   void on_connect(const RingCompletion& completion);
   void on_receive(const RingCompletion& completion);
   void on_send(const RingCompletion& completion);
-  /// Delivers, holds or recycles the buffer of a receive completion.
+  /// Queues received data as an event, or holds it if the connection is paused. Recycles the buffer if it is unneeded.
   void take_data(std::uint32_t slot, const RingCompletion& completion);
   void add_connection(int fd, std::uint32_t listener);
   void peer_ended(std::uint32_t slot, int error);

@@ -17,7 +17,7 @@ namespace lockstep::io {
 struct ZeroCopyReceiveTrial {
   struct Interface {
     std::string name;
-    int error = 0;  ///< ERANGE means that the interface supports RECV_ZC.
+    int error = 0;  ///< The probe's errno. ERANGE (no such queue) means that zero-copy receive is supported.
   };
   bool known = false;  ///< The kernel supports RECV_ZC (Linux 6.15 or newer).
   std::vector<Interface> interfaces;

@@ -9,7 +9,7 @@ namespace lockstep::zero_copy_test {
 
 using namespace lockstep::io;
 
-TEST_CASE("zero-copy send support is reported as informational") {
+TEST_CASE("the host check reports zero-copy send support but passes without it") {
   const Capability works = describe_zero_copy_send(0);
   CHECK(works.good);
   CHECK(works.here == "works");
@@ -33,7 +33,7 @@ TEST_CASE("the zero-copy receive report distinguishes kernel, permission and int
   CHECK(describe_zero_copy_receive(trial).good);
 }
 
-TEST_CASE("the zero-copy receive probe registers no queue") {
+TEST_CASE("probing for zero-copy receive never takes over a network interface's receive queue") {
   for (const auto& each : try_zero_copy_receive().interfaces) {
     CAPTURE(each.name);
     CHECK(each.error > 0);

@@ -60,7 +60,7 @@ class TestClient {
   struct Pending {
     std::uint64_t number = 0;
     std::uint64_t account = 0;
-    std::int64_t balance = 0;  ///< The expected balance, or 0 for a transfer.
+    std::int64_t balance = 0;  ///< Balance that the reply to a deposit must report. 0 marks a transfer.
   };
 
   void deposit(std::uint64_t account) {

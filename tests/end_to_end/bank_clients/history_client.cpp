@@ -31,12 +31,12 @@ constexpr std::uint64_t accounts = 24;
 constexpr std::int64_t max_amount = 50;
 constexpr std::size_t max_depth = 5;  // Requests in flight per client.
 
-std::atomic<bool> stopped{false};  // Relaxed: publishes no other data.
+std::atomic<bool> stopped{false};  // Set on SIGTERM. Relaxed ordering suffices because it guards no other data.
 
 [[noreturn]] void die(const std::string& message) {
   fmt::print(stderr, "history_client: {}\n", message);
   std::fflush(stdout);
-  std::_Exit(1);  // Other threads are still running.
+  std::_Exit(1);  // Skip static destructors, because other threads are still running.
 }
 
 std::int64_t now_ns() {
@@ -62,7 +62,7 @@ lockstep::ClientOptions options_for(const std::string& addresses) {
   return options;
 }
 
-/// Retries, because the cluster may be unavailable when the client starts.
+/// Connects with retries, because the cluster may be unavailable when the client starts.
 lockstep::Client connect(const lockstep::ClientOptions& options) {
   for (int tries = 0;; ++tries) {
     auto client = lockstep::Client::connect(options);
@@ -145,7 +145,7 @@ class TestClient {
       const auto reply = client_.collect(oldest.number);
       if (reply) return print_entry(number_, oldest.operation, "ok", result_of(*reply));
       if (is_retryable(reply.error())) continue;               // The request is still in flight.
-      if (reply.error().trap == lockstep::TrapKind::no_actor)  // The actor exists only after its first write.
+      if (reply.error().trap == lockstep::TrapKind::no_actor)  // Never written to, so the balance is 0.
         return print_entry(number_, oldest.operation, "ok", "0");
       if (reply.error().kind != lockstep::ClientError::Kind::unknown)
         die(fmt::format("{} failed: {}", oldest.operation.kind, reply.error().message));
@@ -164,7 +164,7 @@ class TestClient {
   }
 
   std::size_t number_;
-  bool read_only_;  ///< Sends only queries, to test that a client without a session detects leader changes.
+  bool read_only_;  ///< If true, sends only reads. Tests failover for a client that never opens a session.
   lockstep::Client client_;
   std::mt19937_64 random_;
   std::deque<InFlight> in_flight_;

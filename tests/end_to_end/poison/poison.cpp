@@ -44,7 +44,7 @@ struct Adder {
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }
 };
 
-/// Translates the RESP command `ADD value`.
+/// Converts the Redis-protocol command `ADD value` into an Add message for the actor.
 void translate(lockstep::resp::Command& command) {
   if (command.name() != "ADD" || !command.has_arguments(1)) return;
   if (const auto value = command.integer(0)) command.ask<Add>(lockstep::ref<Adder>(1), *value);
@@ -57,7 +57,7 @@ void render(const lockstep::resp::Reply& reply, lockstep::resp::Writer& out) {
 
 constexpr lockstep::resp::Application resp_application{.translate = translate, .render = render};
 
-/// Implements `poison total HOST PORT`. Allows a stale read, so it works even on a node that has stopped executing.
+/// Prints the sum for `poison total HOST PORT`. Uses a stale read, which works even if the node stops applying its log.
 int print_total(const char* host, const char* port) {
   auto client = lockstep::Client::connect({.host = host, .port = static_cast<std::uint16_t>(std::stoi(port))});
   if (!client) return fmt::print(stderr, "{}\n", client.error().message), 1;

@@ -11,7 +11,7 @@ namespace lockstep::host_report_test {
 
 using namespace lockstep::io;
 
-TEST_CASE("every check has a value, and every failed check has a fallback and a remedy") {
+TEST_CASE("every doctor check reports a value, and a failed check also reports its consequence and a fix") {
   const auto rows = probe_host("no/such/directory/yet");
   CHECK(rows.size() >= 10);
   for (const Capability& row : rows) {

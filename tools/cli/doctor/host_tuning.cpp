@@ -18,7 +18,7 @@ namespace {
 
 namespace fs = std::filesystem;
 
-// With fewer CPUs, reserving one for the system costs more than the interference does.
+// CPU isolation is suggested only from this many CPUs. A smaller host cannot spare one for the operating system.
 constexpr std::size_t min_cpus_for_isolation = 4;
 // Linux defaults to 6 MiB (receive) and 4 MiB (send). Replicating a large batch needs about that much.
 constexpr std::int64_t min_buffer_bytes = std::int64_t{4} << 20;

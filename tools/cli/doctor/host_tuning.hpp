@@ -16,14 +16,14 @@ namespace lockstep::io {
 
 /// A device interrupt and its CPU affinity.
 struct DeviceInterrupt {
-  int number = 0;  ///< /proc/irq/NUMBER
+  int number = 0;  ///< IRQ number, as in /proc/irq/NUMBER.
   std::vector<int> cpus;
 };
 
 struct TuningFacts {
-  std::vector<int> cpus;      ///< Available to this process.
-  std::vector<int> isolated;  ///< isolcpus=
-  std::vector<int> tickless;  ///< nohz_full=
+  std::vector<int> cpus;      ///< CPUs that this process may run on.
+  std::vector<int> isolated;  ///< CPUs listed in the isolcpus= boot parameter.
+  std::vector<int> tickless;  ///< CPUs listed in the nohz_full= boot parameter.
   bool rcu_offloaded = false;
   bool irqbalance_runs = false;
   std::vector<DeviceInterrupt> interrupts;           ///< Disk and network interrupts that have fired.

@@ -66,7 +66,7 @@ TEST_CASE("an interrupt on an isolated CPU is always reported") {
   CHECK(disturbed.remedy == "for i in 38; do echo 0 > /proc/irq/$i/smp_affinity_list; done");
 }
 
-TEST_CASE("irqbalance is flagged only if CPUs could be isolated but are not") {
+TEST_CASE("doctor warns about irqbalance only if the host has enough CPUs to isolate some and isolates none") {
   TuningFacts facts = eight_cpus();
   CHECK(row(facts, "irqbalance").good);
   facts.irqbalance_runs = true;
@@ -92,7 +92,7 @@ TEST_CASE("with four or more CPUs, doctor suggests isolating all but the first")
 
 TEST_CASE("timer ticks and RCU callbacks on isolated CPUs are flagged") {
   TuningFacts facts = eight_cpus();
-  CHECK(row(facts, "nohz_full").good);  // The isolcpus row reports the lack of isolation.
+  CHECK(row(facts, "nohz_full").good);  // With no isolated CPUs, only the isolcpus check fails.
   facts.isolated = {6, 7};
   const Capability ticking = row(facts, "nohz_full");
   CHECK(!ticking.good);

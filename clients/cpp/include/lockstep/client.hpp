@@ -49,8 +49,8 @@ struct ClientOptions {
   std::uint16_t port = 0;
   /// Other cluster members. The client tries them in order when a node is unreachable or is not the leader.
   std::vector<NodeAddress> others = {};
-  std::chrono::milliseconds connect_timeout{2'000};   ///< Includes the handshake.
-  std::chrono::milliseconds request_timeout{10'000};  ///< Per reply, including reconnects.
+  std::chrono::milliseconds connect_timeout{2'000};   ///< Time limit for connecting, including the handshake.
+  std::chrono::milliseconds request_timeout{10'000};  ///< Time to wait for each reply, including reconnects.
   /// The client switches to the next node if a reply is pending and no data arrives for this long. Ignored if `others`
   /// is empty.
   std::chrono::milliseconds silence_timeout{2'000};
@@ -68,8 +68,8 @@ struct ClientError {
     misuse,       ///< The message is too large or the request is not in flight.
   };
   Kind kind = Kind::closed;
-  wire::WireError code{};          ///< Set for `rejected` and `trapped`.
-  TrapKind trap = TrapKind::none;  ///< Set for `trapped`.
+  wire::WireError code{};          ///< The node's error code, if `kind` is `rejected` or `trapped`.
+  TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped`.
   std::string message;
 };
 
@@ -148,10 +148,10 @@ class Client {
 
   /// Writes all queued requests to the socket.
   [[nodiscard]] ClientResult<void> flush();
-  /// Waits for the reply to `request`. Each reply can be collected once. Rejections and traps are returned as errors.
-  /// The call can be retried after `timeout` or `closed`.
+  /// Waits for the reply to `request`. Each reply can be collected once. Returns an error if the request was rejected
+  /// or its handler failed. The call can be retried after a `timeout` or `closed` error.
   [[nodiscard]] ClientResult<Reply> collect(std::uint64_t request);
-  /// Waits for any reply. If given, `failed` receives the number of the failed request, or 0.
+  /// Waits for the reply to any request. If that request failed, `*failed` is set to its number, and otherwise to 0.
   [[nodiscard]] ClientResult<Reply> collect_any(std::uint64_t* failed = nullptr);
 
   /// Stops tracking `request`. It may still execute.

@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Defines the state root hash, for both live state and snapshots:
+/// Defines the Merkle hash of all actor state, live or in a snapshot. An arena is one actor's memory, a shard is a
+/// group of actors, and the genesis digest is the hash of the journal's first record.
 ///
 ///     page    XXH3-128 of its bytes, up to the end of the used part of the arena.
 ///     tree    Level k has ceil(leaves / 64^k) nodes. Each is the XXH3-128 of up to 64 children, seeded with k.

@@ -117,8 +117,8 @@ class Engine {
   /// reapplied once known to be committed.
   virtual Result<void> start(std::uint64_t now_ms, StoredState state, Update& update) = 0;
 
-  /// Handles a message from an authenticated peer. The caller must first verify an AppendRequest's batches against
-  /// their descriptors, or fetch an InstallRequest's snapshot files. The node can still vote during that fetch.
+  /// Handles a message from an authenticated peer. For an AppendRequest, first verify each payload against its entry's
+  /// descriptor. For an InstallRequest, first fetch the snapshot files; the node can still vote during that fetch.
   virtual Result<void> receive(std::uint64_t now_ms, Message message, Update& update) = 0;
 
   /// Reports that the Append numbered `ticket` and all earlier ones are durable.
@@ -164,8 +164,9 @@ class Engine {
   /// does not make a current leader step down: use transfer().
   virtual void may_lead(bool allowed) = 0;
 
-  /// Lets a node that lost entries finish recovering at `last_index`, where the log of the leader of `term` ends. Ask
-  /// the leader for that index after start(), so that it covers every committed entry this node acknowledged earlier.
+  /// For a node that lost log entries, caps the index it must reach before campaigning at `last_index`, the last index
+  /// of the leader of `term`. Ask the leader for it after start(), so that it covers every committed entry that this
+  /// node acknowledged earlier.
   virtual void limit_recovery_target(Term term, Index last_index) = 0;
 
   [[nodiscard]] virtual const Status& status() const = 0;

@@ -62,7 +62,7 @@ Result<void> RaftCore::check_stored(const StoredState& state) const {
         state.entries[snapshot_index - state.first_index].term != mark.term)
       return bad("the log and the snapshot have different terms at the snapshot index");
   } else if (!state.entries.empty() && state.entries.front().kind != EntryKind::membership) {
-    return bad("the first log entry is not a membership entry");
+    return bad("there is no snapshot and the first log entry is not a membership entry");
   }
   Term term = 1;
   for (const Entry& entry : state.entries) {
@@ -214,7 +214,7 @@ Result<void> RaftCore::check_change(const Membership& next) const {
     if (before != nullptr && *before == member) continue;
     ++differences;
     if (before == nullptr && member.role == MemberRole::voter)
-      return reject(ErrorCode::usage, "add the node as a learner, then promote it after it has caught up");
+      return reject(ErrorCode::usage, "a new node cannot be a voter; add it as a learner and promote it later");
     if (before != nullptr && before->role != member.role && member.role == MemberRole::voter) promoted = &member;
   }
   for (const Member& member : membership_)

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Implements Engine with libraft and the workarounds in RaftRules. libraft tracks only the terms of log entries, so
-/// this class stores the descriptors, snapshot, in-flight appends and memberships. Not thread-safe.
+/// this class stores the entries, snapshot metadata, in-flight appends and memberships. Not thread-safe.
 
 #include <map>
 

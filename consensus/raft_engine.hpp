@@ -51,11 +51,11 @@ struct RaftRules {
   /// 15. The target of a leadership transfer delays ElectNow (Raft's TimeoutNow) until its log is durable. libraft
   /// would ignore the message, and client requests would block for an election timeout.
   bool campaign_once_durable = true;
-  /// 16. On receiving a membership entry, mark the previous one committed. Otherwise libraft reverts both if the later
-  /// one is truncated.
+  /// 16. On receiving a membership entry, mark the previous one committed, as leaders make one change at a time.
+  /// Otherwise libraft reverts both if the later one is truncated.
   bool settle_earlier_change = true;
-  /// 17. Run a pre-vote before every term increment. libraft runs only one, so a partitioned candidate disrupts the
-  /// leader when it rejoins.
+  /// 17. Run a pre-vote before every term increment. libraft skips it when retrying an election, so a partitioned
+  /// candidate keeps raising its term and disrupts the leader when it rejoins.
   bool pre_vote_each_term = true;
 };
 

@@ -120,9 +120,9 @@ Result<void> RaftCore::on(NodeId peer, const VoteRequest& request, Update& updat
   return deliver(peer, message, update);
 }
 
-/// Handles a vote request on a learner or spare, where libraft would always refuse. The candidate's log may already
-/// make this node a voter, so the election may need this vote. libraft only updates the term; this function applies the
-/// usual voting rules. The leader counts as active if it sent a message within the last election timeout.
+/// Handles a vote request on a non-voter, where libraft would always refuse. The candidate's log may already make this
+/// node a voter, so the election may need this vote. libraft only updates the term; this function applies the usual
+/// voting rules. Except in a leadership transfer, it refuses if a leader sent a message in the last election timeout.
 Result<void> RaftCore::vote_before_promotion(NodeId peer, const VoteRequest& request, Update& update) {
   const bool wanted = (request.disrupt_leader || !has_active_leader()) && request.term >= raft_current_term(&raft_) &&
                       !installing_ && !is_behind(request.last_index, request.last_term);

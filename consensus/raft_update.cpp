@@ -129,7 +129,7 @@ void RaftCore::take_message(const raft_message& message, Update& update) {
       const raft_install_snapshot& install = message.install_snapshot;
       LOCKSTEP_ASSERT(
           snapshot_ && snapshot_->mark.index == install.last_index && snapshot_->mark.term == install.last_term,
-          "libraft must offer the engine's current snapshot");
+          "the snapshot that libraft sends to a follower must be this node's latest");
       offered_to_[message.server_id] = install.last_index;
       update.messages.push_back({message.server_id, InstallRequest{install.term, *snapshot_}});
       return;

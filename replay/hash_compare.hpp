@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares the state hashes of several sources (running nodes or data directories) at their latest common checkpoint.
-/// An unreachable or partly unreadable source makes the result incomplete. Sources with a different cluster,
-/// application or genesis are incompatible.
+/// Compares nodes or data directories ("sources") at the latest batch for which all have a state hash. The result is
+/// "incomplete" if a source cannot be fully read, and "incompatible" if the sources differ in cluster, application or
+/// first journal record.
 
 #include <cstdint>
 #include <optional>

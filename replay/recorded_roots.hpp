@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares a replay with the hash log of the original run. Checkpoint positions are deterministic, so a checkpoint
-/// taken by only one of the runs is also a divergence.
+/// Compares a replay's checkpoints (periodic state hashes) with those the original run recorded. Both runs must hash at
+/// the same batches, so a checkpoint taken by only one of them is also a divergence.
 ///
 /// Call compare() for each checkpoint in order, then compare_end(). Single-threaded.
 
@@ -21,8 +21,8 @@ class RecordedRoots {
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.
   [[nodiscard]] Result<void> begin_at(const Checkpoint& restored);
-  /// Fails with ErrorCode::diverged if `now` differs from the recorded hash. If the hash log ends earlier, only
-  /// increments not_recorded(), since a crash may have lost the last entries.
+  /// Fails with ErrorCode::diverged if `now` differs from the recorded hash. If `now` is past the last recorded hash,
+  /// succeeds and counts it in not_recorded(), since a crash may have lost the newest hashes.
   [[nodiscard]] Result<void> compare(const Checkpoint& now);
   /// Compares the final state if the log has an entry for that batch.
   [[nodiscard]] Result<void> compare_end(const Checkpoint& now);

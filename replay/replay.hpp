@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Executes a journal from its first batch or from a snapshot, for startup and offline replay. The result does not
-/// depend on the thread layout.
+/// Rebuilds actor state by executing a journal from its first batch or from a snapshot. The result does not depend on
+/// the number of threads.
 ///
 /// The calling thread reads the journal. Other threads must not use the Execution until replay_journal() returns.
 

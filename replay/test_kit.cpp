@@ -93,7 +93,7 @@ std::string first_difference(const Application& application, const MemoryJournal
     }
     return where;
   }
-  return "the difference did not recur in two further replays";
+  return "two further replays, run to locate the state difference, agreed with each other";
 }
 
 }  // namespace

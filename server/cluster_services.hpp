@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The parts of a node that only a cluster member has: stored log, Raft engine, peer connections and replicator.
+/// Holds the components that only a cluster member needs: Raft log and engine, peer connections and replicator.
 ///
-/// Node builds them in steps. read_log() determines how far the journal may be replayed, and join() starts the
-/// replicator from there. If the journal has gaps, repair() creates a JournalRepair instead of the replicator.
+/// At startup, call read_log() to find the last batch known to be committed, replay up to it, then call join() to start
+/// replication. If the journal is missing batches, call repair() instead of join() to fetch them from peers.
 ///
 /// Single-threaded until the node starts.
 

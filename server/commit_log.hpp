@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Orders, stores and commits batches. A standalone node commits through a JournalAgent, and a cluster member through a
-/// Replicator. Both run on the first client I/O thread. This interface serves startup, shutdown and monitoring, and is
-/// not called per message.
+/// Starts, stops and monitors the component that stores and commits batches: JournalAgent on a standalone node, or
+/// Replicator (Raft) on a cluster member. That component runs on the first client I/O thread.
 
 #include <cstdint>
 #include <memory>
@@ -16,8 +15,8 @@ namespace lockstep {
 
 class CommitLog {
  public:
-  /// Opens the journal for appending, unless `mode` is halted. A member also listens for peers. `env` and `state` must
-  /// outlive the log.
+  /// Opens the journal for appending, unless `mode` is halted (a message keeps crashing the program). A cluster member
+  /// also listens for peers. `env` and `state` must outlive the log.
   [[nodiscard]] static Result<std::unique_ptr<CommitLog>> open(const NodeEnvironment& env, NodeMode mode,
                                                                StateMachine& state, Recovered journal,
                                                                std::unique_ptr<cluster::ClusterServices> member);

@@ -143,7 +143,7 @@ const std::vector<Key>& config_keys() {
           "Maximum size of a batch."),
       integer(
           "batches", "seal_depth", [](auto& c) -> auto& { return c.seal_depth; }, 1, 64,
-          "Keep filling the open batch while this many sealed batches await commit."),
+          "Keep adding requests to the current batch while this many earlier batches await commit."),
       integer(
           "journal", "segment_bytes", [](auto& c) -> auto& { return c.segment_bytes; }, 16 << 20, 1 << 30,
           "Size of a segment file."),
@@ -180,7 +180,7 @@ const std::vector<Key>& config_keys() {
           "Take a snapshot after this many journal bytes. 0 disables automatic snapshots."),
       integer(
           "snapshots", "keep", [](auto& c) -> auto& { return c.snapshots_kept; }, 2, 64,
-          "Number of snapshots to keep. The journal always reaches back to the second newest."),
+          "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
           "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 1 << 20, 1LL << 40,
           "Memory limit for copies of pages modified during a snapshot."),
@@ -189,13 +189,13 @@ const std::vector<Key>& config_keys() {
           "Journal bytes to retain for replay, beyond those the snapshots need."),
       integer(
           "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
-          "Maximum age of that extra journal, by record timestamp. 0 means no limit."),
+          "Maximum age of journal records retained only for replay. 0 means no limit."),
       integer(
           "genesis", "shards", [](auto& c) -> auto& { return c.genesis.shards; }, 1, 4096,
           "Number of shards. Determines execution order and cannot be changed later."),
       integer(
           "genesis", "max_rounds", [](auto& c) -> auto& { return c.genesis.max_rounds; }, 1, 4096,
-          "Rounds of actor messages per batch. Remaining messages are deferred to the next batch."),
+          "Maximum actor-to-actor message hops per batch. Further hops are deferred to the next batch."),
       integer(
           "genesis", "checkpoint_interval", [](auto& c) -> auto& { return c.genesis.checkpoint_interval; }, 1, 1 << 30,
           "Sequence numbers between checkpoints (state hashes)."),

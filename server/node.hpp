@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A complete node: journal, executors, perimeters, sequencer and their threads. The clock and I/O are injected, so the
-/// same code runs in simulation. open() calls recover_node() and returns a ServingNode or a RepairNode.
+/// A complete server: client I/O, request ordering, the journal and actor execution. The clock and I/O are injected, so
+/// the same code runs in simulation. open() returns a ServingNode, or a RepairNode if a member's journal has gaps.
 ///
 /// One thread must open, start, poll, stop and destroy the node. failed(), wants_reopening() and the admin endpoints
 /// are thread-safe.
@@ -38,9 +38,9 @@ using StartProgress = std::function<bool(std::uint64_t seq, std::uint64_t last_s
 
 class Node {
  public:
-  /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the state
-  /// differs from the hash log. `resp` is null without Redis support. Reference and pointer arguments must outlive the
-  /// node.
+  /// Recovers the data directory, replays the journal and binds the ports. Fails with ErrorCode::diverged if the
+  /// replayed state does not match the recorded hashes. A null `resp` disables the Redis protocol. Reference and
+  /// pointer arguments must outlive the node.
   [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Application& application, const resp::Application* resp,
                                                           const NodeConfig& config, Clock& clock,
                                                           const ReactorFactory& make_reactor,

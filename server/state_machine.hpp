@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A node's executors and the files derived from their state: hash log, snapshots, crash markers and actor log.
+/// Owns a node's executors, which run the actors, and their output files: state hashes, snapshots, records of handler
+/// crashes and actor log lines.
 ///
 /// No field changes after open(), so any thread may call the accessors. Each component has its own threading rules.
 
@@ -41,7 +42,7 @@ class StateMachine {
                                                                   const Genesis& genesis, ReplayPlan plan);
 
   /// Records the final state hash so that a replay can verify the end of the journal. Call after all threads have
-  /// stopped. A member with a full disk may have executed batches after `durable_index`.
+  /// stopped. The record also notes whether the last executed batch is on disk (its index is at most `durable_index`).
   [[nodiscard]] Result<void> close_hash_log(std::uint64_t durable_index);
 
   [[nodiscard]] const HardState& identity() const { return identity_; }

@@ -38,8 +38,8 @@ std::vector<std::unique_ptr<Runner>> ThreadLayout::make_runners(
   Runner::connect_peers(runners);
   if (!own_threads_ || agents.snapshots == nullptr) return runners;
 
-  // The snapshot thread wakes the executors when it frees buffer space, and the sequencer when it needs a state hash.
-  // No thread wakes the snapshot thread, so snapshots add no system calls to request processing.
+  // The snapshot thread wakes executor threads after freeing snapshot buffer space, and thread 0 to request a state
+  // hash. No thread wakes the snapshot thread, so snapshots add no system calls to request processing.
   std::vector<Runner*> peers{runners[0].get()};
   for (std::size_t i = agents.perimeters.size(); i < runners.size(); ++i) peers.push_back(runners[i].get());
   runners.push_back(

@@ -35,8 +35,8 @@ class Application {
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
-  /// Returns the schemas as stored in the journal. Each .bfbs follows a 16-byte header (little-endian u64 length, 8
-  /// zero bytes) and is zero-padded to a multiple of 16 bytes.
+  /// Returns the schemas as stored in the journal. Each binary FlatBuffers schema follows a 16-byte header
+  /// (little-endian u64 length, 8 zero bytes) and is zero-padded to a multiple of 16 bytes.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
   /// Returns the XXH3-64 of schema(), or 0 if it is empty. Stored in BatchHeader::schema_id.
   [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }

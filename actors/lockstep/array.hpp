@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Array is a fixed-size, bounds-checked array with value-initialised elements. It is stored inline, so it is rolled
-/// back with the enclosing object. It is an aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
+/// Array is a fixed-size, bounds-checked array for actor state. Its elements are value-initialised and stored inline.
+/// It is an aggregate: `Array<std::uint32_t, 3> levels{{1, 2, 3}};`.
 
 #include "lockstep/detail/elements.hpp"
 

@@ -109,8 +109,8 @@ class Context {
     }
   }
 
-  /// Sets a timer that delivers an M to this actor when journal time reaches `deadline`. A past deadline fires in the
-  /// next batch. Timers with equal deadlines fire in (actor, id) order.
+  /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
+  /// fires in the next batch of requests. Timers with equal deadlines fire in (actor, id) order.
   template <Message M, class... Args>
   TimerId at(Time deadline, const Args&... fields) {
     const std::int64_t deadline_ns = deadline.time_since_epoch().count();

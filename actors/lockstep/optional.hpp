@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Optional is an optional value for actor state. It has no undefined bytes and is all zero when empty. The value is
-/// stored inline, so the enclosing object's undo record covers its writes. Use it only inside a handler. It is
-/// move-only; call clone() to copy it.
+/// Optional replaces std::optional in actor state, which is hashed as raw bytes. It has no undefined bytes and is all
+/// zero when empty. The value is stored inline. Use it only inside a handler. It is move-only; call clone() to copy it.
 
 #include "lockstep/detail/elements.hpp"
 

@@ -119,8 +119,8 @@ class alignas(8) Pool {
     return true;
   }
 
-  /// Calls `visit(handle, object)` for each object in slot order, which is deterministic. The non-const overload saves
-  /// every object for undo. `visit` must not insert or erase.
+  /// Calls `visit(handle, object)` for each object in slot order, which is deterministic. The non-const overload copies
+  /// every object to the undo log, in case the handler fails. `visit` must not insert or erase.
   template <class Visit>
   void for_each(Visit&& visit) {
     for (std::uint32_t index = 0; index < high_; ++index) {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Query is the context of a read-only handler, `void on(const M&, Query&) const`. Queries run between batches and are
-/// not journaled. A Query is valid only during the call, on the executor's thread.
+/// Query is the context of a read-only handler, `void on(const M&, Query&) const`. Queries run between batches of
+/// writes and are not journaled. A Query is valid only during the call, on the thread that runs the handler.
 
 #include "lockstep/context.hpp"
 

@@ -6,8 +6,8 @@
 ///     using Receives = lockstep::Receives<Deposit, Withdraw>;  // Every message with a handler.
 ///     using Sends = lockstep::Sends<Credit>;                   // Every message sent to an actor.
 ///
-/// Sends is optional, and replies and timers need no entry in it. If no actor type declares Sends, executor threads
-/// need not wait for each other.
+/// Sends is optional, and replies and timers need no entry in it. If no actor type declares Sends, the threads that run
+/// actors need not wait for messages from each other.
 
 #include <algorithm>
 #include <array>

@@ -116,7 +116,7 @@ class Command {
                   "different message");
     static_assert(
         !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },
-        "lockstep: a RESP command cannot be a query, since it would not see the commands sent before it; "
+        "lockstep: a Redis command cannot use a query handler, which could run before earlier pipelined writes; "
         "handle the message with a Context");
     to_ = to.address();
     message_type_ = message_id<M>;

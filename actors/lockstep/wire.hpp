@@ -82,8 +82,8 @@ enum Capability : std::uint32_t {
   capability_sessions = 1U << 1,
 };
 
-/// The client's first frame. To resume a session, pass the id and secret from its HelloOk. With capability_sessions, a
-/// resume_session of 0 opens a new session.
+/// The client's first frame. To resume a session, pass the id and secret from its HelloOk. To open a new session, set
+/// capability_sessions and leave resume_session 0.
 struct Hello {
   std::uint64_t magic = wire::protocol_magic;
   std::uint16_t version_min = wire::protocol_version;

@@ -4,8 +4,8 @@
 /// Runs bank deposits through a node's request path, without network or disk: ordering, execution and reply, including
 /// batch and state hashing. One thread runs all stages, so the result excludes cross-thread costs.
 ///
-/// If `sessions` is nonzero, requests are deduplicated and replies are cached, as for lockstep's own clients. Otherwise
-/// both steps are skipped, as for Redis clients.
+/// `sessions` is the number of client sessions, which deduplicate requests and cache replies. With 0, both steps are
+/// skipped, as for Redis clients.
 
 #include <algorithm>
 #include <array>

@@ -35,7 +35,7 @@ void measure_throughput(double seconds, Table& figures) {
   const Series series = run_plain_rounds(cases, seconds);
   fmt::print("\nsingle-threaded throughput (million messages/s)\n{}", table_of(series, Better::higher).text());
   const double best = series.outcomes.front().median(Regime::one_cpu).value_or(0);
-  fmt::print("goal: 10 million/s with checkpoints and a small working set; median {:.2f}: {}\n", best,
+  fmt::print("goal: 10 million messages/s with state hashing and 1,000 accounts; median {:.2f}: {}\n", best,
              best >= 10 ? "reached" : "NOT reached");
   add_figures(figures, series, Better::higher, "in-process", "million messages/s");
 }

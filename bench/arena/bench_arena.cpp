@@ -175,9 +175,9 @@ std::string check_goal(const Series& series) {
   constexpr double goal = 1.6;
   const auto ours = series.of("lockstep tick arena").median(Regime::one_cpu);
   const auto floor = series.of("bare store").median(Regime::one_cpu);
-  if (!ours || !floor) return "goal: too few samples\n";
+  if (!ours || !floor) return "too few samples to check the performance goal\n";
   const double ratio = *ours / *floor;
-  return fmt::format("goal: tick arena / bare store {:.2f}x, at most {:.1f}x: {}\n", ratio, goal,
+  return fmt::format("tick arena time: {:.2f}x that of a pointer increment, goal at most {:.1f}x: {}\n", ratio, goal,
                      ratio <= goal ? "reached" : "NOT reached");
 }
 

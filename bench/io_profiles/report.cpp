@@ -144,15 +144,14 @@ std::string describe_conditions(const LoadSamples& samples) {
       stolen = std::max(stolen, sample.stolen_share);
     }
   }
-  std::string text = "regime before each sample:";
+  std::string text = "samples per inter-core latency class:";
   for (const Regime regime : all_regimes) {
     const std::size_t count = regimes[static_cast<std::size_t>(regime)];
     if (count > 0) text += fmt::format(" {} x {}", regime_name(regime), count);
   }
   if (!foreign.empty())
-    text +=
-        fmt::format("; other programs used {:.0f} % of the CPUs (median), {:.0f} % at most; stolen at most {:.1f} %",
-                    100 * *median_of(foreign), 100 * std::ranges::max(foreign), 100 * stolen);
+    text += fmt::format("; CPU use by other programs: median {:.0f} %, max {:.0f} %; by the hypervisor: max {:.1f} %",
+                        100 * *median_of(foreign), 100 * std::ranges::max(foreign), 100 * stolen);
   text += '\n';
   if (samples.load.rate == 0 && !foreign.empty() && *median_of(foreign) > quiet_share) {
     text +=

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The server's state and its three implementations. A server process handles one sample and is then killed, so there
-/// is no cleanup. Any failure exits the process.
+/// The benchmark server's state and its three implementations: epoll, a shared io_uring, and one io_uring per thread.
+/// The server process is killed after one measurement, so there is no cleanup. Any failure exits the process.
 
 #include <atomic>
 #include <cstddef>

@@ -179,7 +179,7 @@ void measure_hot_thread(const std::vector<ExecutionReport>& reports, double peri
   const Mode& naive = modes.front();
   const Mode& ring = *std::ranges::find(modes, "ring + blocking, batch 64", &Mode::name);
   if (!naive.runs.empty() && !ring.runs.empty())
-    fmt::print("speedup of the ring over write(2): p50 {:.0f}x, p99 {:.0f}x, p99.9 {:.0f}x\n",
+    fmt::print("speedup of ring-buffered logging over write(2): p50 {:.0f}x, p99 {:.0f}x, p99.9 {:.0f}x\n",
                median(naive, percentile(50)) / median(ring, percentile(50)),
                median(naive, percentile(99)) / median(ring, percentile(99)),
                median(naive, percentile(99.9)) / median(ring, percentile(99.9)));

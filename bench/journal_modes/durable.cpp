@@ -169,7 +169,7 @@ DurableLoad::DurableLoad(std::uint32_t block_bytes, std::uint32_t blocks)
                 std::min<std::size_t>(payload.size(), block_bytes));
   }
   const std::uint32_t made_bytes = block_total_bytes(blocks_->batches.front().header.payload_bytes);
-  if (made_bytes != block_bytes) fatal(fmt::format("a block has {} bytes instead of {}", made_bytes, block_bytes));
+  if (made_bytes != block_bytes) fatal(fmt::format("test block has {} bytes, expected {}", made_bytes, block_bytes));
 }
 
 DurableLoad::~DurableLoad() = default;

@@ -40,7 +40,7 @@ void check_file(const std::string& path, std::span<const ExecutionReport> report
     }
   }
   if (next + dropped_numbers.size() != reports.size())
-    fatal(fmt::format("{}: {} bytes, {} reports expected, {} missing", path, bytes, reports.size(),
+    fatal(fmt::format("log {} ({} bytes) is incomplete: {} records expected, {} missing", path, bytes, reports.size(),
                       reports.size() - next - dropped_numbers.size()));
   std::filesystem::remove(path);
 }

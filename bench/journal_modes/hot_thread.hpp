@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Measures the latency of each append and the time until all reports are written, for each kind of log. A run exits
-/// the program if the file differs from the reports.
+/// Appends test records (trade reports) to each kind of log, and measures the latency of each append and the total
+/// write time. Exits the program if the resulting file differs from the appended records.
 ///
 /// The hot (appending) thread runs on the first CPU and the writer threads run on the last.
 
@@ -44,8 +44,8 @@ struct Load {
 /// Appends each report to a RecordLog in `directory`. Ignores `options.path`.
 [[nodiscard]] HotRun run_record_log(const Load& load, const std::string& directory, RecordLogOptions options);
 
-/// Appends to the journal with fsync durability. The calling thread checksums, timestamps and batches each report, as a
-/// node does for a client request.
+/// Appends the test records to the journal with fsync durability. The calling thread checksums, timestamps and batches
+/// them, as a node does for client requests.
 [[nodiscard]] HotRun run_journal(const Load& load, const std::string& directory);
 
 /// Appends all of the load's reports, and times each append.

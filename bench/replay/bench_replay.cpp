@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Compares replay throughput on 1, 2 and 4 executors with the live run that recorded the journal. Also measures
-// checkpoint cost and snapshot throughput.
+// Compares journal replay on 1, 2 and 4 executor threads with the live run that recorded the journal. Also measures the
+// cost of periodic state hashes (checkpoints) and snapshot throughput.
 
 #include <fmt/format.h>
 #include <unistd.h>

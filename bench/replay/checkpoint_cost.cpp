@@ -152,7 +152,7 @@ void measure_share(double seconds, Table& figures) {
     const auto without = series.outcomes[i + 1].median(Regime::one_cpu);
     if (!with || !without) continue;
     const double percent = 100 * (*with - *without) / *with;
-    fmt::print("{}: {:.1f} % of the cost per message", loads[i].name, percent);
+    fmt::print("{}: state hashing takes {:.1f} % of the time per message", loads[i].name, percent);
     if (i == 0)
       fmt::print(", goal at most {} %: {}", goal_percent, percent <= goal_percent ? "reached" : "NOT reached");
     fmt::print("\n");

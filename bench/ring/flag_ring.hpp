@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A ring whose consumer polls a sequence number in each slot instead of a shared index. A small item needs one cache
-/// line transfer instead of two, but items cannot be published in batches. lockstep relies on batching, so this ring is
-/// only a comparison.
+/// A ring buffer whose consumer polls a sequence number in each slot instead of a shared index. A small item needs one
+/// cache line transfer instead of two, but items cannot be published in batches. Used only as a benchmark baseline.
 
 #include <atomic>
 #include <cstddef>

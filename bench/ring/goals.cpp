@@ -36,7 +36,7 @@ std::string check_goal(const Series& series, const Goal& goal) {
   std::string names = fmt::format("  {} /", goal.ours);
   for (const std::string& peer : goal.peers) names += fmt::format("{} {}", names.ends_with('/') ? "" : ",", peer);
   if (const auto ratio = ratio_in(Regime::close)) {
-    return fmt::format("{}: {:.2f}x, goal {:.2f}x in C: {}\n", names, *ratio, goal.at_least,
+    return fmt::format("{}: {:.2f}x, goal {:.2f}x on cores that share a cache: {}\n", names, *ratio, goal.at_least,
                        *ratio >= goal.at_least ? "reached" : "NOT reached");
   }
   const Regime seen = series.most_common();
@@ -55,7 +55,7 @@ Regime reported_regime(const Series& series) {
 }  // namespace
 
 std::string compare_throughput(const Series& series, double at_least) {
-  std::string text = "goals, ratios of medians:\n";
+  std::string text = "performance goals (lockstep's median throughput / the fastest other queue's):\n";
   const std::vector<std::string> single_peers{"textbook single", "boost single", "moodycamel single"};
   text += check_goal(series, {"lockstep single", single_peers, at_least});
   text += check_goal(series, {"lockstep lazy", single_peers, at_least});
@@ -90,7 +90,8 @@ std::string compare_optimizations(const Series& series) {
   const Regime regime = reported_regime(series);
   const auto all = series.of(all_optimizations).median(regime);
   if (!all) return "relative throughput: too few samples\n";
-  std::string text = fmt::format("throughput relative to all optimizations, in {}:\n", regime_name(regime));
+  std::string text =
+      fmt::format("throughput relative to the fully optimized queue (CPU latency class {}):\n", regime_name(regime));
   for (const Outcome& outcome : series.outcomes) {
     const auto median = outcome.median(regime);
     if (median && outcome.name != all_optimizations)

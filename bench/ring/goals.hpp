@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Compares the ring benchmark's medians with its performance goals. The goals assume two cores that share a cache. If
-/// no sample ran on such cores, the report uses the samples from the most common inter-core latency class (Regime).
+/// Compares the queue benchmark's results with its performance goals, which assume two cores that share a cache.
+/// Samples are grouped by inter-core latency. If none ran on such cores, the largest group is reported instead.
 
 #include <string>
 

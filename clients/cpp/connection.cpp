@@ -58,8 +58,8 @@ ClientResult<std::uint64_t> Client::Connection::queue(const wire::FrameHeader& h
     while (!session_.can_request()) LOCKSTEP_TRY(poll(now + request_timeout_));
   }
   const std::uint64_t number = session_.send(header, payload);
-  // The request is already pending. Reporting a flush error would make the caller retry under a new number and execute
-  // it twice.
+  // Ignore a flush error: the request is already queued and is resent on reconnect. Reporting the error would make the
+  // caller retry under a new request number and execute it twice.
   if (session_.output().size() >= flush_bytes) std::ignore = flush();
   return number;
 }
@@ -145,8 +145,8 @@ ClientResult<void> Client::Connection::poll(Instant deadline) {
   return {};
 }
 
-/// Performs one round of I/O, or waits for the socket. Returns false on timeout. Always reads as well as writes, to
-/// avoid deadlock under backpressure.
+/// Reads and writes the socket once, or waits if neither is possible. Returns false on timeout. Writing without reading
+/// could deadlock when the socket buffers are full.
 bool Client::Connection::transfer(Instant deadline) {
   const Instant now = steady_clock::now();
   const bool wrote = client::write_some(session_, *socket_, now);

@@ -32,8 +32,8 @@ class LeaderSearch {
  public:
   explicit LeaderSearch(const SearchOptions& options) : options_(options) {}
 
-  /// Plans the next attempt. Ends the search and returns nothing if the next round cannot start before `deadline`. The
-  /// search for the first connection has only one round.
+  /// Chooses the node and time of the next connection attempt. After trying every node it starts over, but returns
+  /// nothing if the client has never connected or the pause before retrying would reach `deadline`.
   [[nodiscard]] std::optional<ConnectAttempt> next(Instant now, Instant deadline) {
     if (!std::exchange(searching_, true)) {
       if (redirects_ == 0) outage_since_ = now;

@@ -45,8 +45,7 @@ ClientError Response::to_error() const {
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
   if (error.code == WireError::trapped) result.trap = static_cast<TrapKind>(error.detail);
   if (error.code == WireError::not_leader && error.detail != 0)
-    result.message +=
-        fmt::format("; the leader is node {}; give the client the addresses of all members", error.detail);
+    result.message += fmt::format("; the leader is node {}; pass that node's address to the client", error.detail);
   return result;
 }
 

@@ -63,8 +63,8 @@ class Session {
 
   /// Asks the node for a session if there is none, and restarts the idle timer. Queries need no session.
   void prepare_request(Instant now);
-  /// Returns true if the node has answered prepare_request() and the limit on requests in flight is not reached. A node
-  /// that has stopped executing grants no session, but the request is still sent so that the node can return an error.
+  /// Returns true if the node has answered the request for a session and the in-flight limit is not reached. A halted
+  /// node answers without granting a session; requests are still allowed, so that the caller receives its error.
   [[nodiscard]] bool can_request() const {
     return (id_ != 0 || (state_ == State::ready && session_requested_)) &&
            pending_.window_used() < std::max(node_.reply_window, 1U);

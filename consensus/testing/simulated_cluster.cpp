@@ -274,7 +274,7 @@ std::string SimulatedCluster::run() {
     restore_members();
   }
   check_matching();
-  if (now_us_ >= end_us) violate("cluster did not converge");
+  if (now_us_ >= end_us) violate("cluster did not converge after fault injection stopped");
   stats_.terms = leader_of_.size();
   return violation_;
 }

@@ -4,9 +4,9 @@
 namespace matching {
 namespace {
 
-// The stream consists of blocks of 40 messages, one per slot, in shuffled order:
+// The stream consists of shuffled blocks of 40 messages. A message's position before shuffling (its slot) selects:
 //   0 … 16   enter an order that lasts lifetimes[slot] blocks
-//   17 … 33  cancel the order of slot - 17 at the end of its lifetime
+//   17 … 33  cancel the order entered by (slot - 17) at the end of its lifetime
 //   34, 35   reduce the orders of reduced_slots halfway through their lifetime
 //   36 … 39  enter a marketable order
 constexpr std::uint64_t block_messages = 40;

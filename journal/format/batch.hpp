@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A batch is an immutable run of consecutive records, sealed by the sequencer. It is the unit of journal writes,
+/// A batch is one Raft log entry: an immutable run of consecutive records (messages). It is the unit of journal writes,
 /// replication and execution. Its header is identical on every replica. Node-local storage details are in BlockHeader.
 ///
 ///      0       8           16           24          32            36              40

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Corrects bit flips in small headers. A candidate correction is accepted if it matches the 128-bit checksum. The
-/// caller resets the header's constant fields first. All functions are pure.
+/// Corrects bit flips in small headers by trying corrections until one matches the header's 128-bit checksum. The
+/// caller first resets fields with known values, such as the magic number. All functions are pure.
 
 #include <bit>
 #include <cstddef>

@@ -36,8 +36,8 @@ enum class HashKind : std::uint32_t {
   resumed = 3,     ///< Written for the snapshot loaded on startup. Earlier batches might have no entries.
 };
 
-/// The local journal was durable up to the entry's batch before the entry was written. Older versions and nodes with
-/// durability "write" or "none" do not set this flag.
+/// Flags an entry whose batch was already durable in the local journal when the entry was written. Older versions and
+/// nodes with durability "write" or "none" do not set this flag.
 inline constexpr std::uint32_t hash_entry_durable = 1;
 
 struct HashLogHeader {

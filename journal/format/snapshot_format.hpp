@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 1. A snapshot holds the whole state after one batch. The encoding is canonical, so
-/// replicas produce identical files. The file is named `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it
-/// has been synced and verified.
+/// On-disk snapshot format, version 1. A snapshot holds the whole state after one batch: an image of each arena (an
+/// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
+/// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 ///
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
@@ -11,7 +11,7 @@
 ///     | 4096     | shard 1's, …; each padded to 4096       | padded to 4096            | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
-/// The state root in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
+/// The state hash in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
 /// checksums of the header and table, and its own checksum identifies the snapshot. Integers are little-endian and
 /// naturally aligned. Readers reject nonzero padding or reserved bytes, higher versions and unknown flags.
 

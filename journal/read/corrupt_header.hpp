@@ -18,8 +18,8 @@ namespace lockstep {
 /// header's checksum in block 1. Returns nullopt if the result matches neither `stated` nor the header's own checksum.
 [[nodiscard]] std::optional<SegmentHeader> restored_segment_header(const SegmentHeader& corrupt, const Digest& stated);
 
-/// Builds a replacement header for segment `id` from its blocks and the adjacent segments. Returns nullopt if they do
-/// not reveal the segment's nonce, unless `generate_nonce` allows a new one.
+/// Builds a replacement header for segment `id` from its blocks and the adjacent segments. If none of them records the
+/// segment's nonce (random id), generates one if `generate_nonce` is set and otherwise returns nullopt.
 [[nodiscard]] std::optional<SegmentHeader> derived_segment_header(Disk& disk, const std::string& directory,
                                                                   std::uint64_t id, const HardState& state,
                                                                   bool generate_nonce = false);

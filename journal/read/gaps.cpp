@@ -108,7 +108,7 @@ void GapSearch::check_uncommitted_suffix() {
   };
   if (committed_.position.index == 0 || std::ranges::none_of(anchors_, conflicts_with_suffix)) return;
   position_ = committed_.position;
-  open_gap(committed_.segment_id, "the uncommitted batches do not match the recorded chain hash");
+  open_gap(committed_.segment_id, "the uncommitted batches contradict the snapshot, hard state or hash log");
 }
 
 TailClass GapSearch::tail_from_here(const BlockExamination& bad) {

@@ -28,8 +28,8 @@ struct Gap {
   /// Chain hash at last_index, taken from the block after the gap. Unset if the gap extends to the end of the journal.
   std::optional<Digest> chain;
   std::uint64_t term_after = 0;  ///< Raft term of the first batch after the gap.
-  /// Position and segment of the last batch that the blocks before the gap record as committed (index 0 if none). A
-  /// lost TRUNCATE block might have discarded any later batch.
+  /// Position and segment of the last batch known to be committed before the gap (index 0 if none). Later batches
+  /// cannot be trusted, because the lost blocks might have recorded their truncation.
   JournalPosition committed;
   std::uint64_t committed_segment_id = 0;
   std::string cause;
@@ -41,9 +41,9 @@ struct Gap {
   [[nodiscard]] bool lacks_batches() const { return !chain || last_index > before.index; }
 };
 
-/// Returns the ranges of missing batches in order. An invalid tail that is not known to have been durable is left to
-/// recovery (but see Gap::is_uncertain). If there is no other gap, uncommitted batches count as missing if they
-/// contradict the snapshot, hard state or hash log.
+/// Returns the ranges of missing batches in order. Omits an invalid tail that is not known to have been durable,
+/// because recovery handles it (exception: Gap::is_uncertain). If there is no other gap, uncommitted batches count as
+/// missing if their chain hash contradicts the snapshot, hard state or hash log.
 [[nodiscard]] Result<std::vector<Gap>> find_gaps(Disk& disk, const std::string& directory);
 
 }  // namespace lockstep

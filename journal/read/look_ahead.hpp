@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Determines whether a later TRUNCATE block discards a batch, by scanning ahead (usually a few blocks) until a block
-/// records the batch as committed. A running node can still truncate an uncommitted batch afterwards. Single-threaded.
+/// Determines whether a batch was later truncated. Truncation appends a TRUNCATE block instead of erasing batches, so
+/// this scans ahead (usually a few blocks) until a block discards the batch or records it as committed. A running node
+/// can still truncate an uncommitted batch afterwards. Single-threaded.
 
 #include <compare>
 #include <string>

@@ -27,8 +27,8 @@ struct PreallocationDefect {
   TailClass if_used = TailClass::corrupt;
 };
 
-/// Returns how many segments at the start of `ids` (ascending) were written to: all up to the last one that has a
-/// block. One more counts if it holds nonzero data and the writer might have finished the segment before it.
+/// Counts the used segments in `ids` (ascending); the rest are only preallocated. All segments up to the last one with
+/// a block are used. So is the next, if it holds nonzero data and the writer might have finished the one before it.
 [[nodiscard]] Result<std::size_t> count_used(Disk& disk, const std::string& directory,
                                              std::span<const std::uint64_t> ids, const HardState& state);
 

@@ -139,8 +139,8 @@ std::optional<Error> block_incompatibility(const BlockStream& segment, const Blo
                  fmt::format("{}: offset {}: {}; use a newer lockstep", segment.path(), segment.offset(), block.cause)};
   if (block.verdict == BlockVerdict::valid && block.header->type == BlockType::truncate && !has_truncates)
     return Error{ErrorCode::incompatible,
-                 fmt::format("{}: offset {}: found a TRUNCATE block, but the hard state's truncate flag is not set; "
-                             "the segment comes from a cluster member",
+                 fmt::format("{}: offset {}: found a TRUNCATE block, but the hard state records no log truncation; the "
+                             "segment may have been copied from a cluster member",
                              segment.path(), segment.offset())};
   return std::nullopt;
 }

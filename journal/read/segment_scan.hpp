@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Scans a segment, summarizes its valid prefix and classifies its tail (journal/read/tail_classification.hpp). Used by
-/// recovery and `journal verify`. Read-only.
+/// Scans a segment, summarizes its valid blocks and classifies the rest as clean, torn, ambiguous or corrupt
+/// (journal/read/tail_classification.hpp). Used by recovery and `journal verify`. Read-only.
 
 #include <optional>
 #include <span>

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Classifies the tail of a journal. Ending the journal at the first invalid block is safe only if nothing from that
-/// block onwards was acknowledged. Two writer invariants provide evidence: block n is written only after block n -
-/// max_inflight is durable, and each block records which blocks were already durable. All functions are pure.
+/// Decides whether a journal's first invalid block is a torn write or corruption. Truncating there is safe only if
+/// nothing from that block onwards was acknowledged. Later blocks can prove that it was durable: each records which
+/// blocks were already durable, and block n + max_inflight is written only after block n is durable.
 
 #include <cstdint>
 #include <string>

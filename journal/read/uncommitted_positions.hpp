@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Tracks the journal positions since the last committed batch in order to validate TRUNCATE blocks. A TRUNCATE must
-/// target one of these positions. Single-threaded.
+/// Tracks the end positions of the last committed batch and all later batches. A Raft log truncation recorded in the
+/// journal (a TRUNCATE block) is valid only if it targets one of them. Single-threaded.
 
 #include <cstdint>
 #include <deque>

@@ -95,8 +95,8 @@ void Inspection::add_hash_log_findings() {
   if (recorded_index_ > info_.last.index && std::ranges::none_of(info_.findings, corrupt))
     hash_log_findings_.push_back(
         {directory_ + "/" + hash_log_name, 0, 0, info_.last.index + 1, TailClass::torn,
-         fmt::format("hash log has state roots up to batch {}, but the journal ends at batch {}; the extra hashes "
-                     "are not marked durable, so the next startup removes them",
+         fmt::format("hash log has state hashes up to batch {}, but the journal ends at batch {}; the extra hashes are "
+                     "not marked durable, so the next startup removes them",
                      recorded_index_, info_.last.index)});
   std::ranges::copy(hash_log_findings_, std::back_inserter(info_.findings));
 }
@@ -212,7 +212,7 @@ void Inspection::check_flags() {
   if (!has_skips_ || (info_.hard_state.flags & hard_state_has_skips) != 0) return;
   info_.findings.push_back(
       {fmt::format("{}/{}", directory_, hard_state_name), 0, 0, 0, TailClass::torn,
-       "hard state is stale: it does not record that a message was skipped; the next startup corrects this"});
+       "hard state is stale: it lacks the flag for the journal's skipped messages; the next startup corrects this"});
 }
 
 /// Checks that the application state can be rebuilt, from a snapshot or by replaying the journal from batch 1.

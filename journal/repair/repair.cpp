@@ -283,8 +283,8 @@ Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory,
   return header ? Result<std::uint64_t>(header->segment_bytes) : std::unexpected(header.error());
 }
 
-/// Updates the hard state first, then removes the later segments, newest first. A crash at any step leaves either the
-/// gap or a journal that ends before it.
+/// Truncates the journal at `gap`: updates the hard state, then removes the later segments, newest first. A crash at
+/// any step leaves either the gap or a journal that ends before it.
 Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state, const Gap& gap) {
   HardState next = state.value();
   LOCKSTEP_ASSERT(gap.before.index >= next.snapshot_index && next.recovery_state == RecoveryState::recovering,
@@ -337,7 +337,7 @@ Result<RepairReport> repair_journal(Disk& disk, const std::string& directory, bo
         finding.tail == TailClass::ambiguous
             ? fmt::format("{}; truncated: the journal ends at batch {}; the original file is kept with the suffix .bad",
                           describe(finding), recovered.position.index)
-            : fmt::format("{}; truncated or discarded, as on a normal startup", describe(finding)));
+            : fmt::format("{}; the incomplete data was discarded, as on a normal startup", describe(finding)));
   return report;
 }
 

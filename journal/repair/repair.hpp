@@ -27,11 +27,11 @@ namespace lockstep {
 /// Returns the capacity of the segment that fill_gap() would write. Fails if its header cannot be reconstructed.
 [[nodiscard]] Result<std::uint64_t> segment_bytes_of(Disk& disk, const std::string& directory, const Gap& gap);
 
-/// Removes everything after the gap, so the journal ends where the gap starts. Changed files are kept as *.bad. The
-/// recorded durable index is unchanged, so the journal still counts as corrupt.
+/// Truncates the journal where `gap` starts, which must not be before the newest snapshot. Keeps changed files as
+/// *.bad. The recorded durable index is unchanged, so the journal still counts as corrupt.
 ///
-/// The member must be in the recovering state, and recovery_target_index must cover every batch it may have
-/// acknowledged. `state` is the hard state of `directory`. The gap must not start before the newest snapshot.
+/// This can discard acknowledged batches. The hard state (`state`) must therefore already mark the member as
+/// recovering, with a recovery_target_index that covers every batch it may have acknowledged.
 [[nodiscard]] Result<void> end_before_gap(Disk& disk, const std::string& directory, HardStateFile& state,
                                           const Gap& gap);
 

@@ -86,7 +86,7 @@ Result<void> SliceWriter::choose_start() {
   if (snapshot_ || (unpruned && request_.first_seq <= 1)) return {};
   if (!request_.with_snapshot)
     return fail(ErrorCode::usage,
-                fmt::format("a slice starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
+                fmt::format("a journal copy starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
                             request_.first_seq));
   if (unpruned) return {};
   return fail(ErrorCode::incomplete,

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A slice is a range of a journal copied into a new data directory that can be served or replayed. It contains the
-/// batches with their original chain hashes, the starting snapshot and the recorded state roots. A slice is always
-/// standalone, even if the source is a cluster member. The source is only read and may be in use. Single-threaded and
-/// blocking.
+/// A slice is a range of a journal copied into a new data directory, for replay or to start a standalone node. It
+/// contains the batches with their original chain hashes, the starting snapshot and the recorded state hashes. The
+/// source is only read and may be a running node or cluster member. Single-threaded and blocking.
 
 #include <cstdint>
 #include <optional>

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replaces a lagging member's journal with a snapshot that was fetched and verified as `install.snp`. Writing the
-/// one-page record `install` commits the operation. It is applied before recovery, while no writer is open, and is
-/// repeated after a crash:
+/// Replaces a lagging member's journal with a snapshot that was fetched and verified as `install.snp`. Writing the file
+/// `install` commits the operation. These steps then run before recovery, while no writer is open, and are repeated
+/// after a crash:
 ///
-/// 1. Rename install.snp to snap-*.snp.
-/// 2. Create an empty, sealed segment after all existing segments.
-/// 3. Store the snapshot, oldest segment and log base in the hard state.
-/// 4. Remove the other snapshots, then the install record. Recovery removes the old segments.
+///   1. Rename install.snp to snap-*.snp.
+///   2. Create an empty, finished segment after all existing segments.
+///   3. Store the snapshot, oldest segment and log compaction point in the hard state.
+///   4. Remove the other snapshots, then `install`. Recovery removes the old segments.
 ///
 /// The term, vote, identity and hash log are preserved. Blocking; single-threaded.
 

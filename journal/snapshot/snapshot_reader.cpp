@@ -126,7 +126,7 @@ Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
   std::uint64_t left = round_up_to_block(into.size());
   while (left > 0) {
     const auto bytes = LOCKSTEP_TRY(next(left));
-    if (bytes.empty()) return corrupt("read past the last arena");
+    if (bytes.empty()) return corrupt("read past the end of the saved actor memory");
     for (std::size_t at = 0; at < bytes.size(); at += disk_block_bytes) {
       const auto page = bytes.subspan(at, std::min(disk_block_bytes, into.size()));
       if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
@@ -185,7 +185,8 @@ Result<void> SnapshotVerifier::end_shards() {
   for (const SnapshotShard& shard : reader_.shards()) effects.push_back(shard.effects);
   if (state_root(xxh3_128(reader_.genesis()), state_.shards()) != reader_.header().root)
     return corrupt("the saved actor memory does not match the state hash in the header");
-  if (effects_root(effects) != reader_.header().effects) return corrupt("the shards do not match the effects hash");
+  if (effects_root(effects) != reader_.header().effects)
+    return corrupt("the per-shard output hashes do not match the combined effects hash in the header");
   return {};
 }
 

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Creates a data directory from a snapshot. The new journal is either one empty, sealed segment or a copy of the
-/// source directory's segments from the snapshot onwards. The hash log holds the snapshot's hashes and any later
-/// entries from the source.
+/// Creates a data directory from a snapshot. If a source directory is given, its journal segments and recorded state
+/// hashes are copied from the snapshot onwards. Otherwise the new journal is one empty segment.
 ///
 /// The hard state is written last, so startup rejects the result of an interrupted restore. On error, all created files
 /// and directories are removed. Both directories are locked during the copy. Blocking; single-threaded.

@@ -97,8 +97,8 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
       state_root(xxh3_128(std::as_bytes(std::span(header.genesis)).first(header.genesis_bytes)), state_.shards());
   if (root != header.root || effects_root(effects) != header.effects)
     return fail(ErrorCode::diverged,
-                fmt::format("the snapshot of batch {} has root {} effects {}, but its checkpoint has root {} effects "
-                            "{}: actor memory was modified outside a handler",
+                fmt::format("the snapshot of batch {} has state hash {} and output hash {}, but executing that batch "
+                            "gave {} and {}: actor memory was modified outside a handler",
                             index_, root.hex(), effects_root(effects).hex(), header.root.hex(), header.effects.hex()));
   LOCKSTEP_TRY(flush());
   header.index = index_;

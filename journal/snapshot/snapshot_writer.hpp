@@ -35,8 +35,9 @@ class SnapshotWriter {
   /// Appends whole pages to the current arena. Bytes past the size given to begin_arena() must be zero.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
 
-  /// Writes the table, footer and header, then syncs. The caller sets the cluster id, position, `root`, `effects` and
-  /// `genesis` in `header`. Fails with ErrorCode::diverged if the written data does not hash to `root` and `effects`.
+  /// Writes the table of contents, footer and header, then syncs. In `header`, the caller sets the cluster id, journal
+  /// position, initial configuration (`genesis`) and expected state and output hashes (`root`, `effects`). Fails with
+  /// ErrorCode::diverged if the written data has different hashes.
   [[nodiscard]] Result<void> seal(SnapshotHeader header);
   /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();

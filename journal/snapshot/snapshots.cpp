@@ -149,7 +149,8 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
     if (position_before(*first.header).index <= snapshot.index) return needed;
   }
   return fail(ErrorCode::incomplete,
-              fmt::format("the journal in {} begins after batch {}", directory, snapshot.index + 1));
+              fmt::format("the journal in {} begins after batch {}, which is needed to continue from the snapshot",
+                          directory, snapshot.index + 1));
 }
 
 Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, SnapshotPreference preference) {
@@ -171,7 +172,8 @@ Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
       continue;
     }
     if (!LOCKSTEP_TRY(reaches_back_to(disk, directory, path, reader->header()))) {
-      choice.skip_reasons.push_back(fmt::format("{}: the journal begins after batch {}", path, index + 1));
+      choice.skip_reasons.push_back(fmt::format(
+          "{}: the journal begins after batch {}, which is needed to continue from this snapshot", path, index + 1));
       continue;
     }
     choice.snapshot.emplace(std::move(*reader));

@@ -148,7 +148,7 @@ Result<void> Recovery::check_headers() {
     if (!defect && header.segment_id != id)
       evidence = fmt::format("header has the wrong segment id {}", header.segment_id);
     if (!defect && previous && previous->segment_id + 1 == id && header.prev_nonce != previous->nonce)
-      evidence = "header does not match the previous segment's nonce";
+      evidence = "the previous segment's nonce (random id) differs from the copy in this header";
     previous = segment_.header_known() ? std::optional(header) : std::nullopt;
     if (i < used_) {
       if (!evidence.empty()) findings_.push_back({path_of(id), 0, 0, 0, TailClass::corrupt, evidence});

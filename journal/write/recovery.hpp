@@ -2,8 +2,8 @@
 #pragma once
 
 /// Recovery locks a data directory and finds the end of its journal. It waits for a killed process's in-flight writes,
-/// syncs the files and verifies every segment before changing anything. It then increments the incarnation, removes
-/// pruned and preallocated segments, and seals the last segment after its last valid batch. A pruned journal starts at
+/// syncs the files and verifies every segment before changing anything. It then increments the restart counter, removes
+/// pruned and preallocated segments, and closes the last segment after its last valid batch. A pruned journal starts at
 /// the first block of the oldest segment listed in the hard state.
 ///
 /// A torn tail is truncated. Batches that the hard state or hash log records as durable must be present. If possibly

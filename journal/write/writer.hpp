@@ -65,7 +65,7 @@ class JournalWriter {
 
   /// Advances the Raft commit index. Later blocks record it, and batches up to it cannot be truncated.
   void set_commit_index(std::uint64_t index) { commit_index_ = std::max(commit_index_, index); }
-  /// Starts truncating a member's uncommitted batches after `target`, the end position of batch target.index. poll()
+  /// Starts discarding the uncommitted batches after `target`, the end position of the last batch to keep. poll()
   /// updates the hard state and then writes a TRUNCATE block. Appends resume at target.index + 1 once can_append() is
   /// true. Fails with ErrorCode::usage if `target` is below the commit index or beyond the last batch.
   [[nodiscard]] Result<void> truncate_to(const JournalPosition& target);
@@ -107,7 +107,7 @@ class JournalWriter {
 
   /// Waits until all batches are durable and a final block records that, then stores the hard state. No appends may
   /// follow. Call it even after a failure(): it then drains in-flight operations and returns the failure. `poll_disk`
-  /// runs while waiting, for disks whose reactor must be polled.
+  /// is called while waiting, to drive the disk's event loop if it has one.
   [[nodiscard]] Result<void> close(const std::function<void()>& poll_disk = {});
 
  private:

@@ -22,7 +22,8 @@ Result<BatchView> CatchUpReader::batch(consensus::Index index, const consensus::
     return entry.kind != consensus::EntryKind::batch || descriptor_of(*found.header) == entry.descriptor;
   };
   const auto missing = [&] {
-    return fail(ErrorCode::incomplete, fmt::format("{}: batch {} is not available", parts_.directory, index));
+    return fail(ErrorCode::incomplete,
+                fmt::format("{}: batch {} is not available to send to a peer", parts_.directory, index));
   };
   const std::uint64_t end = parts_.sequencer.end().index;
   // Use the in-memory copy only if its buffer still holds this batch. A newer batch may have overwritten it.

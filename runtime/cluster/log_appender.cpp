@@ -28,7 +28,7 @@ constexpr std::size_t kept_bytes_limit = 16U << 20U;
 LogAppender::LogAppender(const Parts& parts, const JournalPosition& committed)
     : parts_(parts), committed_before_(committed.index), submitted_(parts.sequencer.end().index) {
   LOCKSTEP_ASSERT(parts_.pool.committed().read() == committed.index,
-                  "pool commit index must match the committed position");
+                  "the batch pool must start at the journal's commit index");
   uncommitted_.push_back(committed);
   for (std::uint64_t index = committed.index + 1; index <= submitted_; ++index)
     uncommitted_.push_back(position_after(parts_.pool.header(index)));
@@ -200,7 +200,7 @@ bool LogAppender::place_entry(const AppendAction& action, std::size_t entry) {
     if (!place_peer_batch(action.batches[entry])) return false;
   } else {
     LOCKSTEP_ASSERT(action.append.entries[entry].kind == EntryKind::barrier,
-                    "an entry without a batch must be a barrier");
+                    "a log entry that carries no batch must be a leader's no-op entry");
     // Include the term, so that different leaders' no-op entries at the same index have different chain hashes.
     const consensus::Term term = action.append.entries[entry].term;
     if (!parts_.sequencer.seal_control(RecordKind::barrier, object_bytes(term))) return false;

@@ -3,11 +3,11 @@
 
 /// LogAppender queues and performs the Raft engine's actions: store a vote, append, install a snapshot, send a message.
 ///
-/// * Actions run in the engine's order, except as described at send_ahead(). A message is sent only after earlier votes
-///   are durable and its batches are in memory. An append completes on submission to the journal, so the leader's
-///   write overlaps its sends.
-/// * Durable appends are reported in order. A suffix is truncated only after all of it is durable and reported. Its
-///   replacement is written after the TRUNCATE block.
+/// * Actions run in the engine's order, except that votes and replies may overtake a blocked append.
+/// * A message is sent only after earlier votes are durable and the entries it carries are in memory. It does not wait
+///   for earlier appends to reach the disk, so the leader writes and replicates in parallel.
+/// * Durable appends are reported to the engine in order. Conflicting entries are truncated only after that report. The
+///   journal then records the truncation, followed by the new entries.
 ///
 /// Runs on the replicator's thread.
 

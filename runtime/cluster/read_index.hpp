@@ -37,8 +37,8 @@ class ReadIndex {
 
   ReadIndex(consensus::NodeId self, ReadRounds& rounds) : self_(self), rounds_(rounds) {}
 
-  /// Confirms leadership for waiting queries and then releases them. Call once per poll iteration. `executed` is the
-  /// last batch finished by all executors. Returns the amount of work done.
+  /// Confirms leadership with a quorum, then lets the waiting read-only queries run. Call once per poll iteration.
+  /// `executed` is the last log index applied to the state machine. Returns the amount of work done.
   int work(std::int64_t now_ns, const consensus::Status& status, const consensus::Membership& members,
            consensus::Index executed, const Ask& ask);
   /// Records a voter's confirmation of the term.

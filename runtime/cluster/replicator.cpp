@@ -116,7 +116,7 @@ int Replicator::submit_sealed() {
   if (descriptors.empty()) return 0;
   const auto first = parts_.engine.submit(state_.now_ms(), descriptors, update_);
   LOCKSTEP_ASSERT(!first || *first + descriptors.size() == parts_.pool.sealed() + 1,
-                  "engine log must end at the sequencer's last batch");
+                  "the last Raft log index must equal the index of the last batch proposed");
   accept(first ? Result<void>{} : std::unexpected(first.error()));
   return static_cast<int>(descriptors.size());
 }
@@ -208,9 +208,9 @@ int Replicator::keep_snapshots() {
   return kept.value_or(0) + run_actions();
 }
 
-/// Trims the in-memory Raft log of a member that applies no batches and so takes no snapshots. It does so by giving
-/// Raft an empty snapshot, which is never sent because the member never leads. The trimmed entries stay in the journal,
-/// and a leader resends only newer entries that are still in its batch pool.
+/// Trims the in-memory Raft log of a member that only stores the log and votes, and so takes no snapshots. Raft trims
+/// only after a snapshot, so it is given an empty one. That snapshot is never sent, because this member never leads.
+/// The trimmed entries stay on disk.
 int Replicator::compact_engine_log() {
   const consensus::Index remembered = consensus::Index{4} * parts_.pool.slabs();
   const consensus::Index applied = parts_.engine.status().applied_index;
@@ -236,8 +236,8 @@ int Replicator::fetch_snapshot() {
   return done + 1 + run_actions();
 }
 
-/// Appends a membership entry. Its Raft index must equal its batch index, so the batch being filled is submitted first,
-/// and the sequencer is paused until the membership batch is built.
+/// Appends a membership change to the Raft log, as a batch of its own. Batch numbers must equal Raft indexes, so
+/// pending client requests are proposed first, and new ones are held back until the membership batch is built.
 Result<std::optional<consensus::Index>> Replicator::change_members(const consensus::Membership& members) {
   const std::vector<std::byte> payload = encode(members);
   Sequencer& sequencer = parts_.sequencer;
@@ -261,10 +261,10 @@ Result<std::optional<consensus::Index>> Replicator::change_members(const consens
     if (away == members.end()) return std::unexpected(given.error());
     return fail(given.error().code, fmt::format("node {} is not connected; check that it is running", away->id));
   }
-  LOCKSTEP_ASSERT(*given == index, "engine log must end at the sequencer's last batch");
+  LOCKSTEP_ASSERT(*given == index, "a membership entry's Raft index must equal its batch index");
   sequencer.set_sequencing(false);
   const bool sealed = sequencer.seal_control(RecordKind::membership, payload);
-  LOCKSTEP_ASSERT(sealed, "the slab for the membership batch must still be free");
+  LOCKSTEP_ASSERT(sealed, "the buffer for the membership batch must still be free");
   sequencer.set_sequencing(parts_.leadership.sequencing.load(std::memory_order_relaxed));
   appender_.adopt_last_batch();
   accept({});

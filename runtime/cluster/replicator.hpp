@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Replicator drives the consensus engine on a cluster member, in place of a standalone node's JournalAgent. It submits
-/// sealed batches, passes the engine's actions to LogAppender, and publishes the commit index.
+/// Replicator drives the Raft engine on a cluster member. The sequencer groups client requests into batches. Replicator
+/// proposes each finished (sealed) batch and publishes the commit index to the executors, the threads that apply them.
 ///
 ///     sequencer ──sealed──▶ submit ─┐                        ┌─▶ vote: hard state, durable before later actions
 ///     peers ─────messages─▶ receive ├─▶ engine ──▶ actions ──┼─▶ append: slab ▸ journal (after any truncation)
@@ -14,8 +14,8 @@
 /// * A follower drops the entries of an append request for which it has no free batch buffer (slab).
 /// * A log-only member stores, acknowledges and votes, but never leads. It marks batches as executed on commit.
 ///
-/// A failed write or sync, a conflict with committed data, or a checkpoint without a majority is fatal; see failure().
-/// After local divergence the node reopens as log-only. After journal corruption it reopens for repair.
+/// A failed write or sync, a conflict with committed data, or lack of a majority for any state hash is fatal. The node
+/// restarts as log-only if its state differs from the majority's, and restarts for repair if its journal is corrupt.
 ///
 /// Runs on the thread that owns the Disk, the sequencer and the peer Network. failed() and status() are thread-safe.
 
@@ -65,8 +65,9 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
   };
 
-  /// `stored` describes the journal; in a new cluster it includes the unwritten first batch. The sequencer must be at
-  /// the journal's end. The batch pool must have `committed` as its commit index and must hold all later batches.
+  /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
+  /// `parts.sequencer` must be at the log's end. `parts.pool` must have `committed` as its commit index and hold all
+  /// later batches.
   Replicator(Parts parts, consensus::StoredState stored, const JournalPosition& committed);
 
   [[nodiscard]] std::string_view name() const override { return "replicator"; }

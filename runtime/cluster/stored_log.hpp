@@ -2,8 +2,7 @@
 #pragma once
 
 /// StoredLog is the Raft state read from the journal at startup: snapshot, entries and commit index. Entries after the
-/// commit index may still be truncated and must not be executed yet. The journal is read once, from the log base
-/// (journal/format/log_base.hpp). Blocking. Single-threaded.
+/// commit index may still be truncated and must not be executed yet. Blocking. Single-threaded.
 
 #include <string>
 

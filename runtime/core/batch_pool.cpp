@@ -31,7 +31,7 @@ BatchPool::BatchPool(const Options& options)
       committed_(options.last_index),
       executed_(options.executors) {
   LOCKSTEP_ASSERT(std::has_single_bit(options.slabs) && options.slabs >= 2,
-                  "slabs must be a power of two and at least 2");
+                  "the number of batch buffers (slabs) must be a power of two and at least 2");
   LOCKSTEP_ASSERT(options.max_batch_bytes != 0 && options.max_batch_bytes % slab_alignment == 0,
                   "max_batch_bytes must be a multiple of 4096");
   LOCKSTEP_ASSERT(options.executors != 0, "batch pool requires at least one executor");

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Fixed memory in which batches are built, journaled and executed without copying. Batch N occupies slab N mod slabs.
+/// Fixed memory in which batches are built, journaled and executed in place. Batch N uses buffer ("slab") N mod slabs.
 /// As in the Disruptor (https://lmax-exchange.github.io/disruptor/disruptor.html), a slab is reused only after every
 /// reader's cursor has passed it. If no slab is free, the sequencer cannot open a batch, which applies backpressure.
 ///

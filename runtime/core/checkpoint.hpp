@@ -44,8 +44,8 @@ struct Checkpoint {
   return (first_seq - 1 + record_count) / interval != (first_seq - 1) / interval;
 }
 
-/// Builds a checkpoint from the digests of all shards, in shard order. `root` is the XXH3-128 of the genesis digest and
-/// the state digests. `effects` is the XXH3-128 of the effects digests.
+/// Builds a checkpoint from the digests of all shards, in shard order, using XXH3-128. The result's `root` hashes the
+/// journal's initial settings (`genesis`) and the shards' state. Its `effects` hashes the handlers' output.
 [[nodiscard]] Checkpoint combine(const BatchHeader& batch, const Digest& genesis, std::span<const ShardDigests> shards);
 
 class CheckpointCollector {

@@ -67,7 +67,7 @@ std::vector<std::byte> encode(const Genesis& genesis) {
 
 Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
   if (!verify<control::Genesis>(payload)) {
-    return fail(ErrorCode::corrupt, "genesis: the record is not a lockstep.control.Genesis");
+    return fail(ErrorCode::corrupt, "the journal's first record (genesis) is not a valid lockstep.control.Genesis");
   }
   const auto& read = decode<control::Genesis>(payload.data());
   const Genesis genesis{

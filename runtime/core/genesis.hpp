@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Genesis holds the settings that affect state and effects. It is the first record of every journal, so all replicas,
-/// replays and restarts use the same settings. All functions are pure.
+/// Genesis holds the settings that affect actor state and output. It is the first record of every journal, so all
+/// replicas, replays and restarts use the same settings. All functions are pure.
 
 #include <cstddef>
 #include <cstdint>

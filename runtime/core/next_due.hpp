@@ -6,9 +6,9 @@
 
 namespace lockstep {
 
-/// The time at which an executor needs another batch: its earliest timer deadline, `messages_deferred` (immediately) or
-/// `nothing_due`. The executor stores it (release) before publishing its cursor. The sequencer loads it (acquire) once
-/// that cursor reaches the last sealed batch.
+/// The time at which an executor needs a new batch even if no request arrives, to fire a timer or deliver leftover
+/// actor messages. The executor stores it (release) before marking a batch executed. The sequencer loads it (acquire)
+/// once the executor has finished every batch produced so far.
 struct alignas(128) NextDue {
   static constexpr std::int64_t nothing_due = INT64_MAX;
   static constexpr std::int64_t messages_deferred = INT64_MIN;

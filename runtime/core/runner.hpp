@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A thread that polls its agents in order. After any iteration that did work, the runner wakes its sleeping peers.
+/// A thread that polls node components (agents) in order. After doing any work, it wakes the other runners.
 ///
-/// An idle runner spins for `spin_ns`, yields once, then sleeps in its reactor or, without one, on a futex. The yield
-/// lets disk completions run on this CPU before the next scheduler tick. To avoid lost wakeups, the runner sets
-/// `asleep_` and polls once more before sleeping, and peers issue a fence before reading the flag. Notifying a runner
-/// that is awake needs no system call.
+/// An idle runner spins for `spin_ns`, yields once, then sleeps in its I/O reactor or, without one, on a futex. The
+/// yield lets disk completions run on this CPU before the next scheduler tick. To avoid lost wakeups, the runner sets
+/// `asleep_` and polls once more before sleeping, and other threads issue a fence before reading the flag.
 ///
 /// The creating thread calls start(), request_stop() and join(). notify() is thread-safe. Instead of calling start(),
 /// one thread (such as the simulator) may poll the runner directly.

@@ -22,8 +22,8 @@ struct SnapshotControl {
   /// Aborts the current snapshot. Set by the SnapshotAgent, or by an executor that runs out of copy-on-write memory.
   /// The SnapshotAgent clears it once all executors have stopped sending pages. Relaxed: it guards no data.
   std::atomic<bool> abandoned{false};
-  /// Set when a peer needs a snapshot and none exists, so that the agent takes the first one. Never cleared. Relaxed:
-  /// it guards no data.
+  /// Set when another cluster member needs a snapshot and none exists, so that the SnapshotAgent takes the first one.
+  /// Never cleared. Relaxed: it guards no data.
   std::atomic<bool> needed{false};
   /// Total journal size of the batches produced since startup. Written by the sequencer.
   alignas(128) std::atomic<std::uint64_t> sealed_bytes{0};

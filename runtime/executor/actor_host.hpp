@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Runs each handler call atomically. Owns an executor's shards, write barrier and effect stage.
+/// Owns an executor's shards and runs each actor message handler atomically, by tracking its writes and buffering its
+/// output ("effects": replies and messages to actors). Each shard keeps a running hash of its effects.
 ///
-/// A handler that throws, exhausts its arena or exceeds a limit is rolled back, including its writes, allocations,
-/// timers, counters, effects and the creation of the actor. Only a `trap` effect remains. Effects are added to the
-/// shard's effects hash before they are returned.
+/// A handler that throws, exhausts its actor's memory or exceeds a limit is rolled back, including its writes,
+/// allocations, timers, counters, effects and the creation of the actor. Only a failure report (`trap`) remains.
 ///
 /// Executor thread only.
 
@@ -43,8 +43,8 @@ class ActorHost {
   /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
   ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors);
 
-  /// Runs the handler for `delivery`, whose target actor is at `home`. Returns the handler's effects in order, or one
-  /// trap effect if it failed. They are already in the shard's effects hash and stay valid until the next call.
+  /// Runs the handler for `delivery` in shard `home.shard`. Returns the handler's output in order, or one failure
+  /// report if it failed. The result is already included in the shard's output hash and is valid until the next call.
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home, std::uint64_t batch);
 
   /// Fails `delivery` without running the handler. Returns the effect that reports the failure.

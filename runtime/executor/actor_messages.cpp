@@ -13,7 +13,7 @@ namespace {
 
 constexpr std::size_t first_entries = 4096;
 
-/// Returns an upper bound on the bytes sent in one round of message delivery. That is the effect limit of all shards,
+/// Returns an upper bound on the bytes sent in one round of message delivery: the sum of all shards' output limits,
 /// doubled because each message of the previous round may produce a failure report no larger than itself.
 std::size_t max_round_bytes(const Genesis& genesis) {
   return std::size_t{2} * genesis.shards * genesis.shard_effect_bytes;

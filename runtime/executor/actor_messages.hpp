@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Transport and buffering of actor-to-actor messages.
+/// Transport and buffering of actor-to-actor messages. Messages sent in one delivery round are handled in the next.
 ///
-/// Each executor has a ring to every other executor. A frame is either an effect (lockstep/detail/effects.hpp) or a
-/// RoundMarker. The effect is an actor message, or a reply or trap returning to the shard that received the request.
-/// Messages for local shards go directly into the mailbox.
+/// Each executor thread has a ring buffer to every other executor. It carries actor messages, end-of-round markers, and
+/// replies or failures returning to the shard that received the client's request.
 ///
-/// A Mailbox buffers one round of messages and sorts them by (shard, cause, sender, send counter). That order is
-/// independent of the number of executors. A Mailbox is single-threaded.
+/// A Mailbox buffers one round of an executor's incoming messages and sorts them by (shard, originating journal record,
+/// sender, send counter). That order is independent of the number of executors. A Mailbox is single-threaded.
 
 #include <cstddef>
 #include <cstdint>

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Routes one executor's effects: replies to the perimeters, and actor messages to other executors or the local
-/// mailbox. It also receives the other executors' messages.
+/// Routes the output of one executor's handlers: replies go to the client I/O threads, and actor messages go to the
+/// executor that owns the target actor. It also receives the other executors' messages.
 ///
-/// To close a round, an executor sends each peer a marker that indicates whether it sent any message. It then waits for
-/// all peers' markers, so all executors agree on whether another round follows. Applications that send no actor
-/// messages skip this barrier.
+/// Messages are delivered in rounds. At the end of a round, each executor reports to all others whether it sent any
+/// message and waits for their reports, so all agree on whether another round is needed. Applications that send no
+/// actor messages skip this barrier.
 ///
 /// No call blocks. Executor thread only.
 

@@ -149,7 +149,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
   for (const auto& executor : executors_) executor->resume(position);
   const Checkpoint restored = end(batch_at(position));
   if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};
-  return fail(ErrorCode::diverged, fmt::format("{}: restored state has root {}, expected {}", snapshot.path(),
+  return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hashes to {}, expected {}", snapshot.path(),
                                                restored.root.hex(), snapshot.header().root.hex()));
 }
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Owns a node's executors, batch pool, checkpoint collector and the rings for messages, queries and replies. Live
-/// operation, recovery and multi-threaded replay all use it and differ only in how they fill the pool.
+/// Owns everything that applies batches to actor state: the executors, their queues, the batch buffers and the state
+/// hash collector. Live operation, recovery and multi-threaded replay differ only in how they supply the batches.
 ///
-/// One thread constructs and destroys it. Each agent is used only by the thread that polls it.
+/// One thread constructs and destroys it. Each ExecutorAgent is used only by the thread that polls it.
 
 #include <cstdint>
 #include <map>

@@ -1,18 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Executes committed batches on a subset of the shards, in rounds (docs/reference/determinism.md, "Order"). It is a
-/// non-blocking state machine driven by step().
+/// Applies committed batches to a subset of the shards (groups of actors). Driven by step(), which never blocks.
 ///
-///     round 0:       deferred messages ─▶ due timers ─▶ records ─▶ close round ─▶ await peers
-///     later rounds:  messages of the previous round ─▶ close round ─▶ await peers
-///     end of batch:  defer remaining messages, or complete outstanding requests ─▶ checkpoint
+/// A batch runs in rounds, and the node's executors wait for each other after each round. The first round handles actor
+/// messages left over from the previous batch, then due timers, then the batch's records. Each later round delivers the
+/// messages sent in the round before. If a round sends none, the batch ends and unanswered requests get an empty reply.
+/// Otherwise it ends after `max_rounds`, and undelivered messages carry over to the next batch.
 ///
-/// The EffectRouter delivers a handler's effects before the next handler runs. If a ring is full, the executor drains
-/// its inbound rings before returning, which prevents deadlock.
+/// A handler's output is queued before the next handler runs. If an outgoing queue is full, step() drains the incoming
+/// queues before returning, so that two executors cannot deadlock.
 ///
-/// State and effects are independent of the number of executors. Use from one thread at a time; the other end of each
-/// ring may be on another thread.
+/// Results are independent of the number of executors (docs/reference/determinism.md, "Order"). Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>
@@ -58,7 +57,7 @@ class Executor {
   Executor& operator=(const Executor&) = delete;
 
   /// Executes `batch` as far as possible and returns true when it is complete. Until then, keep the batch readable and
-  /// call again. Batches must be passed in order. `take_snapshot` is valid only if the batch ends at a checkpoint.
+  /// call again. Pass batches in order. Set `take_snapshot` only for a batch after which the state is hashed.
   [[nodiscard]] bool step(const BatchView& batch, bool take_snapshot = false);
 
   /// These three functions load a snapshot into a new executor. Restore every shard first, then call resume().

@@ -9,8 +9,8 @@ int ExecutorAgent::do_work(const Now&) {
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
     const std::uint64_t before = executor_.progress();
     if (!executor_.step(pool_.view(executed_ + 1), pool_.snapshot_wanted(executed_ + 1))) {
-      // The executor is waiting for another executor or for ring space. Count partial progress as work, so that the
-      // other threads are woken. Otherwise this thread can safely sleep: the thread that unblocks it will wake it.
+      // The executor is waiting for another executor or for queue space. If it made progress, report work so that the
+      // other threads are woken. If not, this thread can safely sleep: the thread that unblocks it will wake it.
       return done + (executor_.progress() != before ? 1 : 0);
     }
     pool_.executed(index_).publish(++executed_);

@@ -46,7 +46,7 @@ std::byte* PageQuota::copy_at(std::uint32_t copy) const {
 bool PageQuota::keep(const std::byte* page) {
   if (free_.empty()) return false;
   Entry& entry = entries_[slot_of(page)];
-  LOCKSTEP_ASSERT(entry.page == nullptr, "a page must be copied only once");
+  LOCKSTEP_ASSERT(entry.page == nullptr, "a page must be copied only once per snapshot");
   entry = {page, free_.back()};
   free_.pop_back();
   std::memcpy(copy_at(entry.copy), page, page_bytes);

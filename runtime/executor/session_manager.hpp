@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Implements durable sessions for one executor: applies session records, deduplicates requests and routes replies. It
-/// is the only writer of the shards' session tables. A request's origin shard is the shard that first received it.
+/// Implements client sessions that survive reconnects and restarts, for one executor. It opens and closes sessions,
+/// deduplicates requests and finds the connection for each reply. It is the only writer of the shards' session tables.
 ///
-///     record ──▶ admit ─┬─ handler ──▶ settle ──▶ effects ──▶ recipient
-///                       └─ admission_reply(): a cached reply or a rejection
-///     reply from another shard ──▶ accept_forwarded_reply (in the origin shard) ──▶ effect ──▶ recipient
-///     end of a batch that defers no messages ──▶ next_outstanding ──▶ effect ──▶ recipient
+/// A new request runs its handler; a retry gets the cached reply. A reply produced in another shard is first forwarded
+/// to the shard that received the request (the origin shard), which holds the cache.
 ///
-/// Returned effects are already hashed and remain valid until the next ActorHost call. Executor thread only.
+/// Returned output is already in the shard's output hash and is valid until the next ActorHost call. Executor thread
+/// only.
 
 #include <cstdint>
 #include <optional>

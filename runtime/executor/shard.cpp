@@ -68,7 +68,7 @@ Result<Actor*> Shard::restore_actor(const Address& address, const ActorType& typ
   auto* const header = reinterpret_cast<ActorHeader*>(arena.at(Arena::first_block));
   if (image_bytes < sizeof(ArenaHeader) + sizeof(ActorHeader) + type.root_bytes || header->self != address ||
       find(address, address_hash(address)) != nullptr)
-    return fail(ErrorCode::corrupt, "snapshot arena image does not match its actor");
+    return fail(ErrorCode::corrupt, "an actor in the snapshot is truncated, duplicated or has the wrong address");
   if (2 * (actors_.size() + 1) > directory_.size()) grow();
   Actor& actor = actors_.emplace_back(Actor{address, &type, &arena, header, reinterpret_cast<std::byte*>(header + 1)});
   insert({address_hash(address), &actor});

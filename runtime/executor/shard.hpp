@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A set of actors whose messages are totally ordered (docs/reference/determinism.md, "Order"). A shard also holds an
-/// actor directory, an effects hash, a per-batch budget, a session table and deferred messages. The last two are stored
-/// in internal arenas and hashed like actor state.
+/// A set of actors whose messages are totally ordered (docs/reference/determinism.md, "Order"). A shard also holds a
+/// running hash of their output, per-batch resource limits, client sessions and messages postponed to the next batch.
+/// The last two are stored and hashed like actor state.
 ///
-/// Executor thread only. Running out of host memory or address space aborts the process instead of trapping.
+/// Executor thread only. Running out of host memory or address space aborts the process, not just the handler.
 
 #include <cstddef>
 #include <cstdint>

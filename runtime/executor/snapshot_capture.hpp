@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Captures an executor's state at a checkpoint using copy-on-write, while execution continues. After begin(), a page
-/// that has not been captured yet is copied into a PageQuota before its first modification. Between batches, capture()
-/// walks the arenas in order and sends a few pages to the SnapshotAgent over a ring, using the copy where one exists.
+/// Snapshots an executor's state using copy-on-write, while execution continues. After begin(), a page that has not
+/// been captured yet is copied into a bounded store (PageQuota) before its first modification. Between batches,
+/// capture() queues a few pages for the SnapshotAgent to write, using the copy where one exists.
 ///
-/// Handlers never wait: if the quota runs out, the snapshot is abandoned. An arena's size and owner are read from its
-/// first page as of the checkpoint, so unmodified arenas need no bookkeeping.
+/// Handlers never wait: if the store fills up, the snapshot is abandoned. The size and owner of each arena (per-actor
+/// heap) are read from its first page as of begin(), so unmodified arenas need no bookkeeping.
 ///
-/// The frame order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
+/// The output order is: begin, (shard, (arena, pages*)*)*, end. Shards are in ascending order. An abandoned capture
 /// sends `end` early.
 ///
 /// Executor thread only, except that the SnapshotAgent consumes ring().

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Aborts the process if a handler exceeds its timeout. The abort leaves a core file and a crash marker, so a hang is
-/// treated like any crash: after the second one, the node halts before that message.
+/// Aborts the process if a handler exceeds its timeout. A hang thus counts as a crash: after the same message has
+/// caused two, the restarted node stops executing just before that message.
 ///
-/// A dedicated thread samples the crash markers, which must outlive the watchdog.
+/// A dedicated thread samples each executor's current message from its CrashMarker, which must outlive the watchdog.
 
 #include <condition_variable>
 #include <cstdint>

@@ -120,8 +120,8 @@ TEST_CASE("a listener backs off while file descriptors are exhausted") {
     // UBSan opens a pipe when it first checks a type. Trigger that before lowering the limit.
     Server(backend).step();
     [[maybe_unused]] const std::int64_t now_ns = SystemClock().steady_ns();
-    // Set the limit to the lowest free descriptor. Do so before polling, because io_uring reads the limit when the
-    // accept is submitted.
+    // Make accept fail by lowering the open-file limit to the lowest free descriptor. Do so before polling, because
+    // io_uring reads the limit when the accept is submitted.
     LowerLimit limit(RLIMIT_NOFILE, static_cast<rlim_t>(Descriptor(::dup(socket.get())).get()));
     server.until([&] { return server.reactor().counters().accept_pauses == 1; });
     const auto since = std::chrono::steady_clock::now();

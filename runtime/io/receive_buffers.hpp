@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Fixed-size receive buffers shared by all connections of a Network, on huge pages if available. Buffers can be
-/// chained for a paused connection. The backend tracks which buffers are free. Not thread-safe.
+/// Fixed-size receive buffers shared by all connections of a Network, on huge pages if available. A paused connection
+/// keeps its undelivered data in a linked list of them. The caller tracks which buffers are free. Not thread-safe.
 
 #include <cstddef>
 #include <cstdint>

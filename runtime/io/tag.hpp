@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The 64-bit user data of a completion or readiness event: kind(8) | generation(24) | slot(32). The generation
-/// identifies stale events after a slot is reused.
+/// The 64-bit user data of an io_uring or epoll event: kind(8) | generation(24) | slot(32). The slot indexes a table of
+/// connections or operations. The generation identifies stale events after a slot is reused.
 
 #include <cstdint>
 

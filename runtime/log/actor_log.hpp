@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Writes Context::log() lines to a file. Lines are ordered per executor; `sort -n` restores journal order. The first
-/// disk error is logged and stops this log, but not the node.
+/// Writes the lines that actors log with Context::log() to a file. Lines from different threads interleave; `sort -n`
+/// restores journal order. The first disk error is logged and stops this log, but not the node.
 ///
-/// Use each sink only on its executor's thread. counters() is thread-safe. Other calls are for the owning thread.
+/// Each thread that runs actors must use its own sink. counters() is thread-safe. Other calls are for the owning
+/// thread.
 
 #include <cstdint>
 #include <deque>

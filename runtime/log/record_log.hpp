@@ -42,8 +42,8 @@ struct RecordLogOptions {
 
   std::string path = {};        ///< The log file. It is created if missing, otherwise appended to.
   std::uint32_t producers = 1;  ///< Number of appending threads.
-  /// Ring size per producer, rounded up to a power of two. 8 MiB absorbs a 50 ms writer stall at one million 128-byte
-  /// records per second. The maximum record size is ring_bytes / 2 - 8.
+  /// Size of each producer thread's queue, rounded up to a power of two. 8 MiB absorbs a 50 ms writer stall at one
+  /// million 128-byte records per second. The maximum record size is ring_bytes / 2 - 8.
   std::size_t ring_bytes = 8 << 20;
   std::uint32_t batch_records = 256;     ///< Maximum records per write.
   std::uint32_t batch_bytes = 64 << 10;  ///< Maximum bytes per write.
@@ -147,8 +147,8 @@ class alignas(cache_line_bytes) RecordLog::Producer {
  public:
   Producer(RecordLog& log, std::size_t ring_bytes, bool drops) : log_(log), drops_(drops), ring_(ring_bytes) {}
 
-  /// Copies the record into the ring. Needs no allocation, lock or system call unless the ring is full. An empty record
-  /// is accepted and ignored.
+  /// Copies the record into this producer's queue for the writer thread. Needs no allocation, lock or system call
+  /// unless the queue is full. An empty record is accepted and ignored.
   [[nodiscard]] Append append(std::span<const std::byte> record) {
     // Pairs with the release stores in close() and fail_with().
     if (log_.state_.load(std::memory_order_acquire) != State::open) [[unlikely]]

@@ -151,10 +151,10 @@ Result<void> ShardMemory::replace_image(std::uint32_t index, std::uint64_t image
 }
 
 void ShardMemory::undo_create() {
-  LOCKSTEP_ASSERT(arena_count_ > 0, "undo_create() requires an arena");
+  LOCKSTEP_ASSERT(arena_count_ > 0, "undo_create() requires a previously created arena");
   const std::uint32_t last = arena_count_ - 1;
   Slot& slot = slots_[last];
-  LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after a checkpoint");
+  LOCKSTEP_ASSERT(slot.pages.leaf_count() == 0, "arena creation must not be undone after the arena is hashed");
   const std::uint64_t used_bytes = slot.arena.image().size();  // Rollback already zeroed the rest of the arena.
   std::memset(slot.arena.at(Link{}), 0, used_bytes);
   std::ranges::fill(slot.page_marks.first(words_for(round_up(used_bytes, page_bytes) / page_bytes)), 0);

@@ -21,7 +21,7 @@ wire::WireError rejection(Admission admission) {
     case Admission::no_capacity:
       break;
   }
-  LOCKSTEP_ASSERT(false, "admission result must be a rejection");
+  LOCKSTEP_ASSERT(false, "only a rejected request can be converted to a client error code");
   return {};
 }
 
@@ -48,9 +48,9 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::halted:
       return "the node has halted before a message that crashes it; operator action is required";
     case wire::WireError::window:
-      return "too many unacknowledged requests: the ack distance exceeds the reply window";
+      return "too many unacknowledged requests: the limit is reply_window; acknowledge earlier replies first";
     case wire::WireError::stale:
-      return "this request number was already acknowledged";
+      return "this request number was already acknowledged by the client, so it cannot be retried";
     case wire::WireError::no_session:
       return "no such session; it expired or was closed";
     case wire::WireError::reply_lost:

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Types shared by the codecs. A codec decodes client bytes into messages for the Intake and encodes replies for the
-/// Outbox. It performs no I/O. A perimeter has one codec of each kind and calls it without virtual dispatch.
+/// Types shared by the client protocol codecs (native and RESP). A codec decodes requests and encodes replies, but
+/// performs no I/O. Each client I/O thread has one codec per protocol and calls it without virtual dispatch.
 
 #include <algorithm>
 #include <cstddef>
@@ -33,8 +33,8 @@ struct CodecLimits {
   std::uint32_t reply_window = 1024;   ///< Number of recent requests that a client may retry.
   std::uint32_t session_expiry_ms = 60'000;
 
-  /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds `reply_window`, so every
-  /// in-flight request can be retried.
+  /// Returns the limit on in-flight requests per native-protocol connection. It never exceeds the number of replies
+  /// cached per session (`reply_window`), so every in-flight request can be retried.
   [[nodiscard]] std::uint32_t native_in_flight() const { return std::min(max_in_flight, reply_window); }
 };
 

@@ -22,7 +22,7 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
       max_payload_bytes_(max_payload_bytes),
       scratch_(routes_.queries.empty() ? nullptr : std::make_unique<Unit[]>(max_payload_bytes / sizeof(Unit) + 1)) {
   LOCKSTEP_ASSERT((routes_.sequencer == nullptr) != (routes_.records == nullptr),
-                  "exactly one of sequencer and records must be set");
+                  "exactly one of Routes::sequencer and Routes::records must be set");
   if (routes_.sequencer != nullptr)
     LOCKSTEP_ASSERT(max_payload_bytes <= routes_.sequencer->max_payload_bytes(), "max_payload_bytes must fit a batch");
   else

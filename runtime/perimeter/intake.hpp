@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Validates decoded messages and forwards them. A request is copied once, into the open batch or the ring to the
-/// sequencer thread, and verified in place. A query goes to the executor that owns the actor. Rejected messages are
-/// never journaled.
+/// Validates decoded client messages and forwards them. A request is copied once and verified in place: in the batch
+/// being built if the sequencer shares this thread, otherwise in the sequencer's input queue. A read-only query goes to
+/// the executor that owns the actor. Rejected messages are never journaled.
 ///
-/// In a cluster, linearizable queries wait here for a ReadIndex round (see ReadRounds). Stale queries, and all queries
-/// on a standalone node, are forwarded immediately.
+/// In a cluster, linearizable queries wait here for a ReadIndex round (see ReadRounds). Queries that allow stale reads,
+/// and all queries on a standalone node, are forwarded immediately.
 ///
-/// Perimeter thread only.
+/// Client I/O thread only.
 
 #include <cstddef>
 #include <cstdint>

@@ -32,7 +32,7 @@ RespCodec::RespCodec(Intake& intake, Outbox& outbox, PerimeterMetrics& metrics, 
       parser_(limits_for(intake.max_payload_bytes())),
       builder_(intake.max_payload_bytes()) {
   LOCKSTEP_ASSERT(application.translate != nullptr && application.render != nullptr,
-                  "a RESP application must set translate and render");
+                  "a RESP application must set the `translate` and `render` callbacks");
 }
 
 Consumed RespCodec::consume(Connection& connection, std::span<const std::byte> bytes, const Now& now) {

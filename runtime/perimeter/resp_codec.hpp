@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Translates RESP2 commands into messages using the application's mapping (lockstep/resp.hpp) and returns replies in
-/// command order. Connection commands are handled locally. Rejections and traps become error replies. A protocol error
-/// also closes the connection once earlier commands have completed.
+/// Translates Redis (RESP2) commands into actor messages using the application's mapping (lockstep/resp.hpp) and
+/// replies in command order. Commands such as PING are answered directly. Rejections and handler failures become error
+/// replies. A protocol error also closes the connection once earlier commands have completed.
 ///
-/// Perimeter thread only.
+/// Client I/O thread only.
 
 #include <cstddef>
 #include <cstdint>

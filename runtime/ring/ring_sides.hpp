@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Monotonic positions used by SpscRing and ByteRing, on four cache lines:
+/// Write (tail) and read (head) positions of a single-producer single-consumer ring buffer, on four cache lines:
 ///
 ///     line 0  producer state   next, limit (cached head + capacity)
 ///     line 1  tail             stored by the producer, loaded by the consumer
@@ -39,8 +39,8 @@ struct alignas(cache_line_bytes) Side {
     // Relaxed is enough because only this side stores the value. Skipping the store saves the other core a cache miss.
     if (own.value.load(std::memory_order_relaxed) != next) publish(own);
   }
-  /// Refreshes `limit`. Pairs with the other side's publish(). `lead` is the capacity for the producer and 0 for the
-  /// consumer.
+  /// Recomputes how far this thread may advance: the other thread's position plus `lead`, which is the queue capacity
+  /// for the producer and 0 for the consumer. Pairs with the other thread's publish().
   void load(const PublishedPosition& other, std::uint64_t lead) {
     limit = other.value.load(std::memory_order_acquire) + lead;
   }

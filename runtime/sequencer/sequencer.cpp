@@ -312,8 +312,8 @@ int Sequencer::stamp_tick(const Now& now) {
   return 1;
 }
 
-/// Pads an idle journal to the next checkpoint with empty records, so that a requested snapshot can start. Writes at
-/// least two, because a single one would look like the no-op record that a new leader appends.
+/// Appends empty records to an idle journal until the next periodic state hash, because a requested snapshot can start
+/// only there. Writes at least two, because a single one would look like the no-op record that a new leader appends.
 int Sequencer::pad_to_checkpoint(const Now& now) {
   if (options_.snapshots == nullptr || !options_.snapshots->wanted.load(std::memory_order_relaxed)) {
     snapshot_due_ns_.reset();

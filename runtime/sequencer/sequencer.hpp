@@ -1,23 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Assigns sequence numbers and timestamps to records, packs them in journal format and seals batches.
+/// Assigns sequence numbers and timestamps to records and packs them into batches (the journal's log entries).
 ///
-/// A non-empty batch is sealed when fewer than `seal_depth` batches are uncommitted, or when the next record does not
-/// fit. An idle node therefore seals immediately, and a busy node fills batches during disk writes. No timer adds
-/// latency.
+/// A non-empty batch is sealed (finalized for the journal) when fewer than `seal_depth` batches are uncommitted, or
+/// when the next record does not fit. An idle node thus seals at once, and a busy one fills batches during disk writes.
 ///
-/// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. A tick is an empty
-/// batch. It is sealed when all batches have executed and an executor has deferred messages or a due timer. The
-/// sequencer also writes records that expire idle sessions or pad the journal to a checkpoint for a snapshot.
+/// A timestamp is max(arrival time, previous timestamp), so time is monotonic even across restarts. If all batches have
+/// executed but a timer is due or actor messages are undelivered, the sequencer emits an empty batch (a tick) to run
+/// them. It also writes records that expire idle sessions or pad the journal to the next possible snapshot position.
 ///
-/// A perimeter on the sequencer's thread calls claim() and commit() directly. Other perimeters each send frames (a
-/// RecordHeader and payload) over a ByteRing. The rings are merged round-robin.
+/// Client I/O code on the sequencer's thread calls claim() and commit() directly. Other client I/O threads each send
+/// records through a ring buffer; these are read round-robin.
 ///
 /// In a cluster, the sequencer tracks the end of the local log in every role, including replicated batches and
-/// truncation. It stamps records only while the node is the leader and has all acknowledged batches.
+/// truncation. It accepts new records only while the node is the leader and has all acknowledged batches.
 ///
-/// Single-threaded. The perimeter validates records; the sequencer does not.
+/// Single-threaded. Callers must validate records.
 
 #include <atomic>
 #include <cstdint>

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Appends completed checkpoints to the hash log and keeps the most recent ones for comparison between nodes.
-/// Single-threaded, except that recent() and find() are thread-safe.
+/// Appends the periodic state hashes (checkpoints) to the hash log file and keeps the latest ones for comparison
+/// between nodes. Single-threaded, except that recent() and find() are thread-safe.
 
 #include <deque>
 #include <functional>

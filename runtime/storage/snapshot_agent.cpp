@@ -156,7 +156,7 @@ Result<int> SnapshotAgent::wait() {
   if (!checkpoint_) {
     const auto recent = checkpoints_.recent();
     if (recent.empty() || recent.back().batch < index_) return 0;
-    return fail(ErrorCode::incomplete, "the checkpoint was evicted before the snapshot was written");
+    return fail(ErrorCode::incomplete, "cannot verify the snapshot: its expected state hash is no longer cached");
   }
   if (execution_.pool().written().read() < index_) return 0;
   SnapshotHeader header;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Takes a snapshot on request or after `every_bytes` of journal growth. The sequencer flags the next checkpoint, and
-/// the executors stream their shards. The agent writes the file, verifies it against the checkpoint's state root and
-/// has it recorded in the hard state. Only then are old snapshots and journal segments removed.
+/// Takes a snapshot on request or after `every_bytes` of journal growth. At the next periodic state hash, the executors
+/// start streaming their state to this agent. It writes the file, verifies it against that hash and has it recorded in
+/// the hard state. Only then are old snapshots and journal segments removed.
 ///
 ///     idle ─▶ requested ─▶ taking ─▶ waiting ─▶ verifying ─▶ storing ─▶ idle
 ///                            └──────────┴───────────┴─▶ draining (abandoned) ─▶ idle
 ///
-/// A disk error or exhausted quota abandons the snapshot but does not stop the node. The failure is counted and logged,
-/// and the snapshot is retried later.
+/// A disk error or lack of copy-on-write memory abandons the snapshot but does not stop the node. The failure is
+/// counted and logged, and the snapshot is retried later.
 ///
 /// The agent may share its thread: each poll reads or writes about 1 MiB. Requesting a snapshot, reply() and metrics()
 /// are thread-safe.

@@ -77,7 +77,8 @@ Result<void> check_reader(MemoryDisk& disk, const Expectations& expected) {
     if (!batch) return {};
     const bool reported = reader->tail() && reader->tail()->tail == TailClass::ambiguous;
     if (!*batch && (last >= expected.acknowledged || reported)) return {};
-    if (!*batch) return fail(ErrorCode::diverged, fmt::format("reader stopped after batch {} without an error", last));
+    if (!*batch)
+      return fail(ErrorCode::diverged, fmt::format("reader silently omitted acknowledged batches after {}", last));
     ++last;
     if (last > expected.history.size() ||
         std::memcmp((*batch)->header, &expected.history[last - 1], sizeof(BatchHeader)) != 0)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// Simulates a power cut with up to four writes in flight. Each sector, or each 512 bytes of it, is kept or lost
-/// independently. All combinations are tested where feasible, otherwise a random sample.
+/// Simulates a power cut with up to four journal writes in flight. Each unsynced piece (a 4 KiB sector or 512 bytes) is
+/// kept or lost independently. Tests all combinations if there are few pieces, otherwise a random sample.
 
 #include <fmt/format.h>
 

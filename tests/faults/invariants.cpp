@@ -87,7 +87,7 @@ Result<std::string> check_rejection(MemoryDisk& disk, const Expectations& expect
   }
   const auto again = recover(disk, {.directory = data_directory, .accept_tail = expected.accept_tail, .seed = 96});
   if (again || again.error().message != rejection.message)
-    return violation("second recovery did not fail with the same error");
+    return violation("recovery failed, but a retry on the same files did not give the same error");
   const auto remedy = check_repair(disk, expected);
   if (!remedy) return remedy;
   return verdict + *remedy;
@@ -108,8 +108,8 @@ Result<void> check_further_appends(MemoryDisk& disk, Expectations expected, std:
   if (recovered > expected.history.size()) LOCKSTEP_TRY(adopt_unknown_batches(disk, expected.history));
   {
     auto run = JournalRun::start(disk, data_directory, expected.history, 95);
-    if (!run) return violation("third recovery failed: " + run.error().message);
-    if (expected.history.size() != recovered) return violation("third recovery ended at a different index");
+    if (!run) return violation("recovery succeeded twice, then failed: " + run.error().message);
+    if (expected.history.size() != recovered) return violation("repeating recovery changed the journal's last index");
     for (int i = 0; i < appended_afterwards; ++i)
       if (!(*run)->append_random()) return violation("cannot append to the recovered journal");
     if (!(*run)->settle())
@@ -166,15 +166,16 @@ Result<std::string> check_restart(MemoryDisk& disk, const Expectations& expected
     return violation(
         fmt::format("silent data loss: {} batches acknowledged, {} recovered", expected.acknowledged, position.index));
   if (position.index > expected.history.size() + expected.unknown_batches)
-    return violation(fmt::format("{} batches were appended, {} recovered", expected.history.size(), position.index));
+    return violation(
+        fmt::format("only {} batches were appended, but recovery found {}", expected.history.size(), position.index));
   const auto read = LOCKSTEP_TRY(read_all(disk, expected));
   if (read != position.index)
     return violation(fmt::format("{} batches were recovered, but the reader returned {}", position.index, read));
   std::vector<Finding> second_findings;
   {
     const auto second = recover(disk, {.directory = data_directory, .seed = 98}, &second_findings);
-    if (!second) return violation("second recovery failed: " + second.error().message);
-    if (second->position != position) return violation("second recovery ended at a different position");
+    if (!second) return violation("recovery succeeded once, then failed: " + second.error().message);
+    if (second->position != position) return violation("repeating recovery changed the journal's end position");
   }
   if (expected.thorough) LOCKSTEP_TRY(check_further_appends(disk, expected, position.index));
   return verdict_of(findings, expected.accept_tail);

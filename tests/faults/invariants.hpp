@@ -2,8 +2,8 @@
 #pragma once
 
 /// Checks the journal's invariants after a fault. Single-threaded.
-/// * Recovery returns all acknowledged batches unchanged and invents none, or it fails, names the file and changes
-///   nothing.
+/// * Successful recovery returns all acknowledged batches unchanged, and no batch that was never appended.
+/// * Failed recovery names the damaged file and changes nothing.
 /// * A second recovery gives the same result.
 /// * A repair that reports success lets recovery succeed.
 /// * A recovered journal accepts and keeps new batches.

@@ -130,7 +130,7 @@ Result<std::string> RandomCase::restart_unreadable() {
     return "rejected";
   }
   if (recovered->position.index < provably_durable_)
-    return fail(ErrorCode::diverged, fmt::format("a read error hid batches: {} of {} recovered",
+    return fail(ErrorCode::diverged, fmt::format("recovery ignored a read error and returned {} of {} batches",
                                                  recovered->position.index, provably_durable_));
   return "read";
 }

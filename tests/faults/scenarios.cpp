@@ -111,7 +111,7 @@ Result<std::string> check_copy_kept(const ScenarioState& context, MemoryDisk& le
   const bool kept = std::ranges::any_of(*names, [&](const std::string& name) {
     return name.ends_with(".bad") && bytes_of(left, data_directory + "/" + name) == context.corrupt;
   });
-  if (!kept) return violation("no complete .bad copy of the corrupt segment was kept");
+  if (!kept) return violation("repair did not keep a complete backup (.bad) of the corrupt segment");
   return verdict;
 }
 
@@ -139,7 +139,7 @@ void repair(ScenarioState& context) {
 Result<std::string> check_repaired(const ScenarioState& context, MemoryDisk& left) {
   const auto report = repair_journal(left, data_directory, false);
   if (!report) return violation("cannot resume an interrupted repair: " + report.error().message);
-  if (!report->left.empty()) return violation("resumed repair left gaps");
+  if (!report->left.empty()) return violation("the journal still has gaps after resuming an interrupted repair");
   const auto again = repair_journal(left, data_directory, false);
   if (!again || !again->done.empty() || !again->left.empty()) return violation("repair is not idempotent");
   return check_copy_kept(context, left);
@@ -169,7 +169,7 @@ Result<std::vector<OwnedBatch>> missing_batches(Disk& disk, const Gap& gap) {
   std::vector<OwnedBatch> batches;
   while (gap.lacks_batches() && reader.position().index < gap.last_index) {
     const auto batch = LOCKSTEP_TRY(reader.next());
-    if (!batch) return violation("a batch is missing from the peer's copy");
+    if (!batch) return violation("a batch needed for repair is missing from the peer's journal");
     OwnedBatch owned{*batch->header, AlignedBuffer(batch->payload.size())};
     std::ranges::copy(batch->payload, owned.buffer.span().begin());
     batches.push_back(std::move(owned));
@@ -195,7 +195,7 @@ void fill(ScenarioState& context) {
 
 Result<std::string> check_filled(const ScenarioState& context, MemoryDisk& left) {
   const auto filled = fill_gaps(left);
-  if (!filled) return violation("cannot fill a gap after a crash: " + filled.error().message);
+  if (!filled) return violation("cannot restore missing batches from a peer after a crash: " + filled.error().message);
   return check_copy_kept(context, left);
 }
 

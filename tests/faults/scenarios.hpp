@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The journal procedures that crash_steps interrupts. Each scenario is a table row with a setup, an action that runs
-/// under fault injection, and a check.
+/// The journal procedures, such as recovery and repair, that the crash_steps test interrupts with disk faults. Each
+/// scenario has a setup, an action that runs under fault injection, and a check.
 
 #include <memory>
 #include <span>

@@ -76,14 +76,14 @@ Result<std::string> check_snapshots(const ScenarioState& context, MemoryDisk& le
                                  first, context.snapshot));
   if (first < context.snapshot) return violation(fmt::format("the snapshot at batch {} was lost", context.snapshot));
   const auto second = snapshot_to_start_from(left);
-  if (!second || *second != first) return violation("second startup chose a different snapshot");
+  if (!second || *second != first) return violation("two startups on the same files did not choose the same snapshot");
   // If the newest snapshot is corrupt, startup must fall back to the previous one.
   if (first != snapshot_batches[2]) return verdict;
   left.flip_bit(data_directory + "/" + snapshot_name(first), (disk_block_bytes + 100) * 8);
   const auto previous = choose_snapshot(left, data_directory);
   if (!previous) return violation("startup fails when the newest snapshot is corrupt: " + previous.error().message);
   if (!previous->snapshot || previous->snapshot->header().index != snapshot_batches[1])
-    return violation("startup did not fall back to the previous snapshot");
+    return violation("the newest snapshot is corrupt, but startup did not fall back to the previous one");
   return verdict;
 }
 
@@ -142,7 +142,7 @@ Result<std::string> check_new_directory(const ScenarioState& context, MemoryDisk
   const auto made = load_hard_state(left, data_directory);
   // Compare cluster ids to distinguish a finished copy from a fresh journal that recovery created.
   const bool whole = source && made && made->cluster_id == source->cluster_id;
-  if (context.done && !whole) return violation("a directory reported as complete was lost");
+  if (context.done && !whole) return violation("a data directory was created successfully, but lost after the fault");
   if (files && files->is_incomplete()) {
     Expectations expected = context.expected;
     expected.may_reject = true;

@@ -38,7 +38,7 @@ class Victim {
     network.set_chunk_bytes(SIZE_MAX);
     network.client_closes(attacker);
     settle();
-    LOCKSTEP_ASSERT(network.open_count() == 2, "the attacker's connection must be closed");
+    LOCKSTEP_ASSERT(network.open_count() == 2, "the node must close the connection after the fuzz client disconnects");
     check_others();
   }
 

@@ -114,7 +114,7 @@ class Victim final : RaftHandler, SnapshotHandler {
     network_.set_chunk_bytes(SIZE_MAX);
     network_.client_closes(id);
     settle([] {});
-    LOCKSTEP_ASSERT(network_.open_count() == 1, "the attacker's connection must be closed");
+    LOCKSTEP_ASSERT(network_.open_count() == 1, "the node must close the connection after the fuzz peer disconnects");
     write_frame(PeerFrameKind::elect_now, object_bytes(ElectNowBody{++last_sent_, 0, 0}), friendly_->link().output());
     settle([&] { friendly_->exchange_bytes(); });
     LOCKSTEP_ASSERT(last_received_ == last_sent_, "messages from the well-behaved peer must be delivered");
@@ -128,7 +128,7 @@ class Victim final : RaftHandler, SnapshotHandler {
     LOCKSTEP_ASSERT(message.message.peer != removed_node, "messages from a removed member must be dropped");
     const auto* const request = std::get_if<consensus::AppendRequest>(&message.message.body);
     LOCKSTEP_ASSERT(message.batches.size() == (request == nullptr ? 0 : request->entries.size()),
-                    "each entry must have one batch");
+                    "a decoded append request must carry one batch per log entry");
     for (const BatchView& batch : message.batches)
       LOCKSTEP_ASSERT(batch.header->payload_digest == xxh3_128(batch.payload), "batch payload must match its digest");
     return true;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Mutation tests for complete nodes. Each injected bug must violate an expected invariant within a bounded number of
-// seeds. Engine bugs that need a scripted scenario are in consensus/mutants_test.cpp.
-// Select one mutant with -sc=NAME.
+// Mutation tests: each injects a bug into a simulated cluster, which must then violate an expected invariant within a
+// bounded number of seeds. Select one bug with -sc=NAME. See consensus/mutants_test.cpp for scripted Raft cases.
 #include <doctest/doctest.h>
 
 #include <algorithm>

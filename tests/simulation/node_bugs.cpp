@@ -9,8 +9,8 @@
 #include "runtime/executor/session_table.hpp"
 #include "runtime/sequencer/sequencer.hpp"
 
-/// Declares the original function as real_NAME and begins the definition of its wrapper. meson.build defines
-/// SYMBOL_NAME as the mangled name. A member function takes its object as the first parameter.
+/// Intercepts a function with the linker's --wrap option: declares the original as real_NAME and begins the wrapper.
+/// meson.build defines SYMBOL_NAME as the mangled name. A member function takes its object as the first parameter.
 #define LOCKSTEP_WRAP(Return, name, ...)                        \
   Return real_##name(__VA_ARGS__) asm("__real_" SYMBOL_##name); \
   Return wrap_##name(__VA_ARGS__) asm("__wrap_" SYMBOL_##name); \

@@ -3,7 +3,7 @@
 
 /// A bank client that adds faults to the production client::Session: it duplicates, reorders and drops requests, and
 /// disconnects at random. Each request deposits 1 into a private account, so the balance counts executions. Duplicates
-/// must return the original reply. The caller chooses the node. Subclasses can supply other workloads.
+/// must return the original reply. Subclasses can supply other workloads.
 
 #include <algorithm>
 #include <map>
@@ -127,7 +127,7 @@ class SimulatedClient {
     switch (response.kind) {
       case client::Response::Kind::reply:
         if (is_duplicate && original->second != amount_of(response))
-          report_violation("a retry returned a different reply");
+          report_violation("a retried request got a reply that differs from its first reply");
         if (response.request > sent()) report_violation("reply to a request that was never sent");
         // Ignore requests that are no longer pending. A session expiry error can arrive before a request's reply.
         if (!response.was_pending) return;

@@ -20,8 +20,8 @@ inline void write_all(client::Session& session, FakeNetwork& network, io::Connec
   session.on_written(session.output().size(), now);
 }
 
-/// Calls `handle` with each response. Reads before checking for a disconnect, because a client that missed a final
-/// no_session error would retry its expired session forever.
+/// Calls `handle` with each response. Reads before checking for a disconnect, because the node may report an expired
+/// session just before closing. A client that missed this error would retry the session forever.
 void read_all(client::Session& session, FakeNetwork& network, io::ConnectionId connection, client::Instant now,
               auto handle) {
   if (!session.is_connected()) return;  // The old connection id may now belong to another client.

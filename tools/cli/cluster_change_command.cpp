@@ -59,7 +59,7 @@ Result<ChangeReply> send_change(const std::string& admin, const std::string& pat
     reply = read_reply(admin, admin_get(at, "/cluster", reply_timeout_ms));
     if (reply && reply->page["change"] != change)
       return fail(ErrorCode::incomplete,
-                  fmt::format("{}: another change has been requested since; run `lockstep cluster status`", admin));
+                  fmt::format("{}: a newer change overwrote this result; run `lockstep cluster status`", admin));
   }
   return reply;
 }

@@ -78,7 +78,7 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
                     text_in(page, "data")));
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
-    row.notes.emplace_back("recovering: until it catches up, it cannot lead and its voting is restricted");
+    row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");
   if (is_set(cluster, "installing")) row.notes.emplace_back("installing a snapshot");
   if (const std::uint64_t to = number_in(cluster, "transferring_to"); to != 0)
     row.notes.push_back(fmt::format("transferring leadership to node {}", to));

@@ -48,7 +48,7 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
 
 void add_cluster_unfence(cli::Command parent) {
   auto options = std::make_shared<ClusterUnfenceOptions>();
-  cli::Command command = parent.add("unfence", "Let a fenced or halted member execute again",
+  cli::Command command = parent.add("unfence", "Let a member execute again after divergence or repeated crashes",
                                     [options] { return cluster_unfence_command(*options); });
   command.text("--data", &options->data, "Data directory of the stopped member").required();
   command.json_flag(&options->json);

@@ -68,7 +68,7 @@ HashSource load_from_directory(const std::string& directory) {
   PosixDisk disk;
   if (const auto there = require_journal(disk, directory); !there) {
     source.error = there.error();
-    source.error->message += "; or an admin address as HOST:PORT";
+    source.error->message += "; for a running node, specify an admin address as HOST:PORT";
     return source;
   }
   const auto state = load_hard_state(disk, directory);
@@ -274,10 +274,10 @@ HashSource load_hash_source(const std::string& name, int timeout_ms) {
   }
   HashSource source = admin ? load_from_node(name, *admin, timeout_ms) : load_from_directory(name);
   if (!source.error && source.checkpoints.empty())
-    source.error =
-        Error{ErrorCode::incomplete,
-              source.lost.empty() ? "no checkpoint yet; send more requests, or force one with `lockstep snapshot take`"
-                                  : source.lost};
+    source.error = Error{ErrorCode::incomplete,
+                         source.lost.empty()
+                             ? "no checkpoint yet; send more requests, or run `lockstep snapshot take` on the leader"
+                             : source.lost};
   return source;
 }
 

@@ -193,7 +193,7 @@ void add_journal_readers(cli::Command parent) {
   };
   cli::Command dump_command = add("dump", "Print decoded messages", journal_dump_command);
   dump_command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
-  dump_command.text("--range", &options->range, "Same as RANGE; required for -N..end");
+  dump_command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   dump_command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
   dump_command.integer("--limit", &options->limit, "Stop after this many messages", 1);
   cli::Command follow_command =

@@ -122,7 +122,9 @@ ExitCode journal_cut_command(const JournalCutOptions& options) {
   const auto slice = cut(options);
   if (!slice) return report(slice.error());
   if (slice->skips_left_out > 0)
-    fmt::print(stderr, "lockstep: the copy omits {} after its range; replaying it will execute the skipped messages\n",
+    fmt::print(stderr,
+               "lockstep: the copy omits {} after its range; replaying it will execute messages that "
+               "`lockstep skip` had excluded\n",
                pluralize(slice->skips_left_out, "skip record"));
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
@@ -154,7 +156,7 @@ void add_journal_cut(cli::Command parent) {
                                     [options] { return journal_cut_command(*options); });
   command.text("DIR", &options->from, "Source data directory; not modified").required();
   command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
-  command.text("--range", &options->range, "Same as RANGE; required for -N..end");
+  command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   command.text("-o,--out", &options->to, "Directory to create").required();
   command.flag("--with-snapshot", &options->with_snapshot, "Include the newest snapshot before A and start from it");
   command.json_flag(&options->json);

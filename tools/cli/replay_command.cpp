@@ -144,7 +144,7 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   RecordedRoots recorded(live.content);
   if (options.stop_before_seq != 0 && options.stop_before_seq <= start.position.seq)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: cannot stop that early: replay starts after seq {}, from the snapshot of batch {}",
+                fmt::format("{}: SEQ is too early: replay starts after seq {}, from the snapshot of batch {}",
                             options.data, start.position.seq, start.position.index));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, start.position.index + 1));
 

@@ -155,7 +155,7 @@ Result<void> NodeSupervisor::serve() {
   while (!signals_.wait(poll_interval_ms)) {
     if (node_->failed()) break;
     if (!node_->wants_reopening()) continue;
-    log(LogLevel::info, "node", "reopening the data directory");
+    log(LogLevel::info, "node", "restarting the node in this process: reopening the data directory");
     keep_addresses();
     LOCKSTEP_TRY(stop());
     node_.reset();

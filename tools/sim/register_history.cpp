@@ -45,14 +45,14 @@ std::string fault_of(const std::vector<RegisterHistory::Operation>& operations) 
   std::ranges::sort(forward, {}, &Zone::from_ns);
   for (std::size_t i = 1; i < forward.size(); ++i)
     if (forward[i].from_ns() < forward[i - 1].until_ns())
-      return fmt::format("values {} and {} must both have been current at the same time", forward[i - 1].value,
+      return fmt::format("the history requires the register to hold {} and {} at the same time", forward[i - 1].value,
                          forward[i].value);
   for (const Zone& inner : backward) {
     const auto next = std::ranges::upper_bound(forward, inner.from_ns(), {}, &Zone::from_ns);
     if (next == forward.begin()) continue;
     const Zone& outer = *std::prev(next);
     if (outer.from_ns() < inner.from_ns() && inner.until_ns() < outer.until_ns())
-      return fmt::format("value {} was observed while {} must have been current", inner.value, outer.value);
+      return fmt::format("value {} was observed while the register must have held {}", inner.value, outer.value);
   }
   return {};
 }

@@ -4,9 +4,10 @@
 /// Linearizability checker for registers. Written values are unique, so each read identifies its write and the check
 /// takes O(n log n).
 ///
-/// Each value has a zone between the earliest end and the latest start of its operations. The zone is forward if that
-/// end comes first, and backward otherwise. Forward zones must not overlap or contain a backward zone. See P. Gibbons,
-/// E. Korach, Testing Shared Memories, 1997, section 4.
+/// A value's "zone" is the interval between the first completion and the last start among the operations that write or
+/// read it. If the completion is earlier, the register must hold the value throughout (a "forward" zone); otherwise, at
+/// some instant in it (a "backward" zone). A forward zone must therefore neither overlap another forward zone nor
+/// contain a backward one. See P. Gibbons, E. Korach, Testing Shared Memories, 1997, section 4.
 
 #include <cstdint>
 #include <map>

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// A deterministic, single-threaded simulation of complete nodes that run any application: either a cluster connected
-/// by a PeerFabric, or one standalone node. Each node has its own MemoryDisk and clock. ClusterOracle checks every
-/// step, and injected faults are traced.
+/// A deterministic, single-threaded simulation of a cluster or a standalone node running any application. The network
+/// and each node's disk and clock are simulated. ClusterOracle checks the safety invariants at every step.
 
 #include <fmt/format.h>
 

@@ -2,8 +2,8 @@
 #pragma once
 
 /// ActorHeader holds the framework's per-actor data: address, clock, counters and timers. It precedes the application's
-/// actor struct (the root object) in the arena, so it is hashed, snapshotted and rolled back with the state. Only the
-/// actor's executor thread writes it, through the WriteBarrier.
+/// actor struct (the root object) in the actor's memory arena, so it is hashed, snapshotted and rolled back with the
+/// state. Only the thread that runs the actor writes it.
 ///
 ///     image:  ArenaHeader | ActorHeader 64 | root object | blocks ...
 ///                          ^ Arena::first_block

@@ -53,8 +53,8 @@ static_assert(sizeof(ArenaHeader) == 512 && offsetof(ArenaHeader, capacity_bytes
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
 static_assert(offsetof(ArenaHeader, blocks) == 32 && offsetof(ArenaHeader, free_blocks) == 64);
 
-/// Dirty bitmaps: one bit per page, and one bit per arena so that a shard can find its dirty arenas. The arena only
-/// sets bits; the code that reads them clears them.
+/// Bitmaps that track changed actor memory for hashing and snapshots: one bit per page, and one summary bit per arena.
+/// The arena only sets bits; the code that reads them clears them.
 struct PageMarks {
   std::uint64_t* pages;  ///< Dirty bitmap with one bit per 4 KiB page of the arena.
   std::uint64_t* arenas;

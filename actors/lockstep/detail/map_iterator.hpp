@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MapIterator traverses a Map in key order, in either direction. A mutable iterator saves all of a leaf's values for
-/// undo on its first access to that leaf. Any insert or erase invalidates the iterator.
+/// MapIterator traverses a Map in key order, in either direction. On first access to a B+tree leaf, a mutable iterator
+/// saves the leaf's values so that a failed handler can be rolled back. Any insert or erase invalidates the iterator.
 
 #include <iterator>
 

@@ -57,7 +57,7 @@ class ScalarTable<Table (*)(flatbuffers::FlatBufferBuilder&, Fields...)> {
   static std::uint32_t build(Create create, flatbuffers::FlatBufferBuilder& fbb, Image& image, Fields... values) {
     fbb.Finish(create(fbb, values...));
     const std::size_t bytes = fbb.GetSize();
-    LOCKSTEP_ASSERT(bytes <= max_bytes, "message schema has too many deprecated fields");
+    LOCKSTEP_ASSERT(bytes <= max_bytes, "encoded message is too large: its schema has too many deprecated fields");
     std::memcpy(image.data(), fbb.GetBufferPointer(), bytes);
     fbb.Clear();
     return static_cast<std::uint32_t>(bytes);

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// ActorTimers stores an actor's timers in its arena, as a slot array with a free list. Each payload has its own block.
-/// Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in creation order and a
-/// stale id never matches.
+/// ActorTimers stores an actor's timers in its memory arena, as a slot array with a free list. Each timer's message is
+/// allocated separately. Operations are O(1). A TimerId combines a serial number and a slot index, so ids increase in
+/// creation order and a stale id never matches.
 ///
-/// Only the actor's executor thread may use it, in a handler call or a FinalStep. All writes use the write barrier.
+/// Use it only on the thread that runs the actor: in a handler call or, between handlers, in a FinalStep scope.
 
 #include <cstddef>
 #include <cstdint>

@@ -40,7 +40,7 @@ void WriteBarrier::record_trap(TrapKind kind) {
 void WriteBarrier::commit() {
   LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a failed handler's writes must not be committed");
   for (const DeferredFree* deferred = last_deferred_; deferred != nullptr; deferred = deferred->previous_deferred) {
-    static_assert(sizeof(DeferredFree) == 16, "the trailer must directly follow the payload");
+    static_assert(sizeof(DeferredFree) == 16, "DeferredFree must be 16 bytes so that its Trailer directly follows it");
     const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(deferred + 1));
     deferred->arena->push_free_block(block);
   }

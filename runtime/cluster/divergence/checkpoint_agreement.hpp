@@ -55,7 +55,7 @@ class CheckpointAgreement {
   /// Records whether a member is log-only. Such a member does not execute batches, so it reports no state hashes.
   void note_log_only(consensus::NodeId node, bool is_log_only);
   /// Records a member's state hashes and ignores duplicates. Learners are compared but do not count toward a majority.
-  /// Returns `pending` unless this report decides the batch or shows that one more member's state differs.
+  /// Returns `pending` unless these hashes complete a majority, rule one out, or reveal another diverged member.
   [[nodiscard]] AgreementVerdict note(consensus::NodeId node, const Checkpoint& checkpoint);
 
   /// Returns the last batch at which this member's state hash matched the majority's, or 0.

@@ -36,7 +36,7 @@ class DivergenceMonitor final : public CheckpointHandler {
   /// Broadcasts this member's state hashes and compares them with those of peers.
   void take_checkpoint(const Checkpoint& checkpoint);
   /// If this member's state differs from the majority's, requests a restart after which it no longer applies the log.
-  /// Waits for any leadership transfer to end first. The batch being filled is dropped.
+  /// Waits for any leadership transfer to end first. Client requests not yet proposed to Raft are dropped.
   void reopen_if_fenced();
 
   /// Returns true if this member's state differs from the majority's. The member must then execute no more batches.

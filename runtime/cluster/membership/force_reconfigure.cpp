@@ -34,7 +34,9 @@ Result<void> check_member(Disk& disk, const ForceReconfigureRequest& request) {
     return fail(ErrorCode::usage, fmt::format("{}: cannot reconfigure a standalone node", directory));
   if (state.recovery_target_index == unknown_recovery_target)
     return fail(ErrorCode::usage,
-                fmt::format("{}: this member had not caught up; use another member's directory", directory));
+                fmt::format("{}: this member had not caught up with the leader when it stopped; use another "
+                            "member's directory",
+                            directory));
   if (state.recovery_state != RecoveryState::normal && !request.accept_tail)
     return fail(ErrorCode::ambiguous,
                 fmt::format("{}: the journal tail was corrupt, and acknowledged batches up to {} may be missing; use "
@@ -54,8 +56,8 @@ Result<std::vector<std::byte>> last_schema(Disk& disk, const std::string& direct
   const auto batch = LOCKSTEP_TRY(reader.next());
   if (!batch)
     return fail(ErrorCode::incomplete,
-                fmt::format("{}: the journal has no batch after the snapshot; use another member's directory, or "
-                            "create a standalone node with 'lockstep snapshot restore'",
+                fmt::format("{}: cannot read the current schema: the journal has no batch after the snapshot; use "
+                            "another member's directory, or create a standalone node with 'lockstep snapshot restore'",
                             directory));
   const auto schema = reader.schema(batch->header->schema_id);
   return std::vector<std::byte>(schema.begin(), schema.end());

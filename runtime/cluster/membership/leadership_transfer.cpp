@@ -12,8 +12,8 @@ Result<void> LeadershipTransfer::start(std::uint64_t now_ms, consensus::NodeId n
   return parts_.engine.transfer(now_ms, node == 0 ? next_target() : node, update);
 }
 
-/// Returns the connected voter with the longest log and no state mismatch, or 0 to let Raft choose. A target may
-/// silently decline, so every candidate is tried before any is repeated.
+/// Picks the next leader: the connected, non-diverged voter with the longest log. If there is none, returns 0 to let
+/// Raft choose. A voter may silently decline to lead, so each is tried once before any is retried.
 consensus::NodeId LeadershipTransfer::next_target() {
   consensus::NodeId target = 0;
   for (const bool is_new_round : {false, true}) {

@@ -161,7 +161,7 @@ void MembershipChanger::try_request(const consensus::Engine& engine, MembershipL
   const bool is_final = !made && made.error().code != ErrorCode::busy;
   if (!is_final && !has_waited(options_.retry_timeout_ms)) return;
   complete(Outcome::rejected,
-           made ? "cannot append the membership change: all batch slabs are in use; retry" : made.error().message);
+           made ? "cannot append the membership change: all batch buffers are in use; retry" : made.error().message);
 }
 
 void MembershipChanger::try_transfer(const consensus::Engine& engine, MembershipLog& log, consensus::NodeId to) {

@@ -43,8 +43,8 @@ void PeerRoster::update() {
   parts_.agreement.set_voters(std::move(voters));
 }
 
-/// Handles a removal notice. Ignores it while a leader is replicating to this node, because the sender may be stale.
-/// The local log cannot confirm a removal: a later entry may add this node again.
+/// Handles a peer's report that this node was removed from the cluster. Ignores it as stale while a leader is
+/// replicating to this node. The local log cannot confirm a removal: a later entry may add this node again.
 void PeerRoster::on_removed(consensus::NodeId peer, consensus::Index index) {
   const consensus::NodeId self = parts_.agreement.self();
   const MembershipHistory::Change* const newest = membership_.newest();

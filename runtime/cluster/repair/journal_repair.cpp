@@ -67,8 +67,8 @@ void JournalRepair::begin_gap() {
     gap.last_index = state().snapshot_index;
     gap.chain = state().snapshot_chain;
   }
-  if (!gap.chain) return fall_back("the original end of the journal is unknown");
-  if (segment_bytes_ == 0 || !knows_segment_start()) fall_back("the start of the segment is unknown");
+  if (!gap.chain) return fall_back("cannot tell how many batches the journal has lost at its end");
+  if (segment_bytes_ == 0 || !knows_segment_start()) fall_back("the start of the corrupt segment is unknown");
 }
 
 /// Restarts fetching at the start of the current gap, with all peers eligible.
@@ -117,15 +117,15 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   for (const StoredBatch& given : reply.batches) {
     if (is_filled()) break;
     const BatchView& batch = given.batch;
-    // Accept a batch if a peer with an intact journal reports it as committed, or if the chain hash at the end of the
-    // gap can verify it. Accept an uncommitted batch only if this reply reaches that hash. Otherwise it could be a
-    // truncated batch that a corrupt sender still serves because it lost the record of the truncation.
+    // Accept a committed batch if the sender's journal is intact, or if we know the hash that the missing range must
+    // end with. Accept an uncommitted batch only if this reply ends with that hash, because a sender with a corrupt
+    // journal may still serve batches that Raft has truncated.
     const bool is_committed = batch.header->index <= reply.piece.committed;
     const bool is_proven = (is_committed ? has_end : reaches_end) && matches_chain(*batch.header);
     if (!(is_intact && is_committed) && !is_proven) return static_cast<void>(tried_peers_.insert(peer));
     if (!matches_chain(*batch.header)) {
       if (has_end)
-        fall_back(fmt::format("committed batch {} conflicts with the local journal", batch.header->index));
+        fall_back(fmt::format("a peer's committed batch {} conflicts with the local journal", batch.header->index));
       else
         rewind_to_committed();
       return;
@@ -145,8 +145,8 @@ void JournalRepair::take_batches(consensus::NodeId peer, const BatchPieceView& r
   pruned_peers_ += (reply.piece.flags & batch_piece_pruned) != 0 ? 1 : 0;
 }
 
-/// Raises the stored term to `newest`, because the engine rejects a log with entries of a later term. Records a
-/// self-vote so that this node cannot vote for another in that term.
+/// Raises the stored term to `newest`, the highest term fetched from peers, because no log entry may be newer than the
+/// current term. Records a self-vote so that this node cannot vote for another in that term.
 bool JournalRepair::note_term(consensus::Term newest) {
   if (newest <= state().term) return true;
   HardState next = state();
@@ -213,8 +213,8 @@ void JournalRepair::switch_to_snapshot(std::string_view why) {
   publish_progress("waiting for a leader and a snapshot");
 }
 
-/// Records on disk that this node may lack batches it acknowledged. Call before discarding any batch. Also records a
-/// vote for the current leader if its term has none, because a restore from backup may have erased a vote.
+/// Records on disk that this node may lack batches it acknowledged. Call before discarding any batch. If no vote is
+/// stored for the leader's term, records one for the leader: a restore from backup may have erased the real vote.
 bool JournalRepair::begin_recovering() {
   HardState next = state();
   next.recovery_state = RecoveryState::recovering;
@@ -236,7 +236,8 @@ void JournalRepair::rewind_to_committed() {
   Gap& gap = gaps_.front();
   const JournalPosition& committed = gap.committed;
   const bool may_discard = committed.index != 0 && committed.index >= state().snapshot_index && committed != gap.before;
-  const std::string why = fmt::format("committed batch {} does not follow the local journal", position_.index + 1);
+  const std::string why =
+      fmt::format("a peer's committed batch {} does not follow the local journal", position_.index + 1);
   if (!may_discard) return switch_to_snapshot(why);
   log(LogLevel::warning, "cluster", "{}: {}; refetching everything after batch {}", recovered_.directory, why,
       committed.index);
@@ -245,8 +246,8 @@ void JournalRepair::rewind_to_committed() {
   refetch_from_gap(true);
 }
 
-/// Refetches from the gap up to the leader's reported commit index. The leader assumes that a follower's log never
-/// shrinks, so as much of it as possible is restored.
+/// Refetches the log from the first missing batch up to the leader's commit index. Restores as much as possible,
+/// because a Raft leader assumes that a follower never loses acknowledged entries.
 void JournalRepair::refetch_from_gap(bool must_truncate) {
   Gap& gap = gaps_.front();
   repair_source_.forget();

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// JournalRepair runs in place of the Replicator when the journal has gaps, and fills them from peers. Meanwhile the
-/// member does not execute, vote or acknowledge. When no gap remains, the node is reopened.
+/// JournalRepair fetches missing or corrupt ranges of the journal (gaps) from peers. Meanwhile the member takes no part
+/// in Raft and applies nothing. When no gap remains, the node restarts. The method depends on the damage:
 ///
 ///     only segment metadata is lost               rewrite it locally
 ///     batches between two known chain hashes      fetch them from any peer, then fill_gap()
 ///     the tail is lost or conflicts with commits  wait for a leader, end_before_gap(), fetch committed batches
 ///     all peers have pruned the batches           replace the journal with a peer's snapshot
 ///
-/// * The hash chain verifies batches inside a gap, so two members can repair each other without a leader.
-/// * A member that lost its tail cannot know how much it had acknowledged. It stays in the recovering state until it
+/// * Each batch's chain hash covers all earlier batches, so the hash at a gap's end verifies a repair without a leader.
+/// * A member that lost its tail cannot know how much it had acknowledged. Its voting is restricted until its log
 ///   reaches the last index reported by the leader.
 /// * Each step is durable before the next starts. A crash leaves either the corrupt or the repaired journal.
 ///

@@ -17,8 +17,8 @@ constexpr std::uint64_t ignore_corruption_ms = 60'000;
 
 }  // namespace
 
-/// Serves durable committed batches, and also uncommitted ones if the peer can verify them. Serves none during a
-/// truncation, when the journal may differ from the committed log.
+/// Sends durable batches to a peer that is repairing its journal. Includes uncommitted ones only if the peer knows
+/// their expected hash. Sends none during a local truncation, when the journal may differ from the committed log.
 void RepairResponder::on_batch_fetch(consensus::NodeId peer, const BatchFetch& wanted) {
   if (!parts_.state.is_working()) return;
   const consensus::Status& status = parts_.engine.status();
@@ -57,7 +57,8 @@ void RepairResponder::reopen_if_corrupt() {
   }
   if (status.leader == 0 || status.recovering) return;
   const auto gaps = find_gaps(parts_.disk, parts_.directory);
-  if (gaps && gaps->empty()) return postpone("a rescan of the journal found no corruption; check the disk");
+  if (gaps && gaps->empty())
+    return postpone("a journal read reported corruption but a rescan found none; check the disk");
   parts_.state.request_reopening();
 }
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// RepairResponder is a running member's side of journal repair. It serves batches to peers under repair, reopens this
-/// node for JournalRepair if a read finds corruption, and ends the recovering state that can follow a repair.
+/// RepairResponder sends batches to peers that are repairing corrupt journals. If a local read finds corruption, it
+/// restarts this node to run JournalRepair. Afterwards it restores normal voting once the log has caught up.
 ///
 /// Runs on the replicator's thread.
 
@@ -42,11 +42,11 @@ class RepairResponder final : public RepairHandler {
   void note_truncation() { source_.forget(); }
   /// Records a failed journal read. Ignores errors other than corruption.
   void note_read_error(const Error& error);
-  /// Reopens the node for repair if a rescan confirms the corruption. Waits until another member is the leader, because
-  /// a node under repair cannot vote.
+  /// After a journal read reports corruption, rescans the journal and, if that confirms it, restarts the node for
+  /// repair. Waits until another member is the leader, because a node under repair cannot vote.
   void reopen_if_corrupt();
-  /// Leaves the recovering state once the log covers every entry this node may have acknowledged. Until then, polls the
-  /// leader for its last index, because this node does not need to recover entries beyond it.
+  /// After this node has lost log entries, clears its `recovering` flag once it again holds every entry it may have
+  /// acknowledged. Until then, polls the leader for its last index, which bounds the entries to recover.
   void poll_recovery();
 
  private:

@@ -9,12 +9,12 @@ namespace lockstep::cluster {
 
 namespace {
 
-/// Returns the next valid batch, skipping corrupt blocks. Stores the first error in `met`.
-std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>& met) {
+/// Returns the next valid batch, skipping corrupt blocks. Stores the first error in `first_error`.
+std::optional<BatchView> next_valid(JournalReader& reader, std::optional<Error>& first_error) {
   for (;;) {
     const auto batch = reader.next();
     if (batch) return *batch;
-    if (!met) met = batch.error();
+    if (!first_error) first_error = batch.error();
     if (batch.error().code != ErrorCode::corrupt || !reader.skip_corruption().value_or(false)) return std::nullopt;
   }
 }
@@ -42,11 +42,11 @@ Result<void> RepairSource::fill(consensus::NodeId peer, const BatchFetch& wanted
     auto opened = LOCKSTEP_TRY(JournalReader::open(disk_, directory_, wanted.first));
     reader = readers_.insert_or_assign(peer, std::move(opened)).first;
   }
-  std::optional<Error> met;
+  std::optional<Error> first_error;
   for (std::uint64_t index = wanted.first; index <= wanted.last && !piece.is_full(); ++index) {
-    const auto batch = next_valid(reader->second, met);
+    const auto batch = next_valid(reader->second, first_error);
     if (const auto corruption_ahead = reader->second.corruption_ahead()) {
-      if (!met) met = corruption_ahead;
+      if (!first_error) first_error = corruption_ahead;
       piece.report_corruption();
     }
     const bool fits = batch && batch->header->index == index && piece.add({*batch, reader->second.term()});
@@ -54,7 +54,7 @@ Result<void> RepairSource::fill(consensus::NodeId peer, const BatchFetch& wanted
     readers_.erase(reader);
     break;
   }
-  return met ? std::unexpected(*met) : Result<void>{};
+  return first_error ? std::unexpected(*first_error) : Result<void>{};
 }
 
 }  // namespace lockstep::cluster

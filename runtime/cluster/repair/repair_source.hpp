@@ -21,8 +21,8 @@ class RepairSource {
   RepairSource(Disk& disk, std::string directory, std::size_t max_body)
       : disk_(disk), directory_(std::move(directory)), max_body_(max_body) {}
 
-  /// Writes the reply for `peer` to `body`. Serves batches up to the given commit index, or up to `end` if the peer can
-  /// verify them. Returns an error on local corruption or a read failure; `body` is still a valid reply.
+  /// Writes a reply with the `wanted` batches to `body`. Stops at `local_status.committed`, or at `end` if the peer
+  /// knows their expected hash. Returns an error on local corruption or a read failure; `body` is still a valid reply.
   [[nodiscard]] Result<void> take(consensus::NodeId peer, const BatchFetch& wanted, BatchPiece local_status,
                                   std::uint64_t end, std::string& body);
   /// Discards the cached readers. Must be called when the journal is truncated or rewritten.

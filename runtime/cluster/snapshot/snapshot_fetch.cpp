@@ -123,7 +123,7 @@ void SnapshotFetch::verify() {
 
 std::string SnapshotFetch::fault_of(const SnapshotReader& snapshot) const {
   if (snapshot.header().cluster_id != cluster_) return "it belongs to another cluster";
-  if (manifest_of(snapshot) != offer_->manifest) return "the file does not match the offered manifest";
+  if (manifest_of(snapshot) != offer_->manifest) return "the downloaded file does not match the offered manifest";
   return {};
 }
 

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// SnapshotRetention records a new snapshot and log base in the hard state, notifies the engine, and prunes the journal
-/// up to the previous snapshot. It first waits until a majority agrees on the state at that batch or a later one. An
-/// unconfirmed snapshot is therefore never sent to peers and never replaces the log.
-///
-///     published ─▶ agreed on? ─▶ mark ─▶ hard state ─▶ engine.snapshot_taken ─▶ prune ─▶ stored
+/// SnapshotRetention compacts the log after a snapshot is written. It first waits until a majority reports the same
+/// state hash at that batch or a later one, so that a diverged snapshot never reaches peers or replaces the log. It
+/// then records the snapshot in the hard state, notifies Raft, and prunes the journal up to the previous snapshot.
 ///
 /// Runs on the replicator's thread.
 

@@ -14,7 +14,7 @@ constexpr std::uint64_t fetch_pause_ms = 1'000;
 
 struct EmptyBatchSource final : BatchSource {
   Result<BatchView> batch(consensus::Index, const consensus::Entry&) override {
-    return fail(ErrorCode::incomplete, "a snapshot offer has no batches");
+    return fail(ErrorCode::incomplete, "cannot read a log batch while encoding an InstallSnapshot message");
   }
 };
 

@@ -42,8 +42,8 @@ class SnapshotTransfer final : public SnapshotHandler {
   /// Offers `peer` the newest snapshot if a majority has confirmed its state. Otherwise schedules a new snapshot.
   void offer_to(consensus::NodeId peer);
 
-  /// Intercepts a snapshot offer that must be downloaded before the engine sees it. Returns true if it consumed the
-  /// message. The engine handles stale offers itself.
+  /// Holds back an InstallSnapshot message until the file that it names is downloaded. Returns false if the message
+  /// needs no download (for example, it is stale); the caller then passes it to Raft.
   [[nodiscard]] bool take_offer(consensus::Message& message);
   /// Advances the download. Returns the amount of work done.
   int download();

@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Peer authentication. Each side proves that it has the cluster key with an HMAC-SHA256 over its role and both hellos,
-/// including their nonces. A proof is therefore valid for one connection and direction. Later traffic is neither
-/// encrypted nor authenticated: use a trusted network or TLS (io::TlsNetwork).
-///
-/// Thread-safe.
+/// Peer authentication. Each side proves that it has the shared cluster key with an HMAC-SHA256 over its role (dialer
+/// or acceptor) and both sides' hello messages, which contain nonces. A proof is thus valid for one connection and
+/// direction. Later traffic is neither encrypted nor authenticated: use a trusted network or TLS. Thread-safe.
 
 #include <string>
 #include <vector>

@@ -101,8 +101,8 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} runs another program: application {:016x}, schema {:016x}; expected {:016x}, {:016x}",
                     hello.node, hello.application, hello.schema_id, own.application, own.schema_id));
   if (hello.genesis != own.genesis)
-    return fail_with(fmt::format("node {} has another genesis: {}, expected {}", hello.node, hello.genesis.short_hex(),
-                                 own.genesis.short_hex()));
+    return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
+                                 hello.genesis.short_hex(), own.genesis.short_hex()));
   if (hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
         fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "
@@ -126,7 +126,7 @@ void PeerLink::take_proof(std::span<const std::byte> body) {
   std::memcpy(&proof, body.data(), sizeof proof);
   const PeerSide other = side_ == PeerSide::dialer ? PeerSide::acceptor : PeerSide::dialer;
   if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))
-    return fail_with(fmt::format("node {} has another cluster key", peer_.node));
+    return fail_with(fmt::format("authentication failed: node {} has another cluster key", peer_.node));
   if (side_ == PeerSide::acceptor) send_proof();
   stage_ = Stage::open;
   body_ = AlignedBuffer(self_.max_body);

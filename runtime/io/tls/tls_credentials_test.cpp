@@ -41,7 +41,7 @@ TEST_CASE("credentials expire as soon as any certificate in the chain expires") 
 TEST_CASE("invalid credentials fail to load and the error names the file") {
   const ScratchDirectory scratch;
   TestAuthority authority(scratch.path(), "authority");
-  TestAuthority untrusted(scratch.path(), "stranger");
+  TestAuthority untrusted(scratch.path(), "outsider");
   const TlsFiles good = authority.issue("good");
 
   const TlsFiles expired = authority.issue("expired", -2 * TestAuthority::day_s, -TestAuthority::day_s);

@@ -111,7 +111,7 @@ struct Nodes {
   TestAuthority other{scratch.path(), "other"};
   TlsCredentials one = authority.credentials("one");
   TlsCredentials two = authority.credentials("two");
-  TlsCredentials untrusted = other.credentials("stranger");
+  TlsCredentials untrusted = other.credentials("outsider");
 };
 
 bool contains_text(const std::string& text, const std::string& part) {

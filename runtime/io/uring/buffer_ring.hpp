@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// An io_uring provided buffer ring. Recycled buffers are published in batches. This class counts available buffers
-/// because the kernel does not report them. It and its buffers must outlive the IoUring. Not thread-safe.
+/// The queue of free receive buffers from which io_uring picks (a "provided buffer ring"). Used buffers are returned to
+/// the kernel in batches. This object and its buffers must outlive the IoUring. Not thread-safe.
 
 #include <liburing.h>
 

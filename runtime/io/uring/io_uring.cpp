@@ -83,7 +83,7 @@ int IoUring::open_polled(std::uint32_t submission_entries, std::uint32_t complet
 
 int IoUring::open_with(const io_uring_params& params, std::span<const unsigned> steps, std::uint32_t submission_entries,
                        std::uint32_t completion_entries) {
-  LOCKSTEP_ASSERT(!open_, "a ring must be opened only once");
+  LOCKSTEP_ASSERT(!open_, "an io_uring must be opened only once");
   std::uint32_t submissions = submission_entries, completions = completion_entries;
   int result = try_flag_sets(params, steps, submissions, completions);
   // The queues count against RLIMIT_MEMLOCK (64 KiB in some containers). Smaller queues are safe, because overflow is
@@ -176,7 +176,7 @@ void IoUring::check(const char* operation, int result) {
   if (result >= 0 || result == -EINTR || result == -ETIME || result == -EAGAIN || result == -EBUSY) return;
   log(LogLevel::error, "io", "{}", system_error(operation, "on a ring", -result).message);
   LOCKSTEP_ASSERT(false,
-                  "io_uring_enter failed: a lost completion, or a ring entered by a thread that does not own it");
+                  "io_uring_enter failed: the kernel dropped a completion, or this thread does not own the io_uring");
 }
 
 void IoUring::submit() {

@@ -28,8 +28,8 @@ UringNetwork::UringNetwork(IoUring& ring, const ReactorOptions& options, Reactor
     : ring_(ring), options_(options), counts_(counts), connections_(options.max_connections) {}
 
 UringNetwork::~UringNetwork() {
-  // The kernel releases a closed ring's sockets asynchronously. shutdown() frees ports and disconnects peers
-  // immediately.
+  // When an io_uring is closed, the kernel releases its sockets asynchronously. shutdown() frees the ports and ends the
+  // connections immediately.
   for (const Listener& listener : listeners_) {
     if (listener.socket.is_open()) ::shutdown(listener.socket.get(), SHUT_RDWR);
   }

@@ -22,8 +22,8 @@ struct ZeroCopyReceiveTrial {
   bool known = false;  ///< The kernel supports RECV_ZC (Linux 6.15 or newer).
   std::vector<Interface> interfaces;
 };
-/// Tries to register a nonexistent queue on each interface. The errno reveals support without side effects. Every
-/// attempt fails with EPERM without CAP_NET_ADMIN.
+/// Probes each network interface for zero-copy receive by registering a nonexistent receive queue. The errno reveals
+/// support without side effects. Requires CAP_NET_ADMIN; otherwise every attempt fails with EPERM.
 [[nodiscard]] ZeroCopyReceiveTrial try_zero_copy_receive();
 
 [[nodiscard]] Capability describe_zero_copy_send(int error);

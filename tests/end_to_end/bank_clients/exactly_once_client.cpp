@@ -87,7 +87,7 @@ class TestClient {
     const auto* const balance = reply->as<bank::Balance>();
     if (balance == nullptr) die("unexpected reply to a deposit");
     if (balance->amount() != oldest.balance)
-      die(fmt::format("deposit {} to account {} returned balance {}", oldest.balance, oldest.account,
+      die(fmt::format("expected balance {} after a deposit to account {}, got {}", oldest.balance, oldest.account,
                       balance->amount()));
   }
   std::int64_t balance_of(std::uint64_t account) {
@@ -102,7 +102,7 @@ class TestClient {
     std::int64_t sum = 0;
     for (std::uint64_t i = 0; i < transfer_accounts; ++i) sum += balance_of(first_transfer_account + i);
     if (sum != static_cast<std::int64_t>(transfer_accounts) * opening_balance)
-      die(fmt::format("transfer accounts hold {}, expected {}", sum,
+      die(fmt::format("transfers changed the total balance to {}, expected {}", sum,
                       static_cast<std::int64_t>(transfer_accounts) * opening_balance));
   }
 

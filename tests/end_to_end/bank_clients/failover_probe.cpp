@@ -41,7 +41,8 @@ void deposit(lockstep::Client& client, std::int64_t balance) {
   if (!reply) die(fmt::format("deposit {}: {}", balance, reply.error().message));
   const auto* const actual = reply->as<bank::Balance>();
   if (actual == nullptr) die("unexpected reply to a deposit");
-  if (actual->amount() != balance) die(fmt::format("deposit {} returned balance {}", balance, actual->amount()));
+  if (actual->amount() != balance)
+    die(fmt::format("expected balance {} after a deposit, got {}", balance, actual->amount()));
 }
 
 }  // namespace

@@ -31,7 +31,7 @@ struct HashVerdict {
   Kind kind = Kind::incomplete;
   std::uint64_t batch = 0;                    ///< The batch compared.
   std::vector<std::optional<Checkpoint>> at;  ///< Each source's checkpoint at `batch`.
-  std::vector<std::size_t> group;             ///< Group number of each readable source, by hash. Group 0 is largest.
+  std::vector<std::size_t> group;             ///< Per readable source. Equal hashes share a number; 0 is most common.
   std::uint64_t last_equal_batch = 0;         ///< If the states differ: the last batch with equal hashes, or 0.
   std::uint64_t first_different_batch = 0;    ///< If the states differ: the first batch with different hashes.
   std::string reason;                         ///< Why the result is incomplete or incompatible.

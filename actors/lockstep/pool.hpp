@@ -10,10 +10,11 @@
 ///     const auto id = orders.insert({.price = 100});
 ///     if (Order* order = orders.find(id)) order->price += 1;
 ///
-/// Non-const find() and operator[] save the object in the undo log, which has limited space. Use peek() to read.
+/// Non-const find() and operator[] copy the object to the undo log, so that a failed handler can be rolled back. The
+/// handler fails if that log fills, so use peek() to read.
 ///
-///     directory | chunk of 8 | chunk of 16 | chunk of 32 | ...     Chunks are allocated on demand.
-///     slot      | generation | next free | object                  Odd generation means in use. Reuse is LIFO.
+/// Slots are allocated on demand, in chunks of 8, 16, 32 and so on. A slot holds a generation (odd while in use), a
+/// free-list link and the object. The most recently freed slot is reused first.
 
 #include <bit>
 

@@ -41,7 +41,7 @@ std::string name_of(std::uint64_t value) {
   return std::string(value % 40, static_cast<char>('a' + value % 26));
 }
 
-/// Returns the argument for insert() and erase(): an index for Vector, an iterator for std::vector.
+/// These overloads return the position that insert() and erase() take: an index, or for std::vector an iterator.
 template <class T>
 std::size_t position(Vector<T>&, std::size_t index) {
   return index;

@@ -27,7 +27,7 @@ class BlockStream {
 
   [[nodiscard]] const SegmentHeader& header() const { return header_; }
   [[nodiscard]] const std::optional<SegmentHeaderDefect>& header_defect() const { return header_defect_; }
-  /// Returns true if header() is usable: it was intact, was corrected in memory or was supplied through assume().
+  /// Returns true if header() is usable: it was read intact, reconstructed after corruption, or given to assume().
   [[nodiscard]] bool header_known() const { return header_status_ != HeaderStatus::unknown; }
   /// Returns true if the header was corrupt and has been restored exactly.
   [[nodiscard]] bool header_restored() const { return header_status_ == HeaderStatus::restored; }

@@ -49,7 +49,7 @@ class JournalMaintenance {
   [[nodiscard]] std::uint64_t first_index() const { return segments_.empty() ? 1 : segments_.front().first_index; }
   void add_segment(const SegmentStart& segment) { segments_.push_back(segment); }
 
-  /// Requests that the snapshots be recorded in the hard state once the journal is durable up to `mark.index`.
+  /// Requests that `mark` be saved in the hard state file once the journal is durable up to `mark.index`.
   void request_snapshot_mark(const SnapshotMark& mark) { pending_mark_ = mark; }
   void request_prune(std::uint64_t keep_from_index) { keep_from_index_ = keep_from_index; }
   /// Requests a hard state update that sets hard_state_has_truncates and records the current durable index.

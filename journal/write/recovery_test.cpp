@@ -419,7 +419,7 @@ TEST_CASE("a state hash for a batch beyond the journal end is not corruption unl
   const auto info = must(inspect_journal(journal.disk, directory, InspectDepth::records));
   CHECK(info.valid());
   REQUIRE_FALSE(info.findings.empty());
-  CHECK(info.findings.back().evidence.find("roots up to batch 6") != std::string::npos);
+  CHECK(info.findings.back().evidence.find("hashes up to batch 6") != std::string::npos);
   CHECK(journal.start());
 }
 

@@ -300,7 +300,7 @@ def lost_durable_tail_is_corruption():
         start = [bank, "serve", "--data", killed, *any_ports]
         fails(status, [word, str(recorded)], *replay)
         if durability == "none":
-            assert f"roots up to batch {recorded}" in run(*verify)
+            assert f"hashes up to batch {recorded}" in run(*verify)
             with serve(bank, killed) as node:
                 node.stop()
                 assert f"unsynced batches up to batch {recorded}" in node.log_text(), node.log_text()

@@ -16,7 +16,7 @@ using namespace std::chrono_literals;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit, Withdraw, GetBalance, Accrue, Do>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, GetBalance, Accrue, Do>;
   using Sends = lockstep::Sends<Deposit>;
 
   Map<std::uint64_t, std::int64_t> accounts;
@@ -40,7 +40,7 @@ struct Bank {
 /// Behaves nondeterministically on request.
 struct Nondeterministic {
   static constexpr auto name = "outlaw";
-  using Receives = lockstep::Receives<Do>;
+  using Accepts = lockstep::Accepts<Do>;
 
   std::uint64_t value = 0;
 

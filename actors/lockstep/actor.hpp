@@ -6,7 +6,7 @@
 ///
 ///     struct Counter {
 ///       static constexpr auto name = "counter";
-///       using Receives = lockstep::Receives<Add>;
+///       using Accepts = lockstep::Accepts<Add>;
 ///       std::int64_t total = 0;
 ///       void on(const Add& m, lockstep::Context& cx) { cx.reply<Total>(total += m.amount()); }
 ///     };

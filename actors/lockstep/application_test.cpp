@@ -16,7 +16,7 @@ using namespace testing;
 struct Ledger {
   static constexpr auto name = "ledger";
   static constexpr std::uint64_t arena_bytes = 1U << 20U;
-  using Receives = lockstep::Receives<Deposit, Withdraw, GetBalance>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, GetBalance>;
   using Sends = lockstep::Sends<Pass>;
   using Schema = OrderBinarySchema;
 
@@ -29,7 +29,7 @@ struct Ledger {
 
 struct Counter {
   static constexpr auto name = "counter";
-  using Receives = lockstep::Receives<Bump>;
+  using Accepts = lockstep::Accepts<Bump>;
   using Schema = OrderBinarySchema;
 
   std::int64_t total = 1;
@@ -82,7 +82,7 @@ TEST_CASE("a schema shared by two actor types is stored once") {
 
 struct Schemaless {
   static constexpr auto name = "unexplained";
-  using Receives = lockstep::Receives<GetBalance>;
+  using Accepts = lockstep::Accepts<GetBalance>;
   void on(const GetBalance&, Query&) const {}
 };
 

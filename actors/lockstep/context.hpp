@@ -43,7 +43,7 @@ namespace detail {
 
 template <class Actor, class M>
 consteval bool check_received() {
-  constexpr bool received = Actor::Receives::template contains<M>;
+  constexpr bool received = AcceptsOf<Actor>::template contains<M> || ReceivesOf<Actor>::template contains<M>;
   static_assert(received,
                 "lockstep: the target actor does not list this message in Receives; add it there with a handler, or "
                 "send a message that it receives");

@@ -17,6 +17,7 @@
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
+#include "lockstep/receives.hpp"
 
 namespace lockstep {
 
@@ -27,8 +28,8 @@ class LoadCommand {
   /// Sets the request to an `M` with the given fields. It is sent as a query if the handler is read-only. Call it once.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
-    static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a "
+    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
+                  "lockstep: the actor does not accept this message; add it to the actor's Accepts, or send a "
                   "different message");
     to_ = to.address();
     message_type_ = message_id<M>;

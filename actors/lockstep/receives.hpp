@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Receives and Sends declare an actor type's messages:
+/// Accepts, Receives and Sends declare an actor type's messages. A message with a handler is in exactly one of the
+/// first two lists:
 ///
-///     using Receives = lockstep::Receives<Deposit, Withdraw>;  // Every message with a handler.
-///     using Sends = lockstep::Sends<Credit>;                   // Every message sent to an actor.
+///     using Accepts = lockstep::Accepts<Deposit, Withdraw>;  // From clients, actors and timers.
+///     using Receives = lockstep::Receives<Credit>;           // From actors and timers only.
+///     using Sends = lockstep::Sends<Credit>;                 // Every message sent to an actor.
 ///
 /// Sends is optional, and replies and timers need no entry in it. If no actor type declares Sends, the threads that run
 /// actors need not wait for messages from each other.
@@ -13,6 +15,7 @@
 #include <array>
 #include <cstddef>
 #include <cstdint>
+#include <type_traits>
 
 #include "lockstep/detail/message.hpp"
 
@@ -48,9 +51,32 @@ struct MessageList {
 }  // namespace detail
 
 template <class... Ms>
+struct Accepts : detail::MessageList<Ms...> {};
+
+template <class... Ms>
 struct Receives : detail::MessageList<Ms...> {};
 
 template <class... Ms>
 struct Sends : detail::MessageList<Ms...> {};
+
+namespace detail {
+
+template <class A>
+concept HasAccepts = requires { typename A::Accepts; };
+template <class A>
+concept HasReceives = requires { typename A::Receives; };
+
+struct NoMessages {
+  using Accepts = lockstep::Accepts<>;
+  using Receives = lockstep::Receives<>;
+};
+
+/// The message lists of actor type A. A list that A does not declare is empty.
+template <class A>
+using AcceptsOf = typename std::conditional_t<HasAccepts<A>, A, NoMessages>::Accepts;
+template <class A>
+using ReceivesOf = typename std::conditional_t<HasReceives<A>, A, NoMessages>::Receives;
+
+}  // namespace detail
 
 }  // namespace lockstep

@@ -28,6 +28,7 @@
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
+#include "lockstep/receives.hpp"
 
 namespace lockstep::resp {
 
@@ -111,8 +112,8 @@ class Command {
   /// Sends an `M` built from one argument per field. render() receives the reply. Call at most once per command.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
-    static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to the actor's Receives, or send a "
+    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
+                  "lockstep: the actor does not accept this message; add it to the actor's Accepts, or send a "
                   "different message");
     static_assert(
         !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },

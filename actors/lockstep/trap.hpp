@@ -21,6 +21,8 @@ enum class TrapKind : std::uint16_t {
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends`.
   no_actor = 9,          ///< A query was sent to an actor that does not exist.
   skipped = 10,          ///< An operator skipped the message.
+  misuse = 11,           ///< The handler violated a precondition of the SDK, as in random_below(0).
+  shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
 };
 
 /// Returns a human-readable reason why a handler was aborted.
@@ -48,6 +50,10 @@ enum class TrapKind : std::uint16_t {
       return "no such actor";
     case TrapKind::skipped:
       return "message skipped by an operator";
+    case TrapKind::misuse:
+      return "invalid use of the SDK";
+    case TrapKind::shard_full:
+      return "shard memory is full";
   }
   return "unknown trap";
 }
@@ -55,6 +61,17 @@ enum class TrapKind : std::uint16_t {
 /// Thrown by the SDK to abort a handler. Handlers must not catch it; the executor checks for the failure regardless.
 struct TrapError {
   TrapKind kind;
+  const char* what = "";    ///< A string literal: the name of the exceeded limit, or the violated precondition.
+  std::uint64_t limit = 0;  ///< Value of the exceeded limit, or 0.
 };
+
+namespace detail {
+
+/// Aborts the running handler by throwing TrapError.
+[[noreturn, gnu::cold]] inline void trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
+  throw TrapError{kind, what, limit};
+}
+
+}  // namespace detail
 
 }  // namespace lockstep

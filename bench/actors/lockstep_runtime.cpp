@@ -22,7 +22,7 @@ namespace {
 /// The actor that holds the account balances. It reuses the bank example's message types.
 struct Teller {
   static constexpr auto name = "teller";
-  using Receives = lockstep::Receives<bank::Transfer, bank::GetBalance>;
+  using Accepts = lockstep::Accepts<bank::Transfer, bank::GetBalance>;
   using Schema = bank::DepositBinarySchema;
 
   lockstep::Vector<std::int64_t> balances;

@@ -19,7 +19,7 @@ inline constexpr std::uint32_t ledger_bytes = 16U << 20U;  ///< State size of ea
 struct Ledger {
   static constexpr auto name = "ledger";
   static constexpr std::uint64_t arena_bytes = 40U << 20U;
-  using Receives = lockstep::Receives<bank::Deposit>;
+  using Accepts = lockstep::Accepts<bank::Deposit>;
   using Schema = bank::DepositBinarySchema;
 
   Link cells = {};

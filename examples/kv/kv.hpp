@@ -38,8 +38,8 @@ struct Expiry {
 struct Database {
   static constexpr auto name = "kv.Database";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
-  using Receives =
-      lockstep::Receives<Set, Get, Del, Exists, IncrBy, Mget, Mset, Expire, Persist, Ttl, Size, Flush, Sweep>;
+  using Accepts =
+      lockstep::Accepts<Set, Get, Del, Exists, IncrBy, Mget, Mset, Expire, Persist, Ttl, Size, Flush, Sweep>;
   using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;

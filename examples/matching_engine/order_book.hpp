@@ -23,7 +23,7 @@ inline constexpr std::uint32_t max_depth_levels = 100;
 struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Enough for max_orders at distinct prices.
-  using Receives = lockstep::Receives<NewOrder, Cancel, Reduce, SetTrading, GetOrder, GetDepth>;
+  using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, SetTrading, GetOrder, GetDepth>;
   using Schema = NewOrderBinarySchema;
 
   Book book;

@@ -15,7 +15,7 @@ namespace shelf {
 
 struct Shelf {
   static constexpr auto name = "shelf.Shelf";  // Stored in the journal. Never rename.
-  using Receives = lockstep::Receives<Add, Take, HowMany>;
+  using Accepts = lockstep::Accepts<Add, Take, HowMany>;
   using Schema = AddBinarySchema;
 
   lockstep::Map<std::uint64_t, std::uint32_t> items;

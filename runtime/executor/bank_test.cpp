@@ -18,7 +18,7 @@ using namespace std::chrono_literals;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit, Withdraw, GetBalance, Accrue>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, GetBalance, Accrue>;
 
   std::int64_t balances[8] = {};
   std::uint64_t rejected = 0;

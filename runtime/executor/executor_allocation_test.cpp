@@ -17,7 +17,7 @@ using namespace testing;
 struct Busy {
   static constexpr auto name = "busy";
   static constexpr std::uint64_t arena_bytes = 65536;
-  using Receives = lockstep::Receives<Deposit, Pass, Alarm>;
+  using Accepts = lockstep::Accepts<Deposit, Pass, Alarm>;
   using Sends = lockstep::Sends<Pass>;
 
   std::int64_t total = 0;

@@ -20,7 +20,7 @@ using namespace testing;
 /// Logs every message. The withdrawal handler throws after logging.
 struct Talker {
   static constexpr auto name = "talker";
-  using Receives = lockstep::Receives<Deposit, Withdraw, Pass>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, Pass>;
   using Sends = lockstep::Sends<Pass>;
 
   std::int64_t total = 0;
@@ -41,7 +41,7 @@ struct Talker {
 /// Logs client-supplied text, or uses an invalid format.
 struct Writer {
   static constexpr auto name = "writer";
-  using Receives = lockstep::Receives<Do>;
+  using Accepts = lockstep::Accepts<Do>;
   void on(const Do& m, Context& cx) {
     if (m.op() == 0) cx.log("{}", m.text()->string_view());
     if (m.op() == 1) cx.log("{:{}}", 1, -static_cast<int>(m.a()));  // Formatting throws.

@@ -11,7 +11,7 @@ namespace lockstep::testing {
 
 struct Teller {
   static constexpr auto name = "teller";
-  using Receives = lockstep::Receives<Deposit, GetBalance, Order, Node, Bump>;
+  using Accepts = lockstep::Accepts<Deposit, GetBalance, Order, Node, Bump>;
 
   std::int64_t total = 0;
 

@@ -42,7 +42,7 @@ struct Worker;
 struct Sink {
   static constexpr auto name = "sink";
   static constexpr std::uint64_t arena_bytes = 8192;
-  using Receives = lockstep::Receives<Pass, Bump>;
+  using Accepts = lockstep::Accepts<Pass, Bump>;
   using Sends = lockstep::Sends<Pass>;
 
   std::uint64_t passed = 0;
@@ -59,7 +59,7 @@ struct Worker {
 
   static constexpr auto name = "worker";
   static constexpr std::uint64_t arena_bytes = 65536;
-  using Receives = lockstep::Receives<Do, Pass, Alarm, Look>;
+  using Accepts = lockstep::Accepts<Do, Pass, Alarm, Look>;
   using Sends = lockstep::Sends<Pass>;
 
   std::uint64_t digest = 0;  ///< Running hash of all handled messages.

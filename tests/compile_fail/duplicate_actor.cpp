@@ -7,7 +7,7 @@ using namespace lockstep::testing;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit>;
+  using Accepts = lockstep::Accepts<Deposit>;
   void on(const Deposit&, lockstep::Context&) {}
 };
 struct Vault {
@@ -16,7 +16,7 @@ struct Vault {
 #else
   static constexpr auto name = "vault";
 #endif
-  using Receives = lockstep::Receives<Deposit>;
+  using Accepts = lockstep::Accepts<Deposit>;
   void on(const Deposit&, lockstep::Context&) {}
 };
 const lockstep::Application& app = lockstep::application<Bank, Vault>();

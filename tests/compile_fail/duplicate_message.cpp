@@ -8,9 +8,9 @@ using namespace lockstep::testing;
 struct Bank {
   static constexpr auto name = "bank";
 #ifdef FAIL
-  using Receives = lockstep::Receives<Deposit, Withdraw, Deposit>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw, Deposit>;
 #else
-  using Receives = lockstep::Receives<Deposit, Withdraw>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw>;
 #endif
   void on(const Deposit&, lockstep::Context&) {}
   void on(const Withdraw&, lockstep::Context&) {}

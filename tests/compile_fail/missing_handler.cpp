@@ -7,7 +7,7 @@ using namespace lockstep::testing;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit, Withdraw>;
+  using Accepts = lockstep::Accepts<Deposit, Withdraw>;
   void on(const Deposit&, lockstep::Context&) {}
 #ifndef FAIL
   void on(const Withdraw&, lockstep::Context&) {}

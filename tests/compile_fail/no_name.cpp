@@ -9,7 +9,7 @@ struct Bank {
 #ifndef FAIL
   static constexpr auto name = "bank";
 #endif
-  using Receives = lockstep::Receives<Deposit>;
+  using Accepts = lockstep::Accepts<Deposit>;
   void on(const Deposit&, lockstep::Context&) {}
 };
 constexpr lockstep::ActorType type = lockstep::actor_type<Bank>;

@@ -7,7 +7,7 @@ using namespace lockstep::testing;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit>;
+  using Accepts = lockstep::Accepts<Deposit>;
   using Sends = lockstep::Sends<Deposit, Withdraw>;
   void on(const Deposit& m, lockstep::Context& cx) {
 #ifdef FAIL

@@ -7,7 +7,7 @@ using namespace lockstep::testing;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<GetBalance>;
+  using Accepts = lockstep::Accepts<GetBalance>;
   void on(const GetBalance&, lockstep::Query&) const {}
 #ifdef FAIL
   void on(const GetBalance&, lockstep::Context&) {}

@@ -7,7 +7,7 @@ using namespace lockstep::testing;
 
 struct Bank {
   static constexpr auto name = "bank";
-  using Receives = lockstep::Receives<Deposit>;
+  using Accepts = lockstep::Accepts<Deposit>;
   void on(const Deposit& m, lockstep::Context& cx) {
 #ifdef FAIL
     cx.reply<Balance>(m.account(), "all of it");

@@ -11,7 +11,7 @@ struct BiasedBranch {
   static inline std::int64_t extra = 0;  ///< Added to account 0 on every deposit. Tests vary it per node.
 
   static constexpr auto name = bank::Branch::name;
-  using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance>;
+  using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance>;
   using Schema = bank::DepositBinarySchema;
 
   lockstep::Map<std::uint64_t, std::int64_t> accounts;

@@ -12,7 +12,7 @@ namespace lockstep::testing {
 /// An actor that holds one integer. It reuses the bank's messages: a Deposit overwrites the value with its amount.
 struct Register {
   static constexpr auto name = "simulated.Register";
-  using Receives = lockstep::Receives<bank::Deposit, bank::GetBalance, bank::GetTotal>;
+  using Accepts = lockstep::Accepts<bank::Deposit, bank::GetBalance, bank::GetTotal>;
   using Schema = bank::DepositBinarySchema;
 
   std::int64_t value = 0;

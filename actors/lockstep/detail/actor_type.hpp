@@ -4,6 +4,7 @@
 /// ActorType is the type-erased description of an actor type: constant tables of function pointers, built at compile
 /// time. `actor_type<A>` also validates A with static_asserts.
 
+#include <array>
 #include <concepts>
 #include <cstddef>
 #include <cstdint>
@@ -26,6 +27,7 @@ struct Handler {
   bool (*verify)(std::span<const std::byte> payload) = nullptr;
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
+  bool from_clients = false;  ///< The message is listed in Accepts.
 
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
@@ -59,8 +61,6 @@ template <class A>
 concept Starts = requires(A& actor, Context& cx) {
   { actor.start(cx) } -> std::same_as<void>;
 };
-template <class A>
-concept HasReceives = requires { typename A::Receives; };
 template <class A>
 concept HasSends = requires { typename A::Sends; };
 template <class A>
@@ -102,6 +102,7 @@ void reply(const std::byte* root, const std::byte* payload, Query& query) {
 template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
+  result.from_clients = AcceptsOf<A>::template contains<M>;
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
       result.handle = handle<A, M>;
@@ -112,15 +113,12 @@ consteval Handler handler() {
   return result;
 }
 
-template <class A, class List>
+template <class A, class Accepted, class Received>
 struct HandlerTable;
-template <class A, class... Ms>
-struct HandlerTable<A, Receives<Ms...>> {
-  static constexpr Handler value[Receives<Ms...>::count] = {handler<A, Ms>()...};
-};
-template <class A>
-struct HandlerTable<A, Receives<>> {
-  static constexpr std::span<const Handler> value{};
+template <class A, class... As, class... Rs>
+struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
+  static constexpr std::array<Handler, MessageList<As..., Rs...>::count> value{handler<A, As>()...,
+                                                                               handler<A, Rs>()...};
 };
 
 template <class List>
@@ -139,9 +137,9 @@ consteval bool check_actor() {
   static_assert(HasName<A>,
                 "lockstep: an actor type has no name; add `static constexpr auto name = \"...\";` and never change it, "
                 "because journaled addresses derive from it");
-  static_assert(HasReceives<A>,
-                "lockstep: an actor type lists no messages; add `using Receives = lockstep::Receives<...>;`");
-  return HasName<A> && HasReceives<A>;
+  static_assert(HasAccepts<A> || HasReceives<A>,
+                "lockstep: an actor type lists no messages; add `using Accepts = lockstep::Accepts<...>;`");
+  return HasName<A> && (HasAccepts<A> || HasReceives<A>);
 }
 
 template <class A>
@@ -166,7 +164,7 @@ consteval ActorType make_actor_type() {
     if constexpr (check_state<A>()) result.layout = layout_digest<A>();
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
-    result.handlers = HandlerTable<A, typename A::Receives>::value;
+    result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
   }
   return result;

@@ -26,7 +26,7 @@ constexpr std::int64_t endless_value = 667;  // The handler never returns.
 
 struct Adder {
   static constexpr auto name = "adder";
-  using Receives = lockstep::Receives<Add, Total>;
+  using Accepts = lockstep::Accepts<Add, Total>;
   using Schema = AddBinarySchema;
 
   std::int64_t sum = 0;

@@ -34,6 +34,7 @@
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/detail/message.hpp"
 #include "lockstep/query.hpp"
+#include "lockstep/receives.hpp"
 #include "lockstep/trap.hpp"
 #include "lockstep/wire.hpp"
 
@@ -137,8 +138,8 @@ class Client {
   /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
-    static_assert(Actor::Receives::template contains<M>,
-                  "lockstep: the actor does not receive this message; add it to the actor's Receives list");
+    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
+                  "lockstep: the actor does not accept this message; add it to the actor's Accepts list");
     return queue<M>(std::uint8_t{0}, to, fields...);
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.

@@ -22,6 +22,7 @@ replay_tests = files(
   'hash_response_test.cpp',
   'journal_range_test.cpp',
   'message_decoder_test.cpp',
+  'periodic_timer_test.cpp',
   'recorded_roots_test.cpp',
   'test_kit_test.cpp',
 )

@@ -29,12 +29,15 @@ namespace lockstep {
 using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
+struct ActorType;
+
 /// The executor's inputs to one handler call.
 struct Invocation {
   EffectHeader effect;                      ///< Header template for the handler's replies and sends.
   Address sender;                           ///< The value that Context::sender() returns.
   std::uint64_t cluster_seed = 0;           ///< Seed for random().
   std::span<const std::uint32_t> may_send;  ///< Ids of the message types that this actor may send.
+  const ActorType* type = nullptr;
   const char* actor_name = "";
   LogSink* log = nullptr;  ///< Destination of log(), or null to discard.
 };
@@ -110,17 +113,26 @@ class Context {
   }
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
-  /// fires in the next batch of requests. Timers with equal deadlines fire in (actor, id) order.
+  /// fires in the next batch of requests. Timers with equal deadlines fire in (actor, id) order. Aborts this handler
+  /// unless this actor has a handler for M that is not a query.
   template <Message M, class... Args>
   TimerId at(Time deadline, const Args&... fields) {
-    const std::int64_t deadline_ns = deadline.time_since_epoch().count();
-    return set_timer(deadline_ns, message_id<M>, stage_.encode<M>(fields...));
+    return set_timer(deadline, Duration::zero(), message_id<M>, stage_.encode<M>(fields...));
   }
   template <Message M, class... Args>
   TimerId after(Duration delay, const Args&... fields) {
     return at<M>(deadline_after(delay), fields...);
   }
-  /// Cancels a timer of this actor. Returns false if the timer is not pending.
+  /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late,
+  /// failed or skipped firing does not change the later deadlines. If several deadlines have passed, as after downtime,
+  /// the timer fires once for all of them. Aborts this handler unless `period` is positive.
+  template <Message M, class... Args>
+  TimerId every(Duration period, const Args&... fields) {
+    if (period <= Duration::zero()) detail::trap(TrapKind::misuse, "every() requires a positive period");
+    return set_timer(deadline_after(period), period, message_id<M>, stage_.encode<M>(fields...));
+  }
+  /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
+  /// own handler.
   bool cancel(TimerId id) { return ActorTimers(arena_, header_).cancel(id); }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
@@ -149,7 +161,7 @@ class Context {
     const std::int64_t max_delay_ns = INT64_MAX - now_ns;
     return Time(Duration(delay.count() > max_delay_ns ? INT64_MAX : now_ns + delay.count()));
   }
-  TimerId set_timer(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload);
+  TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
 
   const Invocation& invocation_;
   Arena& arena_;

@@ -99,6 +99,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .sender = delivery.sender,
                                 .cluster_seed = genesis_.cluster_seed,
                                 .may_send = actor.type->sends,
+                                .type = actor.type,
                                 .actor_name = actor.type->name,
                                 .log = log_sink_};
     Context cx(invocation, *actor.arena, *actor.header, stage_);
@@ -171,17 +172,17 @@ std::span<const std::byte> ActorHost::end_own_effects(std::uint32_t shard) {
   return stage_.staged();
 }
 
-std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry) {
+std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, std::int64_t now_ns) {
   const Home home = home_of(entry.actor, genesis_.shards);
   Actor* const actor = shards_[home.shard]->find(entry.actor, home.hash);
   if (actor == nullptr) return std::nullopt;
   ActorTimers timers(*actor->arena, *actor->header);
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
-  // Commit the timer's removal now. Otherwise rolling back a failed handler would restore it, to fire again forever.
+  // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
-  timers.cancel(entry.id);
+  if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id});
   barrier_.commit();
   return Delivery{
       .target = entry.actor, .message_type = message_type, .payload = timer_payload_, .sender = entry.actor};

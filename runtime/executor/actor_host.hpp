@@ -61,8 +61,9 @@ class ActorHost {
   [[nodiscard]] EffectStage& begin_own_effects();
   [[nodiscard]] std::span<const std::byte> end_own_effects(std::uint32_t shard);
 
-  /// Removes a timer and returns its message, backed by `timer_payload_`. Returns nullopt if the timer was cancelled.
-  [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry);
+  /// Removes a due timer, or reschedules it if it is periodic. Returns its message, backed by `timer_payload_`. Returns
+  /// nullopt if the timer was cancelled.
+  [[nodiscard]] std::optional<Delivery> take_timer(const TimerIndex::Entry& entry, std::int64_t now_ns);
   /// Returns the earliest deadline of any live timer, or INT64_MAX.
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   [[nodiscard]] TimerIndex& timers() { return timers_; }

@@ -102,7 +102,7 @@ void Executor::run_timers() {
     phase_ = Phase::records;
     return;
   }
-  std::optional<Delivery> timer = host_.take_timer(due_[next_due_++]);
+  std::optional<Delivery> timer = host_.take_timer(due_[next_due_++], batch_.first_time_ns);
   if (!timer) return;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;

@@ -5,7 +5,8 @@
 
 namespace lockstep {
 
-TimerId ActorTimers::set(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload) {
+TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
+                         std::span<const std::byte> payload) {
   arena_.before_write(&header_, sizeof header_);
   if (header_.free_timer_slot == 0) grow();
   const std::uint32_t index = header_.free_timer_slot - 1;
@@ -20,8 +21,20 @@ TimerId ActorTimers::set(std::int64_t deadline_ns, std::uint32_t message_type, s
   header_.timer_count += 1;
   header_.timers_created += 1;
   const TimerId id{header_.timers_created << slot_bits | index};
-  slot = {id, deadline_ns, message_type, static_cast<std::uint32_t>(payload.size()), bytes, 0};
+  slot = {id, deadline_ns, period_ns, message_type, static_cast<std::uint32_t>(payload.size()), bytes, 0};
   return id;
+}
+
+std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
+  TimerSlot& slot = slots()[slot_of(id)];
+  if (slot.period_ns == 0) {
+    cancel(id);
+    return std::nullopt;
+  }
+  const std::int64_t wait_ns = slot.period_ns - (now_ns - slot.deadline_ns) % slot.period_ns;
+  arena_.before_write(&slot, sizeof slot);
+  if (__builtin_add_overflow(now_ns, wait_ns, &slot.deadline_ns)) slot.deadline_ns = INT64_MAX;
+  return slot.deadline_ns;
 }
 
 bool ActorTimers::cancel(TimerId id) {
@@ -53,7 +66,7 @@ void ActorTimers::grow() {
   constexpr std::uint32_t first_capacity = 4;
   const std::uint32_t old_capacity = header_.timer_capacity;
   const std::uint32_t capacity = old_capacity == 0 ? first_capacity : 2 * old_capacity;
-  if (capacity > 1U << slot_bits) throw TrapError{TrapKind::arena_exhausted};
+  if (capacity > 1U << slot_bits) detail::trap(TrapKind::arena_exhausted, "timers per actor", 1U << slot_bits);
   const Link link = arena_.allocate(capacity * static_cast<std::uint32_t>(sizeof(TimerSlot)));
   auto* const fresh = reinterpret_cast<TimerSlot*>(arena_.at(link));
   arena_.before_write(fresh, capacity * sizeof(TimerSlot));

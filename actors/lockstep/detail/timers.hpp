@@ -22,12 +22,13 @@ enum class TimerId : std::uint64_t { none = 0 };
 struct TimerSlot {
   TimerId id = TimerId::none;  ///< Id of the timer in this slot, or `none` if the slot is free.
   std::int64_t deadline_ns = 0;
+  std::int64_t period_ns = 0;  ///< Interval between deadlines, or 0 if the timer fires once.
   std::uint32_t message_type = 0;
   std::uint32_t length = 0;  ///< Payload size in bytes.
   Link payload;
   std::uint32_t next_free = 0;  ///< Index + 1 of the next free slot.
 };
-static_assert(sizeof(TimerSlot) == 32);
+static_assert(sizeof(TimerSlot) == 40);
 
 /// A timer's message. The payload is valid until the next write to the arena.
 struct DueTimer {
@@ -39,11 +40,15 @@ class ActorTimers {
  public:
   ActorTimers(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
-  /// Creates a timer. Throws TrapError if the arena or the undo log is full.
-  TimerId set(std::int64_t deadline_ns, std::uint32_t message_type, std::span<const std::byte> payload);
+  /// Creates a timer, which is periodic unless `period_ns` is 0. Throws TrapError if the arena or the undo log is full.
+  TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
+              std::span<const std::byte> payload);
+  /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
+  /// returns that deadline. Removes any other timer.
+  std::optional<std::int64_t> fire(TimerId id, std::int64_t now_ns);
   /// Returns false if the timer is not pending.
   bool cancel(TimerId id);
-  /// Returns the timer's message, or nullopt if it has fired or was cancelled.
+  /// Returns the timer's message, or nullopt if the timer is not pending.
   [[nodiscard]] std::optional<DueTimer> find(TimerId id) const;
 
   /// Calls visit(deadline_ns, id) for each timer in slot order. Used to reschedule the timers after loading a snapshot.

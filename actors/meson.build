@@ -6,6 +6,7 @@ actors_sources = files(
   'lockstep/detail/log_sink.cpp',
   'lockstep/detail/timers.cpp',
   'lockstep/detail/write_barrier.cpp',
+  'lockstep/state_descriptor.cpp',
 )
 actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.')]
 actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep])
@@ -22,6 +23,7 @@ actors_tests = files(
   'lockstep/optional_test.cpp',
   'lockstep/pool_test.cpp',
   'lockstep/ring_test.cpp',
+  'lockstep/state_descriptor_test.cpp',
   'lockstep/string_test.cpp',
   'lockstep/vector_test.cpp',
 )

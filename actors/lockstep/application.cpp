@@ -21,7 +21,7 @@ std::uint64_t digest_of(std::span<const ActorType> actors) {
   std::uint64_t digest = 0;
   for (const ActorType& actor : actors) {
     digest = fold(digest, actor.name);
-    digest = fold(fold(fold(digest, actor.root_bytes), actor.layout), actor.arena_bytes);
+    digest = fold(fold(fold(digest, actor.root_bytes), actor.describe().digest()), actor.arena_bytes);
     for (const Handler& handler : actor.handlers) {
       digest = fold(fold(digest, handler.message_name), handler.is_query() ? 1 : 0);
     }

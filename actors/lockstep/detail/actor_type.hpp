@@ -17,6 +17,7 @@
 #include "lockstep/detail/persistent.hpp"
 #include "lockstep/query.hpp"
 #include "lockstep/receives.hpp"
+#include "lockstep/state_descriptor.hpp"
 
 namespace lockstep {
 
@@ -37,7 +38,7 @@ struct ActorType {
   std::uint32_t id = 0;
   std::uint32_t root_bytes = 0;
   const char* name = nullptr;
-  std::uint64_t layout = 0;                            ///< Hash of the state's memory layout; see layout_digest().
+  StateDescriptor (*describe)() = nullptr;             ///< Builds the descriptor of the actor struct.
   std::uint64_t arena_bytes = 0;                       ///< Maximum size of one actor's state.
   void (*construct)(std::byte* root) = nullptr;        ///< Constructs the actor at `root`. The caller zeroes it first.
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
@@ -161,7 +162,7 @@ consteval ActorType make_actor_type() {
     result.root_bytes = static_cast<std::uint32_t>(sizeof(A));
     result.name = A::name;
     result.arena_bytes = arena_bytes_of<A>();
-    if constexpr (check_state<A>()) result.layout = layout_digest<A>();
+    if constexpr (check_state<A>()) result.describe = describe_state<A>;
     result.construct = construct<A>;
     if constexpr (Starts<A>) result.start = start<A>;
     result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;

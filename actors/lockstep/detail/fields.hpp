@@ -7,6 +7,7 @@
 /// reports unsupported types.
 
 #include <cstddef>
+#include <string_view>
 #include <type_traits>
 #include <utility>
 
@@ -159,5 +160,58 @@ struct ListFields {
 /// TypeList of the fields' types.
 template <class T>
 using FieldTypes = decltype(with_fields(std::declval<T&>(), detail::ListFields{}));
+
+namespace detail {
+
+/// Provides the addresses of T's fields in constant expressions, without constructing a T.
+template <class T>
+union Unconstructed {
+  constexpr Unconstructed() : none() {}
+  constexpr ~Unconstructed() {}
+  char none;
+  T value;
+};
+template <class T>
+inline constexpr Unconstructed<T> unconstructed{};
+
+template <class F>
+struct FieldAddress {
+  const F* field;
+};
+
+template <std::size_t Index>
+struct SelectField {
+  template <class First, class... Rest>
+  constexpr auto operator()([[maybe_unused]] const First& first, [[maybe_unused]] const Rest&... rest) const {
+    if constexpr (Index == 0) {
+      return FieldAddress<First>{&first};
+    } else {
+      return SelectField<Index - 1>{}(rest...);
+    }
+  }
+};
+
+constexpr bool is_identifier_char(char c) {
+  return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '_' || c == '$' ||
+         static_cast<unsigned char>(c) >= 0x80;
+}
+
+/// g++ and clang both print the field's name as the last identifier before the last '}' of the signature.
+template <class T, auto Field>
+consteval std::string_view name_in_signature() {
+  const std::string_view signature = __PRETTY_FUNCTION__;
+  std::size_t end = signature.rfind('}');
+  while (!is_identifier_char(signature[end - 1])) --end;
+  std::size_t begin = end;
+  while (is_identifier_char(signature[begin - 1])) --begin;
+  return signature.substr(begin, end - begin);
+}
+
+}  // namespace detail
+
+/// The name of field number `Index` of T, as written in the source.
+template <class T, std::size_t Index>
+inline constexpr std::string_view field_name =
+    detail::name_in_signature<T, with_fields(detail::unconstructed<T>.value, detail::SelectField<Index>{})>();
 
 }  // namespace lockstep

@@ -3,7 +3,7 @@
 
 /// Compile-time checks of actor state types. State is hashed and snapshotted as raw bytes, so its representation must
 /// be deterministic. Integers, enums, bool, fixed arrays, lockstep containers and unpadded aggregates of these qualify.
-/// `check_state<T>()` enforces the rules. `layout_digest<T>()` detects layout differences between binaries.
+/// `check_state<T>()` enforces the rules.
 ///
 /// The checks cannot detect an address stored in an integer. Replay at a different base address detects that.
 
@@ -52,7 +52,7 @@ template <class Rep, class Period>
 struct ContainerTraits<std::chrono::duration<Rep, Period>> {
   static constexpr std::string_view kind = "duration";
   static constexpr std::uint64_t parameter =
-      static_cast<std::uint64_t>(Period::num) * 1'000'003 + static_cast<std::uint64_t>(Period::den);
+      (static_cast<std::uint64_t>(Period::num) << 32) + static_cast<std::uint64_t>(Period::den);
   using Elements = TypeList<Rep>;
 };
 template <class Clock, class Duration>
@@ -267,59 +267,6 @@ consteval bool check_state() {
 template <class T>
 consteval bool check_element() {
   return detail::check_part<T, 0, T, true>();
-}
-
-namespace detail {
-
-constexpr std::uint64_t fold(std::uint64_t digest, std::uint64_t token) {  // 64-bit FNV-1a.
-  for (int shift = 0; shift < 64; shift += 8) digest = (digest ^ ((token >> shift) & 0xFF)) * 1099511628211ULL;
-  return digest;
-}
-
-constexpr std::uint64_t fold(std::uint64_t digest, std::string_view text) {
-  for (const char c : text) digest = fold(digest, static_cast<std::uint8_t>(c));
-  return fold(digest, text.size());
-}
-
-template <class T, class... Seen>
-consteval std::uint64_t fold_type(std::uint64_t digest);
-
-template <class... Seen, class... Parts>
-consteval std::uint64_t fold_parts(std::uint64_t digest, TypeList<Parts...>) {
-  static_cast<void>(((digest = fold_type<std::remove_cv_t<Parts>, Seen...>(digest), true) && ... && true));
-  return fold(digest, sizeof...(Parts));
-}
-
-template <class T, class... Seen>
-consteval std::uint64_t fold_type(std::uint64_t digest) {
-  digest = fold(digest, sizeof(T));
-  if constexpr (is_one_of<T, Seen...>) {
-    std::size_t up = 0;
-    static_cast<void>(((++up, std::is_same_v<T, Seen>) || ...));
-    return fold(fold(digest, "seen"), up);
-  } else if constexpr (Container<T>) {
-    digest = fold(fold(digest, ContainerTraits<T>::kind), ContainerTraits<T>::parameter);
-    return fold_parts<T, Seen...>(digest, parts_of<T>());
-  } else if constexpr (std::is_class_v<T>) {
-    return fold_parts<T, Seen...>(fold(digest, "struct"), parts_of<T>());
-  } else if constexpr (std::is_enum_v<T>) {
-    return fold_type<std::underlying_type_t<T>>(fold(digest, "enum"));
-  } else if constexpr (std::is_same_v<T, bool>) {
-    return fold(digest, "bool");
-  } else if constexpr (std::is_floating_point_v<T>) {
-    return fold(digest, "float");
-  } else {
-    return fold(digest, std::is_signed_v<T> ? "int" : "uint");
-  }
-}
-
-}  // namespace detail
-
-/// Returns a recursive hash of the kinds, sizes and order of T's fields and elements. Names do not affect it.
-template <class T>
-  requires PersistentElement<T>
-consteval std::uint64_t layout_digest() {
-  return detail::fold_type<T>(14695981039346656037ULL);
 }
 
 }  // namespace lockstep

@@ -179,33 +179,6 @@ TEST_SUITE("persistent") {
     CHECK(fault<TooWide> == StateFault::too_many_fields);
     CHECK(fault<Aligned> == StateFault::alignment);
   }
-
-  TEST_CASE("the layout hash depends on field sizes, types, order and nesting, but not on the compiler") {
-    struct Base {
-      std::uint32_t a;
-      std::int32_t b;
-    };
-    struct Renamed {
-      std::uint32_t x;
-      std::int32_t y;
-    };
-    struct Swapped {
-      std::int32_t a;
-      std::uint32_t b;
-    };
-    struct Joined {
-      std::uint64_t a;
-    };
-    struct Wrapped {
-      Base a;
-    };
-    constexpr std::uint64_t base = lockstep::layout_digest<Base>();
-    CHECK(base == lockstep::layout_digest<Renamed>());
-    CHECK(base != lockstep::layout_digest<Swapped>());
-    CHECK(base != lockstep::layout_digest<Joined>());
-    CHECK(base != lockstep::layout_digest<Wrapped>());
-    CHECK(lockstep::layout_digest<Arrays>() == 11223204341867316224ULL);
-  }
 }
 
 }  // namespace lockstep::persistent_test

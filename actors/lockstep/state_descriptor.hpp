@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A StateDescriptor lists the types in an actor's state, with the name and offset of every field. It detects layout
+/// changes between programs, and lets StateView read state without the actor's code.
+///
+/// The descriptor is the same with every compiler. It omits C++ type names, and describes an enum as its underlying
+/// integer. It is immutable and thread-safe.
+
+#include <cstdint>
+#include <expected>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "lockstep/detail/persistent.hpp"
+
+namespace lockstep {
+
+/// A field of a struct, or an element type of a container.
+struct StatePart {
+  std::string name = {};     ///< Empty for an element type.
+  std::uint32_t offset = 0;  ///< Bytes from the start of the struct; 0 for an element type.
+  std::uint32_t type = 0;    ///< Index in the table of types.
+  friend bool operator==(const StatePart&, const StatePart&) = default;
+};
+
+struct StateType {
+  std::string kind = {};  ///< "bool", "int", "uint", "float", "struct" or a ContainerTraits::kind.
+  std::uint32_t bytes = 0;
+  std::uint32_t alignment = 0;
+  std::uint64_t parameter = 0;  ///< ContainerTraits::parameter, or 0.
+  std::vector<StatePart> parts = {};
+  friend bool operator==(const StateType&, const StateType&) = default;
+};
+
+class StateDescriptor {
+ public:
+  /// Merges the equivalent entries of `types`, a valid table that starts with the root type.
+  explicit StateDescriptor(const std::vector<StateType>& types);
+
+  /// Returns a version line, then one line per type: `KIND BYTES ALIGNMENT PARAMETER [NAME@OFFSET:TYPE]...`.
+  [[nodiscard]] std::string encode() const;
+  /// Parses and validates untrusted text. Accepts containers of other layout versions, so that compare() can name them.
+  [[nodiscard]] static std::expected<StateDescriptor, std::string> decode(std::string_view text);
+  /// Returns the XXH3-64 of encode().
+  [[nodiscard]] std::uint64_t digest() const;
+
+  [[nodiscard]] const StateType& root() const { return types_.front(); }
+  [[nodiscard]] const StateType& type(const StatePart& part) const { return types_[part.type]; }
+  /// Returns a name for messages, such as `vector<int64>`.
+  [[nodiscard]] std::string name_of(const StateType& entry) const;
+
+  friend bool operator==(const StateDescriptor&, const StateDescriptor&) = default;
+
+ private:
+  StateDescriptor() = default;
+
+  std::vector<StateType> types_;
+};
+
+struct StateChange {
+  std::string path;  ///< Such as `accounts[].owner`. `[key]` is the key type of a map. Empty for the root type.
+  std::string what;  ///< Such as "was removed" or "changed type from int64 to int32".
+};
+
+/// Lists the layout changes from `before` to `after`. The result is empty only if both read an image in the same way.
+/// A change inside a struct that occurs in several places is listed once.
+[[nodiscard]] std::vector<StateChange> compare(const StateDescriptor& before, const StateDescriptor& after);
+
+namespace detail {
+
+class StateTableBuilder {
+ public:
+  /// Adds T and the types in it, unless T is present. Returns the index of T.
+  template <class T>
+  std::uint32_t add() {
+    static char identity;  // Writable, so that the linker cannot merge those of different types.
+    std::uint32_t index = 0;
+    while (index < identities_.size() && identities_[index] != &identity) ++index;
+    if (index < identities_.size()) return index;
+    identities_.push_back(&identity);
+    types_.push_back({std::string(kind_of<T>()), sizeof(T), alignof(T)});
+    if constexpr (Container<T>) types_[index].parameter = ContainerTraits<T>::parameter;
+    constexpr auto parts = parts_of<T>();
+    if constexpr (parts.size != 0) add_parts<T>(index, parts, std::make_index_sequence<parts.size>{});
+    return index;
+  }
+  [[nodiscard]] const std::vector<StateType>& types() const { return types_; }
+
+ private:
+  template <class T>
+  static consteval std::string_view kind_of() {
+    if constexpr (Container<T>) {
+      return ContainerTraits<T>::kind;
+    } else if constexpr (std::is_enum_v<T>) {
+      return kind_of<std::underlying_type_t<T>>();
+    } else {
+      if (std::is_class_v<T>) return "struct";
+      if (std::is_same_v<T, bool>) return "bool";
+      if (std::is_floating_point_v<T>) return "float";
+      return std::is_signed_v<T> ? "int" : "uint";
+    }
+  }
+  template <class T, class... Parts, std::size_t... Index>
+  void add_parts(std::uint32_t owner, TypeList<Parts...>, std::index_sequence<Index...>) {
+    if constexpr (Container<T>) {
+      (add_part(owner, {}, add<std::remove_cv_t<Parts>>()), ...);
+    } else {
+      (add_part(owner, field_name<T, Index>, add<std::remove_cv_t<Parts>>()), ...);
+    }
+  }
+  void add_part(std::uint32_t owner, std::string_view name, std::uint32_t type);
+
+  std::vector<const char*> identities_;  // One address per C++ type, in the order of types_.
+  std::vector<StateType> types_;
+};
+
+}  // namespace detail
+
+template <PersistentElement T>
+[[nodiscard]] StateDescriptor describe_state() {
+  detail::StateTableBuilder table;
+  table.add<T>();
+  return StateDescriptor(table.types());
+}
+
+}  // namespace lockstep

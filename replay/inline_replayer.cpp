@@ -28,6 +28,7 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
     if (options.queries != nullptr) executor.queries.push_back(options.queries);
     executors_.push_back(std::make_unique<Executor>(executor));
     executors_.back()->log_to(options.log);
+    executors_.back()->traps().report_to(options.traps);
   }
 }
 

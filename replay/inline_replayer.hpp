@@ -25,6 +25,7 @@ class InlineReplayer {
     ByteRing* replies = nullptr;         ///< Receives ReplyFrames; null drops them.
     ByteRing* queries = nullptr;         ///< Supplies QueryFrames; requires a single executor.
     LogSink* log = nullptr;              ///< Receives Context::log() output; may be null.
+    TrapSink* traps = nullptr;           ///< Receives every trap; may be null.
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);

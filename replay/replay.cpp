@@ -166,7 +166,8 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   }
   for (std::uint32_t i = 0; i < execution.executors(); ++i) {
     run.handlers += execution.executor(i).handlers_run();
-    run.traps += execution.executor(i).traps();
+    run.traps += execution.traps(i).total();
+    execution.traps(i).reset_counts();  // A restart must not add old traps to the node's metrics.
   }
   return run;
 }

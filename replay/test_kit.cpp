@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
@@ -38,6 +39,21 @@ struct LinesToStderr final : LogSink {
   void write(std::string_view line) override { std::fwrite(line.data(), 1, line.size(), stderr); }
 };
 
+struct KeptTraps final : TrapSink {
+  void on_trap(const TrapReport& report) override { all.push_back(report); }
+
+  /// Returns text to append to a failure: the last trap caused by `request`, or else the last trap of all.
+  [[nodiscard]] std::string note(std::optional<std::uint64_t> request) const {
+    if (all.empty()) return "";
+    const auto own = std::find_if(all.rbegin(), all.rend(), [&](const auto& trap) { return trap.request == request; });
+    std::string line(trap_line(own != all.rend() ? *own : all.back()).text());
+    line.pop_back();  // Removes the newline.
+    return (own != all.rend() ? "; seq " : "; the last trap was at seq ") + line;
+  }
+
+  std::vector<TrapReport> all;
+};
+
 /// An owned copy of a reply frame.
 struct Received {
   explicit Received(std::span<const std::byte> bytes) : words(new std::uint64_t[bytes.size() / 8 + 1]) {
@@ -49,21 +65,12 @@ struct Received {
   std::unique_ptr<std::uint64_t[]> words;
 };
 
-const char* message_name(const Application& application, std::uint32_t message_type) {
-  for (const ActorType& actor : application.actors()) {
-    for (const Handler& handler : actor.handlers) {
-      if (handler.message_type == message_type) return handler.message_name;
-    }
-  }
-  return "an unknown message type";
-}
-
 std::string describe(const ReplyFrame& frame) {
   switch (frame.outcome) {
     case Outcome::reply:
       return fmt::format("a message of type {:08x}", frame.message_type);
     case Outcome::trapped:
-      return fmt::format("a trap of kind {}", frame.detail);
+      return fmt::format("trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
     case Outcome::no_reply:
       return "no reply";
     case Outcome::rejected:
@@ -89,7 +96,7 @@ std::string first_difference(const Application& application, const MemoryJournal
     RecordCursor records(batch.payload);
     while (const auto record = records.next()) {
       where += fmt::format(", seq {} {} to key {}", record->header->seq,
-                           message_name(application, record->header->message_type), record->header->key);
+                           application.message_name(record->header->message_type), record->header->key);
     }
     return where;
   }
@@ -105,7 +112,7 @@ struct TestKitCore::Core {
         replies(ring_bytes),
         queries(ring_bytes),
         journal(genesis_of(app, options), app.schema_id(), ns_of(options.start)),
-        live(app, journal.genesis(), {.replies = &replies, .queries = &queries, .log = &log}) {
+        live(app, journal.genesis(), {.replies = &replies, .queries = &queries, .log = &log, .traps = &traps}) {
     run(journal.batch(0));
   }
 
@@ -127,13 +134,14 @@ struct TestKitCore::Core {
   template <class Matches>
   bool take(const std::string& expected, Matches&& matches) {
     if (received.empty()) {
-      fail(fmt::format("lockstep test kit: expected {}, but no reply is left", expected));
+      fail(fmt::format("lockstep test kit: expected {}, but no reply is left{}", expected, traps.note({})));
       return false;
     }
     taken.emplace(std::move(received.front()));
     received.pop_front();
     if (matches(taken->frame())) return true;
-    fail(fmt::format("lockstep test kit: expected {}, but got {}", expected, describe(taken->frame())));
+    fail(fmt::format("lockstep test kit: expected {}, but got {}{}", expected, describe(taken->frame()),
+                     traps.note(taken->frame().request)));
     return false;
   }
   void replay() const {
@@ -152,6 +160,7 @@ struct TestKitCore::Core {
 
   const Application& application;
   LinesToStderr log;
+  KeptTraps traps;
   ManualClock clock;
   ByteRing replies;
   ByteRing queries;
@@ -215,7 +224,7 @@ const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char*
 
 bool TestKitCore::expect_trap(TrapKind kind) {
   const auto detail = static_cast<std::uint32_t>(kind);
-  return core_->take(fmt::format("a trap of kind {}", detail), [&](const ReplyFrame& frame) {
+  return core_->take(fmt::format("trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
     return frame.outcome == Outcome::trapped && frame.detail == detail;
   });
 }
@@ -226,8 +235,19 @@ bool TestKitCore::expect_no_reply() {
 
 bool TestKitCore::expect_none() {
   if (core_->received.empty()) return true;
-  core_->fail(fmt::format("lockstep test kit: expected no more replies, but got {}",
-                          describe(core_->received.front().frame())));
+  const ReplyFrame& next = core_->received.front().frame();
+  core_->fail(fmt::format("lockstep test kit: expected no more replies, but got {}{}", describe(next),
+                          core_->traps.note(next.request)));
+  return false;
+}
+
+const std::vector<TrapReport>& TestKitCore::traps() const {
+  return core_->traps.all;
+}
+
+bool TestKitCore::expect_no_traps() {
+  if (traps().empty()) return true;
+  core_->fail(fmt::format("lockstep test kit: expected no traps, but got {}{}", traps().size(), core_->traps.note({})));
   return false;
 }
 

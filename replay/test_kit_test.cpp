@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "lockstep/map.hpp"
+#include "runtime/core/genesis.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::test_kit_test {
@@ -96,9 +97,72 @@ TEST_CASE("a failed expectation reports the actual reply") {
   CHECK_THROWS_WITH_AS(kit.expect_none(),
                        "lockstep test kit: expected no more replies, but got a message of type 28c4107c", TestFailure);
   CHECK_THROWS_WITH_AS(kit.expect_trap(TrapKind::exception),
-                       "lockstep test kit: expected a trap of kind 1, but got a message of type 28c4107c", TestFailure);
+                       "lockstep test kit: expected trap exception, but got a message of type 28c4107c", TestFailure);
   CHECK_THROWS_WITH_AS(kit.expect<Balance>(),
                        "lockstep test kit: expected lockstep.testing.Balance, but no reply is left", TestFailure);
+}
+
+struct Trapper {
+  static constexpr auto name = "trapper";
+  using Accepts = lockstep::Accepts<Do, Look, Bump>;
+  using Receives = lockstep::Receives<Alarm>;
+  enum Op : std::uint32_t { set_timer, draw_below_zero, reply_forever, throw_changing_text };
+
+  std::uint64_t runs = 0;
+
+  void on(const Do& m, Context& cx) {
+    static std::uint64_t throws = 0;
+    ++runs;
+    if (m.op() == set_timer) cx.after<Alarm>(1s, 0U);
+    if (m.op() == throw_changing_text) throw std::runtime_error(std::to_string(++throws) + std::string(999, 'x'));
+    try {
+      if (m.op() == draw_below_zero) runs += cx.random_below(0);
+      while (m.op() == reply_forever) cx.reply<Count>(0);
+    } catch (...) {
+      ++runs;
+    }
+  }
+  void on(const Alarm&, Context&) { throw std::runtime_error("alarm failed"); }
+  void on(const Bump&, Query&) const { throw "query failed"; }
+  void on(const Look&, Query& query) const { query.reply<Done>(0U, runs, 0U); }
+};
+
+TEST_CASE("traps are reported with their cause, and catching one does not prevent the rollback") {
+  TestKit<Trapper> kit;
+  const auto actor = ref<Trapper>(4);
+  kit.send<Do>(actor, std::uint32_t{Trapper::set_timer}, 0U, 0U, "");
+  CHECK(kit.expect_no_reply());
+  CHECK(kit.expect_no_traps());
+  SUBCASE("timer") {
+    kit.advance(1s);
+    CHECK_THROWS_WITH(kit.expect_no_traps(),
+                      "lockstep test kit: expected no traps, but got 1; the last trap was at seq 3 trapper/4 trap "
+                      "exception in lockstep.testing.Alarm: uncaught exception: alarm failed");
+  }
+  SUBCASE("misuse") {
+    kit.send<Do>(actor, std::uint32_t{Trapper::draw_below_zero}, 0U, 0U, "");
+    CHECK_THROWS_WITH(kit.expect_no_reply(),
+                      "lockstep test kit: expected no reply, but got trap misuse; seq 3 trapper/4 trap misuse in "
+                      "lockstep.testing.Do: invalid use of the SDK: random_below() requires a nonzero bound");
+  }
+  SUBCASE("limit") {
+    kit.send<Do>(actor, std::uint32_t{Trapper::reply_forever}, 0U, 0U, "");
+    CHECK(kit.expect_trap(TrapKind::too_many_effects));
+    CHECK(kit.traps().at(0).what == "handler_effects");
+    CHECK(kit.traps().at(0).limit == Genesis{}.handler_effects);
+  }
+  SUBCASE("text that differs in replay is not hashed") {
+    kit.send<Do>(actor, std::uint32_t{Trapper::throw_changing_text}, 0U, 0U, "");
+    CHECK(kit.expect_trap(TrapKind::exception));
+    CHECK(kit.traps().at(0).what.size() == TrapReport::max_what_bytes);
+  }
+  SUBCASE("query") {
+    kit.query<Bump>(actor, 0);
+    CHECK(kit.expect_trap(TrapKind::exception));
+    CHECK(kit.traps().at(0).what == "query failed");
+  }
+  kit.query<Look>(actor, 0U);
+  CHECK(kit.expect<Done>([](const Done& done) { CHECK(done.a() == 1); }));
 }
 
 TEST_CASE("replay detects a nondeterministic actor") {

@@ -12,6 +12,7 @@
 #include "base/decimal.hpp"
 #include "base/log.hpp"
 #include "lockstep/detail/assert.hpp"
+#include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
 #include "server/commit_log.hpp"
@@ -46,6 +47,9 @@ class ServingNode final : public Node {
   }
   void start() override {
     started_ = true;
+    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+      state_->execution().traps(i).report_to(&trap_log_.sink(i));
+    trap_log_.start();
     for (auto& runner : runners_) runner->start();
   }
   Result<void> stop() override;
@@ -81,6 +85,7 @@ class ServingNode final : public Node {
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
+  TrapLog trap_log_{env_.layout.executors()};
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
   cluster::ClusterServices* member_;                // Null on a standalone node.

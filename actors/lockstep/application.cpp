@@ -71,4 +71,13 @@ const ActorType* Application::actor(std::uint32_t actor_type) const {
   return nullptr;
 }
 
+const char* Application::message_name(std::uint32_t message_type) const {
+  for (const ActorType& actor : actors_) {
+    for (const Handler& handler : actor.handlers) {
+      if (handler.message_type == message_type) return handler.message_name;
+    }
+  }
+  return "an unknown message type";
+}
+
 }  // namespace lockstep

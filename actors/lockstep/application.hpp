@@ -31,6 +31,8 @@ class Application {
       at = (at + 1) & mask_;
     }
   }
+  /// Returns the name of a message type that some actor handles, or a placeholder. Takes linear time.
+  [[nodiscard]] const char* message_name(std::uint32_t message_type) const;
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.

@@ -80,9 +80,9 @@ class Context {
     };
     return xxh3_64(object_bytes(Key{header_.self, header_.invocations, draws_++}), invocation_.cluster_seed);
   }
-  /// Returns a uniform random number in [0, bound). `bound` must not be 0.
+  /// Returns a uniform random number in [0, bound). Traps with TrapKind::misuse if `bound` is 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
-    LOCKSTEP_ASSERT(bound != 0, "random_below() requires a nonzero bound");
+    if (bound == 0) detail::trap(TrapKind::misuse, "random_below() requires a nonzero bound");
     const std::uint64_t threshold = (UINT64_MAX % bound + 1) % bound;  // Redraw below this to avoid modulo bias.
     std::uint64_t value = random();
     while (value < threshold) value = random();
@@ -103,7 +103,7 @@ class Context {
   template <Message M, class To, class... Args>
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
-      if (!may_send(message_id<M>)) stage_.raise(TrapKind::undeclared_send);
+      if (!may_send(message_id<M>)) detail::trap(TrapKind::undeclared_send, M::GetFullyQualifiedName());
       EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
       effect.kind = EffectKind::send;
       effect.set_target(to.address());

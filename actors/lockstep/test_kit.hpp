@@ -24,6 +24,7 @@
 #include <stdexcept>
 #include <string>
 #include <string_view>
+#include <vector>
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
@@ -87,6 +88,11 @@ class TestKitCore {
   bool expect_no_reply();
   /// Expects that no replies are pending.
   bool expect_none();
+
+  /// Returns all traps so far, oldest first. This includes traps in timers and actor messages, which no client may see.
+  [[nodiscard]] const std::vector<TrapReport>& traps() const;
+  /// Expects that traps() is empty.
+  bool expect_no_traps();
 
   /// Advances the clock and fires each due timer at its deadline.
   void advance(Duration by);

@@ -4,7 +4,9 @@
 /// A trap is a handler failure: the handler's writes are rolled back and its output is discarded. Every replica must
 /// reach the same outcome, so traps depend only on configured limits and never on the host's available resources.
 
+#include <cstddef>
 #include <cstdint>
+#include <string>
 #include <string_view>
 
 namespace lockstep {
@@ -25,40 +27,57 @@ enum class TrapKind : std::uint16_t {
   shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
 };
 
-/// Returns a human-readable reason why a handler was aborted.
-[[nodiscard]] constexpr std::string_view trap_text(TrapKind kind) {
-  switch (kind) {
-    case TrapKind::none:
-      return "no trap";
-    case TrapKind::exception:
-      return "uncaught exception";
-    case TrapKind::arena_exhausted:
-      return "actor arena is full";
-    case TrapKind::too_many_effects:
-      return "too many effects";
-    case TrapKind::effect_bytes:
-      return "effect size limit exceeded";
-    case TrapKind::shard_budget:
-      return "shard effect budget exhausted for this batch";
-    case TrapKind::write_budget:
-      return "write budget exceeded";
-    case TrapKind::no_handler:
-      return "no handler for this message";
-    case TrapKind::undeclared_send:
-      return "message type is not listed in Sends";
-    case TrapKind::no_actor:
-      return "no such actor";
-    case TrapKind::skipped:
-      return "message skipped by an operator";
-    case TrapKind::misuse:
-      return "invalid use of the SDK";
-    case TrapKind::shard_full:
-      return "shard memory is full";
+struct TrapKindInfo {
+  TrapKind kind;
+  std::string_view name;  ///< The enumerator's name, as used in logs and metrics.
+  std::string_view text;  ///< A short explanation.
+};
+
+inline constexpr TrapKindInfo trap_kinds[] = {
+    {TrapKind::none, "none", "no trap"},
+    {TrapKind::exception, "exception", "uncaught exception"},
+    {TrapKind::arena_exhausted, "arena_exhausted", "actor arena is full"},
+    {TrapKind::too_many_effects, "too_many_effects", "too many effects"},
+    {TrapKind::effect_bytes, "effect_bytes", "effect size limit exceeded"},
+    {TrapKind::shard_budget, "shard_budget", "shard effect budget exhausted for this batch"},
+    {TrapKind::write_budget, "write_budget", "write budget exceeded"},
+    {TrapKind::no_handler, "no_handler", "no handler for this message"},
+    {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends"},
+    {TrapKind::no_actor, "no_actor", "no such actor"},
+    {TrapKind::skipped, "skipped", "message skipped by an operator"},
+    {TrapKind::misuse, "misuse", "invalid use of the SDK"},
+    {TrapKind::shard_full, "shard_full", "shard memory is full"},
+};
+
+/// Returns the name and explanation of `kind`, which may be any value received from a node.
+[[nodiscard]] constexpr TrapKindInfo trap_info(TrapKind kind) {
+  for (const TrapKindInfo& info : trap_kinds) {
+    if (info.kind == kind) return info;
   }
-  return "unknown trap";
+  return {kind, "unknown", "unknown trap"};
+}
+[[nodiscard]] constexpr std::string_view trap_name(TrapKind kind) {
+  return trap_info(kind).name;
+}
+[[nodiscard]] constexpr std::string_view trap_text(TrapKind kind) {
+  return trap_info(kind).text;
 }
 
-/// Thrown by the SDK to abort a handler. Handlers must not catch it; the executor checks for the failure regardless.
+/// Describes one trap. Only `kind` is hashed and sent to the client, so `what` may differ between builds.
+struct TrapReport {
+  static constexpr std::size_t max_what_bytes = 256;
+
+  TrapKind kind = TrapKind::none;
+  std::uint64_t seq = 0;      ///< Sequence number of the journal record that led to the handler call.
+  std::uint64_t request = 0;  ///< The client's number for the request that led to the call, or 0 for a timer.
+  const char* actor = "";     ///< Name of the actor type.
+  std::uint64_t key = 0;      ///< Key of the actor.
+  const char* message = "";   ///< Fully qualified name of the message type.
+  std::string what;           ///< The start of the exception's what(), or TrapError::what.
+  std::uint64_t limit = 0;    ///< Value of the exceeded limit, or 0.
+};
+
+/// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.
 struct TrapError {
   TrapKind kind;
   const char* what = "";    ///< A string literal: the name of the exceeded limit, or the violated precondition.
@@ -67,8 +86,24 @@ struct TrapError {
 
 namespace detail {
 
+/// The first trap on this thread since clear_trap(). The executor clears it before a handler and reads it afterwards.
+inline constinit thread_local TrapError first_trap{TrapKind::none};
+
+[[nodiscard]] inline TrapKind pending_trap() noexcept {
+  return first_trap.kind;
+}
+inline void clear_trap() noexcept {
+  first_trap.kind = TrapKind::none;
+}
+
+/// Makes the running handler fail when it returns. Use it where throwing is not allowed, as in a destructor.
+[[gnu::cold]] inline void note_trap(TrapKind kind, const char* what, std::uint64_t limit = 0) noexcept {
+  if (pending_trap() == TrapKind::none) first_trap = {kind, what, limit};
+}
+
 /// Aborts the running handler by throwing TrapError.
 [[noreturn, gnu::cold]] inline void trap(TrapKind kind, const char* what, std::uint64_t limit = 0) {
+  note_trap(kind, what, limit);
   throw TrapError{kind, what, limit};
 }
 

@@ -43,7 +43,10 @@ ClientError Response::to_error() const {
                       "session expired before the reply arrived; the request may or may not have executed");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
-  if (error.code == WireError::trapped) result.trap = static_cast<TrapKind>(error.detail);
+  if (error.code == WireError::trapped) {
+    result.trap = static_cast<TrapKind>(error.detail);
+    result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
+  }
   if (error.code == WireError::not_leader && error.detail != 0)
     result.message += fmt::format("; the leader is node {}; pass that node's address to the client", error.detail);
   return result;

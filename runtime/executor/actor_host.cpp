@@ -45,7 +45,7 @@ std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Ho
     budget.effects -= stage_.effect_count();
     budget.bytes -= stage_.staged().size();
   } else {
-    ++traps_;
+    report_trap(delivery, trap);
     stage_.replace_by_trap(header_of(delivery), trap);
   }
   hash_effects(shard, stage_.staged());
@@ -63,7 +63,6 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   if (trap != TrapKind::none) {
     barrier_.undo();
     if (fresh) shard.undo_create(hash);
-    if (log_sink_ != nullptr) log_undone(delivery, trap);
     return trap;
   }
   barrier_.commit();
@@ -71,20 +70,16 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   return TrapKind::none;
 }
 
-/// Logs the rollback after any lines that the handler logged.
-void ActorHost::log_undone(const Delivery& delivery, TrapKind trap) {
-  LogLine line(delivery.cause_seq, application_.actor(delivery.target.type)->name, delivery.target.key);
-  line.add("-- undone: {}", trap_text(trap));
-  log_sink_->write(line.text());
+void ActorHost::report_trap(const Delivery& delivery, TrapKind trap) {
+  traps_.report({delivery.target, delivery.message_type, delivery.cause_seq, delivery.request}, trap, log_sink_);
 }
 
 TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
   const CurrentArena current(*actor.arena);
-  TrapKind trap = TrapKind::none;
-  try {
+  return traps_.guard([&] {
     if (!fresh) {
       if (!actor.arena->begin_step(actor.header, sizeof(ActorHeader) + actor.type->root_bytes))
-        throw TrapError{TrapKind::write_budget};
+        detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
     } else {
       const Link block =
           actor.arena->allocate(static_cast<std::uint32_t>(sizeof(ActorHeader)) + actor.type->root_bytes);
@@ -105,17 +100,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
     Context cx(invocation, *actor.arena, *actor.header, stage_);
     if (fresh && actor.type->start != nullptr) actor.type->start(actor.root, cx);
     handler.handle(actor.root, delivery.payload.data(), cx);
-  } catch (const TrapError& error) {
-    trap = error.kind;
-  } catch (const std::bad_alloc&) {
-    LOCKSTEP_ASSERT(false, "host ran out of memory in a handler");
-  } catch (...) {
-    trap = TrapKind::exception;
-  }
-  // A handler that exceeded a limit is rolled back even if it caught the resulting exception.
-  if (stage_.raised() != TrapKind::none) trap = stage_.raised();
-  if (barrier_.raised() != TrapKind::none) trap = barrier_.raised();
-  return trap;
+  });
 }
 
 std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home) {
@@ -129,23 +114,23 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     trap = TrapKind::no_actor;
   } else {
     const CurrentArena current(*actor->arena);
-    try {
+    const auto run_query = [&] {
       Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
       handler->reply(actor->root, query.payload.data(), context);
-    } catch (const TrapError& error) {
-      trap = error.kind;
-    } catch (...) {
-      trap = TrapKind::exception;
-    }
-    if (stage_.raised() != TrapKind::none) trap = stage_.raised();
+    };
+    trap = traps_.guard(run_query, TrapReporter::Code::query);
   }
   LOCKSTEP_ASSERT(barrier_.used_bytes() == 0, "a query handler must not modify state");
-  if (trap != TrapKind::none) stage_.replace_by_trap(header_of(query), trap);
+  if (trap != TrapKind::none) {
+    // The actor log omits queries, so that a replay produces the same lines.
+    traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
+    stage_.replace_by_trap(header_of(query), trap);
+  }
   return stage_.staged();
 }
 
 std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {
-  ++traps_;
+  report_trap(delivery, kind);
   stage_.begin({1, effect_bytes(0)});
   stage_.replace_by_trap(header_of(delivery), kind);
   hash_effects(*shards_[home.shard], stage_.staged());
@@ -153,7 +138,7 @@ std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Hom
 }
 
 std::span<const std::byte> ActorHost::drop(const EffectHeader& dropped, std::uint32_t shard, TrapKind kind) {
-  ++traps_;
+  traps_.report({dropped.target(), dropped.message_type, dropped.cause_seq, dropped.request}, kind, log_sink_);
   EffectHeader header = dropped;
   header.length = 0;
   stage_.begin({1, effect_bytes(0)});

@@ -22,6 +22,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/timer_index.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
 
@@ -84,12 +85,12 @@ class ActorHost {
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
-  [[nodiscard]] std::uint64_t traps() const { return traps_; }
+  [[nodiscard]] TrapReporter& traps() { return traps_; }
 
  private:
   [[nodiscard]] TrapKind run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler);
   [[nodiscard]] TrapKind call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery);
-  void log_undone(const Delivery& delivery, TrapKind trap);
+  void report_trap(const Delivery& delivery, TrapKind trap);
   [[nodiscard]] EffectHeader header_of(const Delivery& delivery) const;
   void index_timers(const Actor& actor);
   [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
@@ -105,7 +106,7 @@ class ActorHost {
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;
   std::vector<std::byte> timer_payload_;
-  std::uint64_t traps_ = 0;
+  TrapReporter traps_{application_};
 };
 
 }  // namespace lockstep

@@ -62,6 +62,7 @@ class Execution {
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
+  [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {
     return *replies_[executor * options_.perimeters + perimeter];

@@ -90,7 +90,7 @@ class Executor {
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
-  [[nodiscard]] std::uint64_t traps() const { return host_.traps(); }
+  [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
 
  private:
   enum class Phase : std::uint8_t {

@@ -82,7 +82,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
     for (std::size_t i = 1; i < history.size(); ++i) run(i);
   }
   CHECK(while_running == 0);
-  CHECK(executor.traps() > 0);
+  CHECK(executor.traps().total() > 0);
   CHECK(lines.count > messages / 2);
 }
 

@@ -98,8 +98,10 @@ TEST_CASE("a failed handler's log lines are kept and followed by a line that rep
   history.add<Deposit>(ref<Talker>(3), 3U, 1);
   Lines lines;
   history.run(&lines);
-  const std::vector<std::string> expected{"2 talker/3 has 5\n", "3 talker/3 has 3\n",
-                                          "3 talker/3 -- undone: uncaught exception\n", "4 talker/3 has 6\n"};
+  const std::vector<std::string> expected{
+      "2 talker/3 has 5\n", "3 talker/3 has 3\n",
+      "3 talker/3 trap exception in lockstep.testing.Withdraw: uncaught exception: injected failure\n",
+      "4 talker/3 has 6\n"};
   CHECK(lines.all == expected);
 }
 

@@ -61,7 +61,5 @@ struct PerimeterMetrics {
 [[nodiscard]] wire::WireError rejection(Admission admission);
 /// Returns the error text sent to clients.
 [[nodiscard]] std::string_view rejection_text(wire::WireError error);
-/// Returns the name of a kind of handler failure, as listed in docs/reference/determinism.md.
-[[nodiscard]] std::string_view trap_name(TrapKind kind);
 
 }  // namespace lockstep

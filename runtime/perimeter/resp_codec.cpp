@@ -70,6 +70,7 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   try {
     application_.translate(command);
   } catch (const TrapError&) {  // The message would exceed the size limit.
+    detail::clear_trap();
     reply_ = rejection_reply(wire::WireError::too_large);
     reply_now(connection, reply_);
     return Then::more;

@@ -57,6 +57,20 @@ void add_rejection_samples(AdminApi::Perimeters perimeters, std::vector<Sample>&
   }
 }
 
+void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
+  for (const TrapKindInfo& trap : trap_kinds) {
+    if (trap.kind == TrapKind::none) continue;
+    double sum = 0;
+    for (std::uint32_t i = 0; i < execution.executors(); ++i)
+      sum += static_cast<double>(execution.traps(i).count(trap.kind));
+    all.push_back({Sample::Kind::counter,
+                   "lockstep_traps_total",
+                   "Handlers and queries that failed, by kind.",
+                   sum,
+                   {{"kind", std::string(trap.name)}}});
+  }
+}
+
 void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {
   using C = io::ReactorCounters;
   const auto add = [&](const char* name, const char* help, std::uint64_t C::* counter) {
@@ -188,6 +202,7 @@ std::string AdminApi::metrics() const {
   add_reactor_samples(env_.reactors, all);
   if (const SnapshotAgent* snapshots = state_.snapshots()) add_snapshot_samples(snapshots->metrics(), all);
   if (const ActorLog* actor_log = state_.actor_log()) add_actor_log_samples(*actor_log, all);
+  add_trap_samples(state_.execution(), all);
   add_rejection_samples(perimeters_, all);
   return prometheus_text(all);
 }

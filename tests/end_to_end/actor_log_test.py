@@ -10,6 +10,7 @@ from node import Redis, run
 from support import serve, with_resp
 
 poison, = sys.argv[1:]
+trap = "5 adder/1 trap exception in poison.Add: uncaught exception: trap value"
 
 
 def lines(path):
@@ -34,9 +35,11 @@ with tempfile.TemporaryDirectory() as work:
         assert add(node, (1, 2, 3))[-1] == 6
         assert "trap" in str(add(node, (665,))[0])
         assert add(node, (4,)) == [10]
+        assert node.metrics()['lockstep_traps_total{kind="exception"}'] == 1
         node.stop()
+        assert node.log_text().count(trap) == 1, node.log_text()
     expected = ["2 adder/1 adds 1 to 0", "3 adder/1 adds 2 to 1", "4 adder/1 adds 3 to 3", "5 adder/1 adds 665 to 6",
-                "5 adder/1 -- undone: uncaught exception", "6 adder/1 adds 4 to 6"]
+                trap, "6 adder/1 adds 4 to 6"]
     assert lines(live) == expected, lines(live)
 
     with start(data, live) as node:  # Recovery re-executes the journal without logging.

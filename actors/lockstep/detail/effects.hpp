@@ -122,7 +122,6 @@ class EffectStage {
     used_bytes_ = 0;
     effects_ = 0;
     timer_count_ = 0;
-    raised_ = TrapKind::none;
   }
 
   /// Buffers an outgoing `M` with a copy of `header`, filling in the length and message type. Returns the copy, which
@@ -150,23 +149,13 @@ class EffectStage {
   /// Encodes a message without adding it to the output. The bytes are valid until the next message is encoded.
   template <Message M, class... Args>
   [[nodiscard]] std::span<const std::byte> encode(const Args&... args) {
-    try {
-      return builder_.encode<M>(args...);
-    } catch (const TrapError& trap) {
-      raise(trap.kind);
-    }
+    return builder_.encode<M>(args...);
   }
 
   /// Buffers a new timer. It counts towards the same limit as replies and sends.
   void add_timer(const StagedTimer& timer) {
     count_one();
     timers_[timer_count_++] = timer;
-  }
-
-  /// Aborts the handler by throwing TrapError. raised() reports `kind` even if the handler catches the exception.
-  [[noreturn]] void raise(TrapKind kind) {
-    if (raised_ == TrapKind::none) raised_ = kind;
-    throw TrapError{raised_};
   }
 
   /// Buffers a message that the executor itself generates. Handler limits do not apply, but it must fit in the buffer.
@@ -186,7 +175,6 @@ class EffectStage {
     timer_count_ = 0;
   }
 
-  [[nodiscard]] TrapKind raised() const { return raised_; }
   [[nodiscard]] std::span<const std::byte> staged() const { return {block_.get(), used_bytes_}; }
   [[nodiscard]] std::span<const StagedTimer> timers() const { return {timers_.get(), timer_count_}; }
   [[nodiscard]] std::uint32_t effect_count() const { return effects_; }
@@ -198,10 +186,12 @@ class EffectStage {
 
   /// Checks the size limits and reserves space for an outgoing message. The caller writes the payload.
   EffectHeader& open(const EffectHeader& header, std::size_t payload_bytes) {
-    if (payload_bytes > limits_.message_bytes) raise(TrapKind::effect_bytes);
+    if (payload_bytes > limits_.message_bytes)
+      detail::trap(TrapKind::effect_bytes, "message_bytes", limits_.message_bytes);
     const std::size_t bytes = lockstep::effect_bytes(payload_bytes);
-    if (bytes > limits_.handler_effect_bytes - used_bytes_) raise(TrapKind::effect_bytes);
-    if (used_bytes_ + bytes > budget_.bytes) raise(TrapKind::shard_budget);
+    if (bytes > limits_.handler_effect_bytes - used_bytes_)
+      detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);
+    if (used_bytes_ + bytes > budget_.bytes) detail::trap(TrapKind::shard_budget, "shard_effect_bytes");
     return stage(header, payload_bytes);
   }
   EffectHeader& stage(const EffectHeader& header, std::size_t payload_bytes) {
@@ -218,9 +208,9 @@ class EffectStage {
   }
 
   void count_one() {
-    if (raised_ != TrapKind::none) raise(raised_);
-    if (effects_ == limits_.handler_effects) raise(TrapKind::too_many_effects);
-    if (effects_ == budget_.effects) raise(TrapKind::shard_budget);
+    if (effects_ == limits_.handler_effects)
+      detail::trap(TrapKind::too_many_effects, "handler_effects", limits_.handler_effects);
+    if (effects_ == budget_.effects) detail::trap(TrapKind::shard_budget, "shard_effects");
     ++effects_;
   }
 
@@ -232,7 +222,6 @@ class EffectStage {
   std::uint32_t used_bytes_ = 0;
   std::uint32_t effects_ = 0;
   std::uint32_t timer_count_ = 0;
-  TrapKind raised_ = TrapKind::none;
 };
 
 }  // namespace lockstep

@@ -51,7 +51,7 @@ class FixedBlock final : public flatbuffers::Allocator {
   std::uint8_t* allocate(std::size_t) override { return reinterpret_cast<std::uint8_t*>(block_.get()); }
   void deallocate(std::uint8_t*, std::size_t) override {}
   std::uint8_t* reallocate_downward(std::uint8_t*, std::size_t, std::size_t, std::size_t, std::size_t) override {
-    throw TrapError{TrapKind::effect_bytes};
+    trap(TrapKind::effect_bytes, "message_bytes");
   }
   [[nodiscard]] std::size_t bytes() const { return bytes_; }
 
@@ -293,7 +293,7 @@ class MessageBuilder {
       return {};
     } else if constexpr (has_fixed_size<M>) {
       const auto& layout = layout_of<M>();
-      if (layout.bytes() > max_bytes_) throw TrapError{TrapKind::effect_bytes};
+      if (layout.bytes() > max_bytes_) detail::trap(TrapKind::effect_bytes, "message_bytes", max_bytes_);
       static_assert(std::remove_cvref_t<decltype(layout)>::max_bytes <= sizeof(fixed_bytes_));
       layout.write(fixed_bytes_, args...);
       return {fixed_bytes_, layout.bytes()};
@@ -303,7 +303,7 @@ class MessageBuilder {
       in_use_ = true;
       fbb.Finish(Create::build(M::Traits::Create, fbb, args...));
       const std::span bytes(reinterpret_cast<const std::byte*>(fbb.GetBufferPointer()), fbb.GetSize());
-      if (bytes.size() > max_bytes_) throw TrapError{TrapKind::effect_bytes};
+      if (bytes.size() > max_bytes_) detail::trap(TrapKind::effect_bytes, "message_bytes", max_bytes_);
       fbb.Clear();
       in_use_ = false;
       return bytes;

@@ -21,7 +21,7 @@ void LogLine::finish_text(std::size_t bytes) {
   const std::size_t end = std::min(size_ + bytes, max_log_line_bytes - 1);
   std::replace_if(
       bytes_.begin() + static_cast<std::ptrdiff_t>(size_), bytes_.begin() + static_cast<std::ptrdiff_t>(end),
-      [](char byte) { return static_cast<unsigned char>(byte) < ' '; }, ' ');
+      [](char byte) { return static_cast<unsigned char>(byte) < ' ' || byte == '\x7f'; }, ' ');
   if (end != size_ + bytes)
     std::ranges::copy(ellipsis, bytes_.begin() + static_cast<std::ptrdiff_t>(end - ellipsis.size()));
   size_ = end;

@@ -35,6 +35,7 @@ void WriteBarrier::raise(TrapKind kind) {
 
 void WriteBarrier::record_trap(TrapKind kind) {
   if (raised_ == TrapKind::none) raised_ = kind;
+  detail::note_trap(kind, kind == TrapKind::write_budget ? "handler_write_bytes" : "arena_bytes");
 }
 
 void WriteBarrier::commit() {

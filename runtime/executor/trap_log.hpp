@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Writes traps to the node's log at a bounded rate. The first trap of a group is logged in full. Later traps of the
+/// group are counted, and the count is logged when the group expires. Two traps are in the same group if they have the
+/// same site (kind, actor type and message type) and their texts differ only in digits. A site has a bounded number of
+/// groups, so a site whose text varies cannot hide another site.
+///
+/// Each executor uses its own sink, which never blocks or allocates. One other thread writes the lines.
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <thread>
+#include <vector>
+
+#include "runtime/executor/trap_reporter.hpp"
+
+namespace lockstep {
+
+class TrapLog {
+ public:
+  static constexpr std::int64_t group_lifetime_ms = 10'000;
+  static constexpr std::size_t groups_per_site = 4;
+  static constexpr std::size_t groups_per_executor = 128;
+
+  explicit TrapLog(std::uint32_t executors) : sinks_(executors) {}
+
+  [[nodiscard]] TrapSink& sink(std::uint32_t executor) { return sinks_[executor]; }
+  /// Starts a thread that logs the results of take_lines(). The destructor logs the remaining counts and joins it.
+  void start();
+  /// Returns the lines that are due at the monotonic time `now_ms`. Do not call it after start().
+  [[nodiscard]] std::vector<std::string> take_lines(std::int64_t now_ms);
+
+ private:
+  struct Group {
+    /// 0 if the group is free. Only the executor raises it, and only take_lines() resets it.
+    std::atomic<std::uint64_t> traps{0};
+    std::uint64_t site = 0;                 // Executor only.
+    std::uint64_t text = 0;                 // Executor only.
+    std::optional<LogLine> line;            // Belongs to the executor while the group is free, else to take_lines().
+    std::optional<std::int64_t> logged_ms;  // take_lines() only.
+
+    [[nodiscard]] bool count_if_in_use();
+  };
+  struct Sink final : TrapSink {
+    void on_trap(const TrapReport& report) override;
+
+    std::array<Group, groups_per_executor> groups;
+    std::atomic<std::uint64_t> without_group{0};  // Traps that found all groups in use.
+  };
+
+  std::vector<Sink> sinks_;
+  std::jthread thread_;
+};
+
+}  // namespace lockstep

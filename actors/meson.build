@@ -3,6 +3,7 @@ actors_sources = files(
   'lockstep/application.cpp',
   'lockstep/context.cpp',
   'lockstep/detail/arena.cpp',
+  'lockstep/detail/calls.cpp',
   'lockstep/detail/log_sink.cpp',
   'lockstep/detail/timers.cpp',
   'lockstep/detail/write_barrier.cpp',

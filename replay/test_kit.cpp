@@ -71,6 +71,8 @@ std::string describe(const ReplyFrame& frame) {
       return fmt::format("a message of type {:08x}", frame.message_type);
     case Outcome::trapped:
       return fmt::format("trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
+    case Outcome::incomplete:
+      return fmt::format("an incomplete request with trap {}", trap_name(static_cast<TrapKind>(frame.detail)));
     case Outcome::no_reply:
       return "no reply";
     case Outcome::rejected:
@@ -226,6 +228,12 @@ bool TestKitCore::expect_trap(TrapKind kind) {
   const auto detail = static_cast<std::uint32_t>(kind);
   return core_->take(fmt::format("trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
     return frame.outcome == Outcome::trapped && frame.detail == detail;
+  });
+}
+
+bool TestKitCore::expect_incomplete(TrapKind kind) {
+  return core_->take(fmt::format("an incomplete request with trap {}", trap_name(kind)), [&](const ReplyFrame& frame) {
+    return frame.outcome == Outcome::incomplete && frame.detail == static_cast<std::uint32_t>(kind);
   });
 }
 

@@ -55,7 +55,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
   table_.resize(std::bit_ceil(2 * handlers + 2));
   mask_ = static_cast<std::uint32_t>(table_.size() - 1);
   for (const ActorType& actor : actors) {
-    has_sends_ = has_sends_ || !actor.sends.empty();
+    has_sends_ = has_sends_ || !actor.sends.empty() || !actor.calls.empty();
     for (const Handler& handler : actor.handlers) {
       std::uint32_t at = slot(actor.id, handler.message_type);
       while (table_[at].handler != nullptr) at = (at + 1) & mask_;

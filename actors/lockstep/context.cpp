@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "lockstep/detail/actor_type.hpp"
+#include "lockstep/detail/calls.hpp"
 
 namespace lockstep {
 
@@ -16,6 +17,42 @@ TimerId Context::set_timer(Time deadline, Duration period, std::uint32_t message
   const TimerId id = ActorTimers(arena_, header_).set(deadline_ns, period.count(), message_type, payload);
   stage_.add_timer({deadline_ns, static_cast<std::uint64_t>(id)});
   return id;
+}
+
+bool Context::cancel(TimerId id) {
+  return ActorCalls(arena_, header_).find(id) == nullptr && ActorTimers(arena_, header_).cancel(id);
+}
+
+void Context::open_call(EffectHeader& request, const Address& callee) {
+  const CallType* const type = invocation_.type->find_call(request.message_type);
+  if (type == nullptr) detail::trap(TrapKind::undeclared_send, "call() requires a message that is listed in Calls");
+  const std::span payload(reinterpret_cast<const std::byte*>(&request + 1), request.length);
+  const TimerId id = ActorCalls(arena_, header_).open(callee, request.message_type, payload, type->answer_bytes);
+  request.send_to(callee, MessageRole::call);
+  request.call = static_cast<std::uint64_t>(id);
+  request.counter = header_.sends++;
+}
+
+void Context::answer_call(EffectHeader& effect) {
+  IncomingCall& incoming = *invocation_.call;
+  const CallType& type = *incoming.type;
+  if (std::exchange(incoming.answered, true)) detail::trap(TrapKind::bad_answer, "answer() was called twice");
+  if (effect.message_type != type.answer_type)
+    detail::trap(TrapKind::bad_answer, "the answer's type differs from the type in the caller's Call");
+  if (effect.length > type.answer_bytes) detail::trap(TrapKind::bad_answer, "answer_bytes", type.answer_bytes);
+  effect.send_to(sender(), MessageRole::outcome);
+  effect.message_type = type.request_type;
+  effect.call = incoming.id;
+  effect.counter = header_.sends++;
+}
+
+void Context::retry_skipped_calls() {
+  ActorCalls calls(arena_, header_);
+  calls.for_each([&](TimerId id, const CallRecord& record, std::int64_t deadline_ns) {
+    if (record.attempts == 0 || deadline_ns != ActorCalls::never) return;
+    calls.retry_at(id, header_.last_now_ns);
+    stage_.add_timer({header_.last_now_ns, static_cast<std::uint64_t>(id)});
+  });
 }
 
 }  // namespace lockstep

@@ -30,6 +30,14 @@ using Time = std::chrono::sys_time<std::chrono::nanoseconds>;
 using Duration = std::chrono::nanoseconds;
 
 struct ActorType;
+struct CallType;
+
+/// A call that the running handler must answer.
+struct IncomingCall {
+  const CallType* type = nullptr;
+  std::uint64_t id = 0;
+  bool answered = false;
+};
 
 /// The executor's inputs to one handler call.
 struct Invocation {
@@ -39,14 +47,15 @@ struct Invocation {
   std::span<const std::uint32_t> may_send;  ///< Ids of the message types that this actor may send.
   const ActorType* type = nullptr;
   const char* actor_name = "";
-  LogSink* log = nullptr;  ///< Destination of log(), or null to discard.
+  LogSink* log = nullptr;        ///< Destination of log(), or null to discard.
+  IncomingCall* call = nullptr;  ///< Null if the message is not a call.
 };
 
 namespace detail {
 
 template <class Actor, class M>
 consteval bool check_received() {
-  constexpr bool received = AcceptsOf<Actor>::template contains<M> || ReceivesOf<Actor>::template contains<M>;
+  constexpr bool received = Lists<Actor, M>;
   static_assert(received,
                 "lockstep: the target actor does not list this message in Receives; add it there with a handler, or "
                 "send a message that it receives");
@@ -68,6 +77,7 @@ class Context {
   [[nodiscard]] std::uint64_t seq() const { return invocation_.effect.cause_seq; }
   [[nodiscard]] Address self() const { return header_.self; }
   /// Returns the message's sender. For a client request, the address's `type` is 0. For a timer, it equals self().
+  /// In answered() and failed(), it is the callee.
   [[nodiscard]] Address sender() const { return invocation_.sender; }
 
   /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, its invocation
@@ -100,17 +110,48 @@ class Context {
   }
 
   /// Sends an M to an actor, to be handled after this handler returns. Aborts this handler unless M is listed in Sends.
+  /// This actor is not told if the target's handler fails. Use call() if it needs to know.
   template <Message M, class To, class... Args>
   void send(Ref<To> to, const Args&... fields) {
     if constexpr (detail::check_received<To, M>()) {
       if (!may_send(message_id<M>)) detail::trap(TrapKind::undeclared_send, M::GetFullyQualifiedName());
       EffectHeader& effect = stage_.add<M>(invocation_.effect, fields...);
-      effect.kind = EffectKind::send;
-      effect.set_target(to.address());
+      effect.send_to(to.address(), MessageRole::plain);
       effect.counter = header_.sends;
       header_.sends += 1;  // No before_write() needed: header_ is already in the undo log.
     }
   }
+
+  /// Sends an M to an actor, whose handler must call answer(). Exactly one of these handlers of this actor commits
+  /// later:
+  ///
+  ///     void answered(const M&, const Answer&, Context&);  // The callee's handler committed.
+  ///     void failed(const M&, TrapKind, Context&);         // The callee changed nothing.
+  ///
+  /// Both can reply to the client. If one traps, it is retried after 10 ms, doubling up to one minute. This actor
+  /// handles other messages while the call is open. Aborts this handler unless M is listed in Calls and the arena has
+  /// room for the request and the answer.
+  template <Message M, class To, class... Args>
+  void call(Ref<To> to, const Args&... fields) {
+    if constexpr (detail::check_received<To, M>())
+      open_call(stage_.add<M>(invocation_.effect, fields...), to.address());
+  }
+
+  /// Answers the call that this handler is handling. The handler fails with TrapKind::bad_answer unless it answers
+  /// exactly once, with the type and within the size that the caller's Call declares. If a client sent the message, the
+  /// answer is the reply. If the message came from send() or a timer, the answer is discarded.
+  template <Message M, class... Args>
+  void answer(const Args&... fields) {
+    if (invocation_.call != nullptr) {
+      answer_call(stage_.add<M>(invocation_.effect, fields...));
+    } else if (sender().type == 0) {
+      reply<M>(fields...);
+    }
+  }
+
+  /// Schedules every answered() or failed() handler of this actor that an operator skipped. Such a handler crashed the
+  /// node, so it is not retried until a corrected program calls this function.
+  void retry_skipped_calls();
 
   /// Sets a timer that delivers an M to this actor when the journal's timestamps reach `deadline`. A past deadline
   /// fires in the next batch of requests. Timers with equal deadlines fire in (actor, id) order. Aborts this handler
@@ -133,7 +174,7 @@ class Context {
   }
   /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
   /// own handler.
-  bool cancel(TimerId id) { return ActorTimers(arena_, header_).cancel(id); }
+  bool cancel(TimerId id);
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
   /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.
@@ -161,6 +202,8 @@ class Context {
     const std::int64_t max_delay_ns = INT64_MAX - now_ns;
     return Time(Duration(delay.count() > max_delay_ns ? INT64_MAX : now_ns + delay.count()));
   }
+  void open_call(EffectHeader& request, const Address& callee);
+  void answer_call(EffectHeader& effect);
   TimerId set_timer(Time deadline, Duration period, std::uint32_t message_type, std::span<const std::byte> payload);
 
   const Invocation& invocation_;

@@ -28,9 +28,7 @@ class LoadCommand {
   /// Sets the request to an `M` with the given fields. It is sent as a query if the handler is read-only. Call it once.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
-    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
-                  "lockstep: the actor does not accept this message; add it to the actor's Accepts, or send a "
-                  "different message");
+    static_assert(detail::check_accepted<Actor, M>());
     to_ = to.address();
     message_type_ = message_id<M>;
     is_query_ = requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); };

@@ -1,15 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Accepts, Receives and Sends declare an actor type's messages. A message with a handler is in exactly one of the
-/// first two lists:
+/// The declarations of an actor type's messages and keys (docs/guides/actors.md). A message with a handler is in
+/// exactly one of the first two lists. The other declarations are optional.
 ///
 ///     using Accepts = lockstep::Accepts<Deposit, Withdraw>;  // From clients, actors and timers.
 ///     using Receives = lockstep::Receives<Credit>;           // From actors and timers only.
-///     using Sends = lockstep::Sends<Credit>;                 // Every message sent to an actor.
+///     using Sends = lockstep::Sends<Audit>;                  // Every message passed to Context::send().
+///     using Calls = lockstep::Calls<lockstep::Call<Credit, Credited>>;
+///     using Creates = lockstep::Creates<Deposit, Credit>;
+///     using Keys = lockstep::Keys<0, 15>;
 ///
-/// Sends is optional, and replies and timers need no entry in it. If no actor type declares Sends, the threads that run
-/// actors need not wait for messages from each other.
+/// If no actor type declares Sends or Calls, the threads that run actors need not wait for messages from each other.
 
 #include <algorithm>
 #include <array>
@@ -41,7 +43,7 @@ struct MessageList {
   static constexpr bool contains = (std::same_as<M, Ms> || ...);
 
   static_assert((Message<Ms> && ...),
-                "lockstep: a type in Receives or Sends is not a message; list tables or structs that flatc generated "
+                "lockstep: a type in a message list is not a message; list tables or structs that flatc generated "
                 "with lockstep's options (--cpp-std c++17 --gen-name-strings)");
   static_assert(distinct<Ms...>(),
                 "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, "
@@ -58,6 +60,38 @@ struct Receives : detail::MessageList<Ms...> {};
 
 template <class... Ms>
 struct Sends : detail::MessageList<Ms...> {};
+
+/// Declares that a call with `Request` is answered with an `Answer` of at most `answer_bytes` when encoded. Each open
+/// call reserves that many bytes in the caller's arena.
+template <Message Request, Message Answer, std::uint32_t answer_bytes = StructMessage<Answer> ? sizeof(Answer) : 256>
+struct Call {
+  static_assert(answer_bytes <= 1U << 30U, "lockstep: the answer of a Call is limited to 1 GiB");
+  using RequestType = Request;
+};
+
+/// Lists one Call for each message that the actor passes to Context::call().
+template <class... Cs>
+struct Calls : detail::MessageList<typename Cs::RequestType...> {};
+
+/// Lists the messages that create the actor if it does not exist. The others then fail with TrapKind::no_actor. Without
+/// this list, every message except a query creates the actor.
+template <class... Ms>
+struct Creates : detail::MessageList<Ms...> {};
+
+/// An inclusive range of actor keys.
+struct KeyRange {
+  std::uint64_t first = 0;
+  std::uint64_t last = UINT64_MAX;
+  [[nodiscard]] constexpr bool contains(std::uint64_t key) const { return first <= key && key <= last; }
+};
+
+/// Restricts the actor type to the keys from `first` to `last`, inclusive. A client's message to another key is
+/// rejected before it is journaled. An actor's message to another key fails with TrapKind::invalid_key.
+template <std::uint64_t first, std::uint64_t last>
+struct Keys {
+  static_assert(first <= last, "lockstep: Keys<first, last> requires first <= last");
+  static constexpr KeyRange range{first, last};
+};
 
 namespace detail {
 
@@ -76,6 +110,18 @@ template <class A>
 using AcceptsOf = typename std::conditional_t<HasAccepts<A>, A, NoMessages>::Accepts;
 template <class A>
 using ReceivesOf = typename std::conditional_t<HasReceives<A>, A, NoMessages>::Receives;
+
+template <class A, class M>
+concept Lists = AcceptsOf<A>::template contains<M> || ReceivesOf<A>::template contains<M>;
+
+/// Fails to compile unless clients may send an M to an A.
+template <class A, class M>
+consteval bool check_accepted() {
+  static_assert(AcceptsOf<A>::template contains<M>,
+                "lockstep: the actor does not list this message in Accepts, so clients cannot send it; only actors and "
+                "timers can send the messages in Receives");
+  return AcceptsOf<A>::template contains<M>;
+}
 
 }  // namespace detail
 

@@ -112,9 +112,7 @@ class Command {
   /// Sends an `M` built from one argument per field. render() receives the reply. Call at most once per command.
   template <Message M, class Actor, class... Args>
   void ask(Ref<Actor> to, const Args&... fields) {
-    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
-                  "lockstep: the actor does not accept this message; add it to the actor's Accepts, or send a "
-                  "different message");
+    static_assert(detail::check_accepted<Actor, M>());
     static_assert(
         !requires(const Actor& actor, const M& message, Query& query) { actor.on(message, query); },
         "lockstep: a Redis command cannot use a query handler, which could run before earlier pipelined writes; "

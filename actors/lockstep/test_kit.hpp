@@ -52,7 +52,7 @@ class TestKitCore {
   /// Sends a client request and runs it to completion, including any resulting actor messages.
   template <Message M, class A, class... Args>
   void send(Ref<A> to, const Args&... fields) {
-    if constexpr (detail::check_received<A, M>())
+    if constexpr (detail::check_accepted<A, M>())
       send_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
@@ -67,7 +67,7 @@ class TestKitCore {
   /// Runs a query on the current state.
   template <Message M, class A, class... Args>
   void query(Ref<A> to, const Args&... fields) {
-    if constexpr (detail::check_received<A, M>())
+    if constexpr (detail::check_accepted<A, M>())
       query_bytes(to.address(), message_id<M>, builder_.encode<M>(fields...));
   }
 
@@ -86,6 +86,8 @@ class TestKitCore {
   /// Expects that the oldest unchecked request failed with `kind`. expect_no_reply() expects success without a reply.
   bool expect_trap(TrapKind kind);
   bool expect_no_reply();
+  /// Expects that the oldest unchecked request took effect in its own handler, but a later handler failed with `kind`.
+  bool expect_incomplete(TrapKind kind);
   /// Expects that no replies are pending.
   bool expect_none();
 

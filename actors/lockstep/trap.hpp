@@ -20,11 +20,14 @@ enum class TrapKind : std::uint16_t {
   shard_budget = 5,      ///< The shard reached its per-batch limit on sends, replies and timers.
   write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
-  undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends`.
-  no_actor = 9,          ///< A query was sent to an actor that does not exist.
+  undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
+  no_actor = 9,          ///< The actor does not exist, and the message does not create it.
   skipped = 10,          ///< An operator skipped the message.
   misuse = 11,           ///< The handler violated a precondition of the SDK, as in random_below(0).
   shard_full = 12,       ///< The actors of the shard together reached shard_memory_bytes.
+  bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
+  invalid_key = 14,      ///< The key is outside the actor type's `Keys`.
+  open_calls = 15,       ///< The actor stopped while one of its calls was open.
 };
 
 struct TrapKindInfo {
@@ -42,11 +45,14 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::shard_budget, "shard_budget", "shard effect budget exhausted for this batch"},
     {TrapKind::write_budget, "write_budget", "write budget exceeded"},
     {TrapKind::no_handler, "no_handler", "no handler for this message"},
-    {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends"},
+    {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends or Calls"},
     {TrapKind::no_actor, "no_actor", "no such actor"},
     {TrapKind::skipped, "skipped", "message skipped by an operator"},
     {TrapKind::misuse, "misuse", "invalid use of the SDK"},
     {TrapKind::shard_full, "shard_full", "shard memory is full"},
+    {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},
+    {TrapKind::invalid_key, "invalid_key", "actor key is outside Keys"},
+    {TrapKind::open_calls, "open_calls", "actor has open calls"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

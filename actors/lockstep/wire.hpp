@@ -119,7 +119,7 @@ static_assert(offsetof(HelloOk, reply_window) == 48 && offsetof(HelloOk, session
 enum class WireError : std::uint32_t {
   malformed = 1,            ///< Invalid frame. Closes the connection.
   version = 2,              ///< No common protocol version. Closes the connection.
-  unknown_type = 3,         ///< The actor type is unknown or does not receive this message.
+  unknown_type = 3,         ///< The actor type is unknown or does not list this message in Accepts.
   too_large = 4,            ///< The payload exceeds max_payload_bytes (in `detail`). Closes the connection.
   verification_failed = 5,  ///< The payload is not a valid message of its type.
   overload = 6,             ///< The node is at a capacity limit. Retry later.
@@ -133,8 +133,15 @@ enum class WireError : std::uint32_t {
   reply_lost = 14,          ///< The request already ran, but its reply did not fit in the reply cache.
   session_moved = 15,       ///< Another connection resumed the session. Closes this connection.
   not_leader = 16,          ///< Not the leader. `detail` is the leader's id (0 if unknown). Closes the connection.
+  incomplete = 17,   ///< The request's handler took effect, but a later handler failed. `detail` is the TrapKind.
+  invalid_key = 18,  ///< The key is outside the actor type's Keys.
 };
-inline constexpr std::size_t wire_error_count = 17;
+inline constexpr std::size_t wire_error_count = 19;
+
+/// Returns true if the error's `detail` is a TrapKind.
+[[nodiscard]] constexpr bool reports_trap(WireError error) {
+  return error == WireError::trapped || error == WireError::incomplete;
+}
 
 /// The start of an error payload. The rest of the frame is a UTF-8 message.
 struct ErrorBody {

@@ -27,6 +27,7 @@ Response decode_response(const Frame& frame) {
 
 ClientError::Kind kind_of(WireError code) {
   if (code == WireError::trapped) return ClientError::Kind::trapped;
+  if (code == WireError::incomplete) return ClientError::Kind::incomplete;
   if (code == WireError::halted) return ClientError::Kind::unknown;
   return code == WireError::reply_lost ? ClientError::Kind::reply_lost : ClientError::Kind::rejected;
 }
@@ -43,7 +44,7 @@ ClientError Response::to_error() const {
                       "session expired before the reply arrived; the request may or may not have executed");
   if (error.code == WireError{}) return make_error(ClientError::Kind::closed, "node sent a malformed error frame");
   ClientError result{.kind = kind_of(error.code), .code = error.code, .message = std::string(text)};
-  if (error.code == WireError::trapped) {
+  if (wire::reports_trap(error.code)) {
     result.trap = static_cast<TrapKind>(error.detail);
     result.message += fmt::format(" (trap {}: {})", trap_name(result.trap), trap_text(result.trap));
   }

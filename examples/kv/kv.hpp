@@ -35,11 +35,15 @@ struct Expiry {
   friend auto operator<=>(const Expiry&, const Expiry&) = default;
 };
 
+/// Number of databases. Each is an actor, keyed by the number that SELECT takes.
+inline constexpr std::uint32_t databases = 16;
+
 struct Database {
   static constexpr auto name = "kv.Database";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
-  using Accepts =
-      lockstep::Accepts<Set, Get, Del, Exists, IncrBy, Mget, Mset, Expire, Persist, Ttl, Size, Flush, Sweep>;
+  using Accepts = lockstep::Accepts<Set, Get, Del, Exists, IncrBy, Mget, Mset, Expire, Persist, Ttl, Size, Flush>;
+  using Receives = lockstep::Receives<Sweep>;
+  using Keys = lockstep::Keys<0, databases - 1>;
   using Schema = SetBinarySchema;
 
   lockstep::HashMap<lockstep::String, Entry> entries;

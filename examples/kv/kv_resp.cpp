@@ -185,6 +185,6 @@ void render(const Reply& reply, Writer& out) {
 
 }  // namespace
 
-const lockstep::resp::Application resp_application{.translate = translate, .render = render};
+const lockstep::resp::Application resp_application{.translate = translate, .render = render, .databases = databases};
 
 }  // namespace kv

@@ -20,10 +20,14 @@ namespace matching {
 /// Maximum price levels per side in a Depth reply.
 inline constexpr std::uint32_t max_depth_levels = 100;
 
+/// Highest symbol id. Limits the number of books that clients can create.
+inline constexpr std::uint64_t max_symbol = 65'535;
+
 struct OrderBook {
   static constexpr auto name = "matching.OrderBook";
   static constexpr std::uint64_t arena_bytes = std::uint64_t{64} << 20;  // Enough for max_orders at distinct prices.
   using Accepts = lockstep::Accepts<NewOrder, Cancel, Reduce, SetTrading, GetOrder, GetDepth>;
+  using Keys = lockstep::Keys<0, max_symbol>;
   using Schema = NewOrderBinarySchema;
 
   Book book;

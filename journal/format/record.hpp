@@ -35,10 +35,14 @@ enum class RecordKind : std::uint8_t {
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
 };
 
+/// Reserved for client authentication: the payload follows a 16-byte prefix that holds the client's 64-bit principal.
+/// This version never sets the flag, and rejects a record that has it.
+inline constexpr std::uint8_t record_flag_principal = 1U << 0U;
+
 struct RecordHeader {
   std::uint32_t length = 0;  ///< Payload size; may be 0.
   RecordKind kind = RecordKind::message;
-  std::uint8_t flags = 0;  ///< Reserved; must be 0.
+  std::uint8_t flags = 0;  ///< Must be 0; see record_flag_principal.
   std::uint16_t zero = 0;
   std::uint32_t actor_type = 0;    ///< Hash of the actor type's name.
   std::uint32_t message_type = 0;  ///< Hash of the message's fully qualified name.

@@ -17,6 +17,10 @@ EffectLimits limits_of(const Genesis& genesis) {
   return {genesis.handler_effects, genesis.handler_effect_bytes, genesis.message_bytes};
 }
 
+ActorCalls calls_of(const Actor& actor) {
+  return {*actor.arena, *actor.header};
+}
+
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
@@ -38,15 +42,15 @@ std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Ho
   Shard& shard = *shards_[home.shard];
   EffectBudget& budget = shard.budget(batch);
   stage_.begin(budget);
-  const Handler* const handler = application_.find(delivery.target.type, delivery.message_type);
+  const Handler* const handler = delivery.is_outcome() ? &calls_.handler_of(delivery)
+                                                       : application_.find(delivery.target.type, delivery.message_type);
   const bool handled = handler != nullptr && !handler->is_query();
   const TrapKind trap = handled ? run(shard, delivery, home.hash, *handler) : TrapKind::no_handler;
   if (trap == TrapKind::none) {
     budget.effects -= stage_.effect_count();
     budget.bytes -= stage_.staged().size();
   } else {
-    report_trap(delivery, trap);
-    stage_.replace_by_trap(header_of(delivery), trap);
+    stage_failure(delivery, home, trap);
   }
   hash_effects(shard, stage_.staged());
   return stage_.staged();
@@ -56,6 +60,8 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   Actor* actor = shard.find(delivery.target, hash);
   const bool fresh = actor == nullptr;
   if (fresh) {
+    if (!handler.keys.contains(delivery.target.key)) return TrapKind::invalid_key;
+    if (!handler.creates) return TrapKind::no_actor;
     actor = shard.create(delivery.target, hash, *application_.actor(delivery.target.type));
     if (actor == nullptr) return TrapKind::arena_exhausted;
   }
@@ -66,12 +72,33 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
     return trap;
   }
   barrier_.commit();
+  if (delivery.role == MessageRole::retry) calls_.retry_committed();
   if (!stage_.timers().empty()) index_timers(*actor);
   return TrapKind::none;
 }
 
-void ActorHost::report_trap(const Delivery& delivery, TrapKind trap) {
+/// Reports a trap. Replaces the handler's output with the failure, which goes to the caller or else to the client.
+void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
   traps_.report({delivery.target, delivery.message_type, delivery.cause_seq, delivery.request}, trap, log_sink_);
+  EffectHeader header = header_of(delivery);
+  if (delivery.role == MessageRole::call) {
+    header.send_to(delivery.sender, MessageRole::outcome);
+    header.message_type = delivery.message_type;
+    header.call = delivery.call;
+  } else if (delivery.sender.type != 0) {
+    header.kind = EffectKind::incomplete;
+  }
+  stage_.replace_by_trap(header, trap);
+  if (delivery.is_outcome()) postpone(delivery, home, trap);
+}
+
+/// Keeps an outcome whose handler failed, and schedules its retry.
+void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind trap) {
+  const Actor* const caller = shards_[home.shard]->find(outcome.target, home.hash);
+  LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
+  const FinalStep step(*caller->arena);
+  if (const auto deadline_ns = calls_.postpone(calls_of(*caller), outcome, trap))
+    timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}});
 }
 
 TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
@@ -96,10 +123,15 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .may_send = actor.type->sends,
                                 .type = actor.type,
                                 .actor_name = actor.type->name,
-                                .log = log_sink_};
+                                .log = log_sink_,
+                                .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
     Context cx(invocation, *actor.arena, *actor.header, stage_);
     if (fresh && actor.type->start != nullptr) actor.type->start(actor.root, cx);
-    handler.handle(actor.root, delivery.payload.data(), cx);
+    if (delivery.role == MessageRole::plain) {
+      handler.handle(actor.root, delivery.payload.data(), cx);
+    } else {
+      calls_.run(handler, delivery, calls_of(actor), actor.root, cx);
+    }
   });
 }
 
@@ -111,7 +143,7 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
   if (handler == nullptr || !handler->is_query()) {
     trap = TrapKind::no_handler;
   } else if (actor == nullptr) {
-    trap = TrapKind::no_actor;
+    trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   } else {
     const CurrentArena current(*actor->arena);
     const auto run_query = [&] {
@@ -130,9 +162,8 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
 }
 
 std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {
-  report_trap(delivery, kind);
   stage_.begin({1, effect_bytes(0)});
-  stage_.replace_by_trap(header_of(delivery), kind);
+  stage_failure(delivery, home, kind);
   hash_effects(*shards_[home.shard], stage_.staged());
   return stage_.staged();
 }
@@ -164,6 +195,7 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, st
   ActorTimers timers(*actor->arena, *actor->header);
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
+  if (const CallRecord* stuck = calls_of(*actor).find(entry.id)) return calls_.retry_of(entry.actor, entry.id, *stuck);
   // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
@@ -196,6 +228,7 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
   ActorTimers(*actor->arena, *actor->header).for_each([&](std::int64_t deadline_ns, TimerId id) {
     timers_.add({deadline_ns, address, id});
   });
+  calls_.restore(calls_of(*actor));
   return {};
 }
 

@@ -20,24 +20,13 @@
 #include "lockstep/detail/log_sink.hpp"
 #include "lockstep/detail/write_barrier.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/call_manager.hpp"
+#include "runtime/executor/delivery.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/timer_index.hpp"
 #include "runtime/executor/trap_reporter.hpp"
 
 namespace lockstep {
-
-/// A message to pass to a handler.
-struct Delivery {
-  Address target = {};
-  std::uint32_t message_type = 0;
-  std::span<const std::byte> payload = {};  ///< 16-byte aligned.
-  std::uint64_t cause_seq = 0;
-  std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
-  Address sender = {};
-  std::uint64_t session = 0;
-  std::uint64_t request = 0;
-  std::uint32_t origin = 0;  ///< Shard that received the client's request.
-};
 
 class ActorHost {
  public:
@@ -86,11 +75,13 @@ class ActorHost {
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
   [[nodiscard]] TrapReporter& traps() { return traps_; }
+  [[nodiscard]] const CallManager& calls() const { return calls_; }
 
  private:
   [[nodiscard]] TrapKind run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler);
   [[nodiscard]] TrapKind call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery);
-  void report_trap(const Delivery& delivery, TrapKind trap);
+  void stage_failure(const Delivery& delivery, const Home& home, TrapKind trap);
+  void postpone(const Delivery& outcome, const Home& home, TrapKind trap);
   [[nodiscard]] EffectHeader header_of(const Delivery& delivery) const;
   void index_timers(const Actor& actor);
   [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
@@ -107,6 +98,7 @@ class ActorHost {
   std::vector<std::uint32_t> owned_;
   std::vector<std::byte> timer_payload_;
   TrapReporter traps_{application_};
+  CallManager calls_{application_};
 };
 
 }  // namespace lockstep

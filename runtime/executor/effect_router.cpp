@@ -19,6 +19,8 @@ Outcome outcome_of(EffectKind kind) {
       return Outcome::reply;
     case EffectKind::trap:
       return Outcome::trapped;
+    case EffectKind::incomplete:
+      return Outcome::incomplete;
     case EffectKind::rejection:
       return Outcome::rejected;
     case EffectKind::session:
@@ -102,15 +104,14 @@ bool EffectRouter::put_frame(const SessionManager::Recipient& to, const EffectHe
   if (buffer.empty()) return false;
   const bool is_event = effect.kind == EffectKind::session;
   // Construct in place: copying a freshly written struct would stall on store forwarding.
-  ::new (static_cast<void*>(buffer.data()))
-      ReplyFrame{.route = to.route,
-                 .request = is_event ? effect.session : effect.request,
-                 .message_type = effect.message_type,
-                 .length = effect.length,
-                 .outcome = outcome_of(effect.kind),
-                 .replies = static_cast<std::uint16_t>(to.replies),
-                 .detail = effect.kind == EffectKind::trap ? static_cast<std::uint32_t>(effect.trap)
-                                                           : std::uint32_t{effect.detail}};
+  ::new (static_cast<void*>(buffer.data())) ReplyFrame{
+      .route = to.route,
+      .request = is_event ? effect.session : effect.request,
+      .message_type = effect.message_type,
+      .length = effect.length,
+      .outcome = outcome_of(effect.kind),
+      .replies = static_cast<std::uint16_t>(to.replies),
+      .detail = effect.trap != TrapKind::none ? static_cast<std::uint32_t>(effect.trap) : std::uint32_t{effect.detail}};
   std::memcpy(buffer.data() + sizeof(ReplyFrame), &effect + 1, effect.length);
   return true;
 }

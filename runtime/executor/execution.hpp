@@ -63,6 +63,12 @@ class Execution {
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
+  /// Returns the sum of Executor::stuck_calls(). Thread-safe.
+  [[nodiscard]] std::uint64_t stuck_calls() const {
+    std::uint64_t sum = 0;
+    for (const auto& each : executors_) sum += each->stuck_calls();
+    return sum;
+  }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {
     return *replies_[executor * options_.perimeters + perimeter];

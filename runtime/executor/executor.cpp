@@ -323,7 +323,10 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
                           .sender = effect.sender(),
                           .session = effect.session,
                           .request = effect.request,
-                          .origin = effect.origin};
+                          .origin = effect.origin,
+                          .role = static_cast<MessageRole>(effect.detail),
+                          .failure = effect.trap,
+                          .call = effect.call};
   const Home home = home_of(effect.target(), options_.genesis.shards);
   router_.post({deliver(delivery, home), home.shard});
 }

@@ -91,6 +91,8 @@ class Executor {
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
+  /// Returns the number of calls whose outcome handler failed and has not yet committed. Thread-safe.
+  [[nodiscard]] std::uint64_t stuck_calls() const { return host_.calls().stuck(); }
 
  private:
   enum class Phase : std::uint8_t {

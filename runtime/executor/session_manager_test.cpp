@@ -158,7 +158,7 @@ TEST_CASE("a handler failure in another shard is returned to the client") {
   Fixture one;
   for (std::uint64_t worker = 2; worker < 12; ++worker) {
     const Response first = one.submit(worker, Op::fail_far, 1, 0, worker);
-    CHECK(first.outcome == Outcome::trapped);
+    CHECK(first.outcome == Outcome::incomplete);
     CHECK(first.detail == static_cast<std::uint32_t>(TrapKind::exception));
     CHECK(one.submit(worker, Op::fail_far, 1, 0, worker) == first);
   }

@@ -9,6 +9,8 @@ wire::WireError rejection(Admission admission) {
   switch (admission) {
     case Admission::unknown_type:
       return wire::WireError::unknown_type;
+    case Admission::invalid_key:
+      return wire::WireError::invalid_key;
     case Admission::too_large:
       return wire::WireError::too_large;
     case Admission::verification_failed:
@@ -32,7 +34,10 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::version:
       return "unsupported protocol version; this node supports version 1";
     case wire::WireError::unknown_type:
-      return "no handler matches this actor type, message type and call kind (request or query)";
+      return "the actor type does not accept this message from clients; check its Accepts list and whether the message "
+             "is a request or a query";
+    case wire::WireError::invalid_key:
+      return "the actor key is outside the range that the actor type declares in Keys";
     case wire::WireError::too_large:
       return "the message is larger than the node accepts";
     case wire::WireError::verification_failed:
@@ -43,6 +48,8 @@ std::string_view rejection_text(wire::WireError error) {
       return "the node does not support this operation";
     case wire::WireError::trapped:
       return "the handler failed and its writes were undone";
+    case wire::WireError::incomplete:
+      return "the request partly took effect: its first handler succeeded, but a later handler failed";
     case wire::WireError::stopping:
       return "the node is shutting down";
     case wire::WireError::halted:

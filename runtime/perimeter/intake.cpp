@@ -37,7 +37,8 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
 
 Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  if (handler == nullptr || handler->is_query()) return Admission::unknown_type;
+  if (handler == nullptr || !handler->from_clients || handler->is_query()) return Admission::unknown_type;
+  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   if (routes_.halted) return Admission::halted;
   if (!may_sequence()) return Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
@@ -111,7 +112,8 @@ Admission Intake::submit_session(RecordKind kind, std::uint64_t session, std::ui
 
 Admission Intake::query(const InboundMessage& message, bool stale) {
   const Handler* const handler = application_.find(message.actor_type, message.message_type);
-  if (handler == nullptr || !handler->is_query()) return Admission::unknown_type;
+  if (handler == nullptr || !handler->from_clients || !handler->is_query()) return Admission::unknown_type;
+  if (!handler->keys.contains(message.key)) return Admission::invalid_key;
   const bool waits = waiting_ != nullptr && !stale;
   if (waits && !may_sequence()) return routes_.halted ? Admission::halted : Admission::not_leader;
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;

@@ -41,6 +41,7 @@ enum class Admission {
   halted,       ///< The node stopped applying the log because the next message repeatedly crashed it.
   not_leader,
   unknown_type,
+  invalid_key,
   too_large,
   verification_failed,
 };

@@ -210,6 +210,9 @@ bool NativeCodec::send_reply(Connection& connection, const ReplyFrame& reply, st
     case Outcome::trapped:
       write_error(connection, reply.request, WireError::trapped, reply.detail);
       return false;
+    case Outcome::incomplete:
+      write_error(connection, reply.request, WireError::incomplete, reply.detail);
+      return false;
     case Outcome::rejected:
       write_error(connection, reply.request, static_cast<WireError>(reply.detail), 0);
       return false;

@@ -111,6 +111,16 @@ TEST_CASE_FIXTURE(Connected, "an invalid request gets an error, is not journaled
     CHECK(read[0].header.request == 1);
     CHECK(read[0].error().code == WireError::unknown_type);
   }
+  SUBCASE("a message that only actors may send") {
+    fixture.send_and_poll(client, message_frame<Accrue>(FrameKind::request, 1, 1, payload_of<Accrue>(5U)), 2);
+    CHECK(fixture.read(client).at(0).error().code == WireError::unknown_type);
+  }
+  SUBCASE("a request or a query with a key outside Keys") {
+    fixture.send_and_poll(client, message_frame<Deposit>(FrameKind::request, 1, UINT64_MAX, good), 2);
+    CHECK(fixture.read(client).at(0).error().code == WireError::invalid_key);
+    fixture.send_and_poll(client, message_frame<GetBalance>(FrameKind::query, 1, UINT64_MAX, good), 2);
+    CHECK(fixture.read(client).at(0).error().code == WireError::invalid_key);
+  }
   SUBCASE("an actor type that does not exist") {
     wire::FrameHeader header{
         .kind = FrameKind::request, .request = 1, .message_type = message_id<Deposit>, .actor_type = 12345};

@@ -152,10 +152,12 @@ void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply
       application_.render({slot.shape, reply.message_type, payload}, out);
       break;
     case Outcome::trapped:
-      metrics_.errors_total[static_cast<std::size_t>(wire::WireError::trapped)].add();
-      out.error(fmt::format("ERR {} (trap {})", rejection_text(wire::WireError::trapped),
-                            trap_name(static_cast<TrapKind>(reply.detail))));
+    case Outcome::incomplete: {
+      const auto error = reply.outcome == Outcome::trapped ? wire::WireError::trapped : wire::WireError::incomplete;
+      metrics_.errors_total[static_cast<std::size_t>(error)].add();
+      out.error(fmt::format("ERR {} (trap {})", rejection_text(error), trap_name(static_cast<TrapKind>(reply.detail))));
       break;
+    }
     case Outcome::no_reply:
     case Outcome::rejected:  // Never occurs for RESP clients, whose requests are not deduplicated.
     case Outcome::session:

@@ -12,12 +12,15 @@ namespace lockstep::testing {
 struct Teller {
   static constexpr auto name = "teller";
   using Accepts = lockstep::Accepts<Deposit, GetBalance, Order, Node, Bump>;
+  using Receives = lockstep::Receives<Accrue>;
+  using Keys = lockstep::Keys<0, UINT64_MAX - 1>;
 
   std::int64_t total = 0;
 
   void on(const Deposit& m, Context&) { total += m.amount(); }
   void on(const GetBalance& m, Query& query) const { query.reply<Balance>(m.account(), total); }
   void on(const Order&, Context&) {}
+  void on(const Accrue&, Context&) {}
   void on(const Node&, Context&) {}
   void on(const Bump& m, Context&) { total += m.amount(); }
 };

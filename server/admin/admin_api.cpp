@@ -69,6 +69,11 @@ void add_trap_samples(Execution& execution, std::vector<Sample>& all) {
                    sum,
                    {{"kind", std::string(trap.name)}}});
   }
+  all.push_back({Sample::Kind::gauge,
+                 "lockstep_calls_stuck",
+                 "Calls whose answered() or failed() handler has trapped and not yet succeeded.",
+                 static_cast<double>(execution.stuck_calls()),
+                 {}});
 }
 
 void add_reactor_samples(std::span<const std::unique_ptr<io::Reactor>> reactors, std::vector<Sample>& all) {

@@ -27,9 +27,13 @@ compile_fail_cases = [
   ['query_and_handler', 'both a handler and a query handler; .* use a separate message type for the query', with_messages],
   ['wrong_argument', 'arguments do not match .* pass one value per field, in schema order', with_messages],
   ['not_received', 'target actor does not list this message in Receives; add it there', with_messages],
-  ['not_a_message', 'Receives or Sends is not a message; list tables or structs that flatc generated', with_messages],
+  ['not_a_message', 'message list is not a message; list tables or structs that flatc generated', with_messages],
   ['duplicate_message', 'listed twice, or the names .* list each once, or rename', with_messages],
   ['duplicate_actor', 'two actor types have the same name or name hash; rename one of them', with_messages],
+  ['in_both_lists', 'listed in both Accepts and Receives; keep it in Accepts if', with_messages],
+  ['not_accepted', 'does not list this message in Accepts, so clients cannot send it', with_messages],
+  ['creates_unlisted', 'Creates must list one or more messages from Accepts or Receives', with_messages],
+  ['call_without_failed', 'a Call needs a handler for each outcome; .* `void failed', with_messages],
   ['no_name', 'actor type has no name; add `static constexpr auto name', with_messages],
 ]
 

@@ -85,7 +85,10 @@ Result<Target> target_of(const Application& application, const QueryOptions& opt
 
 Error error_of(const ClientError& error, const QueryOptions& options) {
   if (error.trap == TrapKind::no_actor)
-    return {ErrorCode::incomplete, fmt::format("{} does not exist: it has not received a message yet", options.actor)};
+    return {ErrorCode::incomplete,
+            fmt::format("{} does not exist: no message has created it, or it has stopped", options.actor)};
+  if (error.code == wire::WireError::invalid_key)
+    return {ErrorCode::usage, fmt::format("{}: {}", options.actor, error.message)};
   return {ErrorCode::io, fmt::format("{}: {}", options.connect, error.message)};
 }
 

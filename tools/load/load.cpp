@@ -50,7 +50,7 @@ class NativeAdapter final : public LoadAdapter {
     const auto reply = connection_.next_reply();
     if (!reply) return std::nullopt;
     if (reply->is_reply) return LoadReply{reply->planned_ns};
-    const bool trapped = reply->error.code == wire::WireError::trapped;
+    const bool trapped = wire::reports_trap(reply->error.code);
     return LoadReply{reply->planned_ns, trapped ? LoadReply::Status::trapped : LoadReply::Status::rejected,
                      reply->text};
   }

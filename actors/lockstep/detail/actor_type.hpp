@@ -4,6 +4,7 @@
 /// ActorType is the type-erased description of an actor type: constant tables of function pointers, built at compile
 /// time. `actor_type<A>` also validates A with static_asserts.
 
+#include <algorithm>
 #include <array>
 #include <concepts>
 #include <cstddef>
@@ -29,9 +30,28 @@ struct Handler {
   void (*handle)(std::byte* root, const std::byte* payload, Context&) = nullptr;
   void (*reply)(const std::byte* root, const std::byte* payload, Query&) = nullptr;
   bool from_clients = false;  ///< The message is listed in Accepts.
+  bool creates = false;       ///< The message creates the actor if it does not exist.
+  KeyRange keys = {};         ///< The valid keys of the actor type.
 
   /// Returns true for a read-only handler, whose messages are not journaled.
   [[nodiscard]] constexpr bool is_query() const { return reply != nullptr; }
+};
+
+/// The arguments of an answered() or failed() handler.
+struct CallOutcome {
+  const std::byte* request = nullptr;
+  const std::byte* answer = nullptr;
+  TrapKind failure = TrapKind::none;
+};
+
+/// One entry of an actor type's Calls.
+struct CallType {
+  std::uint32_t request_type = 0;
+  const char* request_name = nullptr;
+  std::uint32_t answer_type = 0;
+  const char* answer_name = nullptr;
+  std::uint32_t answer_bytes = 0;  ///< Maximum size of the answer.
+  Handler outcome = {};            ///< Runs answered() or failed(). Its payload is a CallOutcome.
 };
 
 struct ActorType {
@@ -44,6 +64,13 @@ struct ActorType {
   void (*start)(std::byte* root, Context&) = nullptr;  ///< Calls the actor's start() method. Null if it has none.
   std::span<const Handler> handlers;
   std::span<const std::uint32_t> sends;  ///< Ids of the message types that this actor type may send.
+  std::span<const CallType> calls;
+
+  /// Returns null if the message is not listed in Calls.
+  [[nodiscard]] const CallType* find_call(std::uint32_t request_type) const {
+    const auto found = std::ranges::find(calls, request_type, &CallType::request_type);
+    return found == calls.end() ? nullptr : &*found;
+  }
 };
 
 inline constexpr std::uint64_t default_arena_bytes = 16U << 20U;
@@ -65,6 +92,8 @@ concept Starts = requires(A& actor, Context& cx) {
 template <class A>
 concept HasSends = requires { typename A::Sends; };
 template <class A>
+concept HasCreates = requires { typename A::Creates; };
+template <class A>
 concept HasName = requires {
   { A::name } -> std::convertible_to<const char*>;
 };
@@ -72,11 +101,13 @@ concept HasName = requires {
 template <class A, class M>
 consteval bool check_handler() {
   static_assert(Handles<A, M> || HandlesQuery<A, M>,
-                "lockstep: a message listed in Receives has no handler; add `void on(const Message&, "
+                "lockstep: a message listed in Accepts or Receives has no handler; add `void on(const Message&, "
                 "lockstep::Context&)`, or `void on(const Message&, lockstep::Query&) const` for a query");
   static_assert(!(Handles<A, M> && HandlesQuery<A, M>),
                 "lockstep: a message has both a handler and a query handler; queries are not journaled, so use a "
                 "separate message type for the query");
+  static_assert(!(HandlesQuery<A, M> && ReceivesOf<A>::template contains<M>),
+                "lockstep: a query is listed in Receives, but only clients send queries; move it to Accepts");
   return Handles<A, M> != HandlesQuery<A, M>;
 }
 
@@ -104,9 +135,12 @@ template <class A, class M>
 consteval Handler handler() {
   Handler result{message_id<M>, M::GetFullyQualifiedName(), verify<M>, nullptr, nullptr};
   result.from_clients = AcceptsOf<A>::template contains<M>;
+  if constexpr (requires { typename A::Keys; }) result.keys = A::Keys::range;
   if constexpr (check_handler<A, M>()) {
     if constexpr (Handles<A, M>) {
       result.handle = handle<A, M>;
+      result.creates = true;
+      if constexpr (HasCreates<A>) result.creates = A::Creates::template contains<M>;
     } else {
       result.reply = reply<A, M>;
     }
@@ -118,9 +152,54 @@ template <class A, class Accepted, class Received>
 struct HandlerTable;
 template <class A, class... As, class... Rs>
 struct HandlerTable<A, Accepts<As...>, Receives<Rs...>> {
+  static_assert(!(Accepts<As...>::template contains<Rs> || ...),
+                "lockstep: a message is listed in both Accepts and Receives; keep it in Accepts if clients may send "
+                "it, and otherwise in Receives");
   static constexpr std::array<Handler, MessageList<As..., Rs...>::count> value{handler<A, As>()...,
                                                                                handler<A, Rs>()...};
 };
+
+template <class A, class Request, class Answer>
+void handle_outcome(std::byte* root, const std::byte* payload, Context& cx) {
+  A& actor = *std::launder(reinterpret_cast<A*>(root));
+  const auto& outcome = *reinterpret_cast<const CallOutcome*>(payload);
+  if (outcome.failure == TrapKind::none) {
+    actor.answered(decode<Request>(outcome.request), decode<Answer>(outcome.answer), cx);
+  } else {
+    actor.failed(decode<Request>(outcome.request), outcome.failure, cx);
+  }
+}
+
+template <class A, class Request, class Answer>
+concept HandlesOutcomes = requires(A& actor, const Request& request, const Answer& answer, Context& cx) {
+  { actor.answered(request, answer, cx) } -> std::same_as<void>;
+  { actor.failed(request, TrapKind::none, cx) } -> std::same_as<void>;
+};
+
+template <class A, class Request, class Answer, std::uint32_t answer_bytes>
+consteval CallType call_type(Call<Request, Answer, answer_bytes>) {
+  static_assert(HandlesOutcomes<A, Request, Answer>,
+                "lockstep: a Call needs a handler for each outcome; add `void answered(const Request&, const Answer&, "
+                "lockstep::Context&)` and `void failed(const Request&, lockstep::TrapKind, lockstep::Context&)`");
+  Handler outcome{.message_type = message_id<Request>, .message_name = Request::GetFullyQualifiedName()};
+  if constexpr (HandlesOutcomes<A, Request, Answer>) outcome.handle = handle_outcome<A, Request, Answer>;
+  return {outcome.message_type, outcome.message_name,
+          message_id<Answer>,   Answer::GetFullyQualifiedName(),
+          answer_bytes,         outcome};
+}
+
+template <class A, class List>
+struct CallTable;
+template <class A, class... Cs>
+struct CallTable<A, Calls<Cs...>> {
+  static constexpr std::array<CallType, Calls<Cs...>::count> value{call_type<A>(Cs{})...};
+};
+
+template <class A, class... Ms>
+consteval void check_creates(Creates<Ms...>) {
+  static_assert(sizeof...(Ms) != 0 && ((Lists<A, Ms> && Handles<A, Ms>) && ...),
+                "lockstep: Creates must list one or more messages from Accepts or Receives, and no queries");
+}
 
 template <class List>
 struct IdTable;
@@ -167,6 +246,8 @@ consteval ActorType make_actor_type() {
     if constexpr (Starts<A>) result.start = start<A>;
     result.handlers = HandlerTable<A, AcceptsOf<A>, ReceivesOf<A>>::value;
     if constexpr (HasSends<A>) result.sends = IdTable<typename A::Sends>::value;
+    if constexpr (requires { typename A::Calls; }) result.calls = CallTable<A, typename A::Calls>::value;
+    if constexpr (HasCreates<A>) check_creates<A>(typename A::Creates{});
   }
   return result;
 }

@@ -12,9 +12,9 @@
 ///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
 ///     | length | kind | detail | trap | message type | origin | cause seq | cause time | session | request |
 ///     +--------+------+--------+------+--------------+--------+-----------+------------+---------+---------+
-///     | sender type | target type | sender key | target key | counter | payload, zeros to 16 ...
-///     +-------------+-------------+------------+------------+---------+
-///      48            52            56           64           72        80
+///     | sender type | target type | sender key | target key | counter | principal | call | payload, zeros to 16 ...
+///     +-------------+-------------+------------+------------+---------+-----------+------+
+///      48            52            56           64           72        80          88     96
 
 #include <algorithm>
 #include <cstddef>
@@ -35,12 +35,21 @@
 namespace lockstep {
 
 enum class EffectKind : std::uint8_t {
-  nothing = 0,    ///< The client's request completed without a reply.
-  reply = 1,      ///< Reply to the originating client.
-  send = 2,       ///< Message to an actor.
-  trap = 3,       ///< Reports that the handler failed. Its replies and sends were discarded.
-  rejection = 4,  ///< The request did not run, or its reply is no longer cached; `detail` is the reason.
-  session = 5,    ///< Session notification for a client; `detail` is the event.
+  nothing = 0,     ///< The client's request completed without a reply.
+  reply = 1,       ///< Reply to the originating client.
+  send = 2,        ///< Message to an actor; `detail` is the MessageRole.
+  trap = 3,        ///< Reports that the handler failed. Its replies and sends were discarded.
+  rejection = 4,   ///< The request did not run, or its reply is no longer cached; `detail` is the reason.
+  session = 5,     ///< Session notification for a client; `detail` is the event.
+  incomplete = 6,  ///< Like `trap`, but earlier handlers of the same request took effect.
+};
+
+/// The part that an actor message plays in a call.
+enum class MessageRole : std::uint8_t {
+  plain = 0,    ///< Not part of a call.
+  call = 1,     ///< The request, which the target must answer.
+  outcome = 2,  ///< The answer, or the callee's failure if `trap` is set. `message_type` is that of the request.
+  retry = 3,    ///< An outcome that is delivered again from the caller's arena. Never appears in an effect.
 };
 
 struct EffectHeader {
@@ -58,7 +67,9 @@ struct EffectHeader {
   std::uint32_t target_type = 0;  ///< Type id of the destination actor, or 0 if the destination is a client.
   std::uint64_t sender_key = 0;
   std::uint64_t target_key = 0;
-  std::uint64_t counter = 0;  ///< Number of messages and replies that the sender produced before this one.
+  std::uint64_t counter = 0;    ///< Number of messages and replies that the sender produced before this one.
+  std::uint64_t principal = 0;  ///< Reserved for the authenticated client of the originating request; always 0.
+  std::uint64_t call = 0;       ///< Id of the call within the calling actor, or 0 if the effect is not part of a call.
 
   [[nodiscard]] Address sender() const { return {sender_type, 0, sender_key}; }
   [[nodiscard]] Address target() const { return {target_type, 0, target_key}; }
@@ -66,15 +77,19 @@ struct EffectHeader {
     sender_type = address.type;
     sender_key = address.key;
   }
-  void set_target(const Address& address) {
+  /// Turns this effect into a message to the actor at `address`.
+  void send_to(const Address& address, MessageRole role) {
+    kind = EffectKind::send;
+    detail = static_cast<std::uint8_t>(role);
     target_type = address.type;
     target_key = address.key;
   }
 };
-static_assert(sizeof(EffectHeader) == 80 && alignof(EffectHeader) == 8);
+static_assert(sizeof(EffectHeader) == 96 && alignof(EffectHeader) == 8);
 static_assert(offsetof(EffectHeader, origin) == 12 && offsetof(EffectHeader, cause_seq) == 16);
 static_assert(offsetof(EffectHeader, session) == 32 && offsetof(EffectHeader, sender_type) == 48);
 static_assert(offsetof(EffectHeader, sender_key) == 56 && offsetof(EffectHeader, counter) == 72);
+static_assert(offsetof(EffectHeader, principal) == 80 && offsetof(EffectHeader, call) == 88);
 static_assert(std::has_unique_object_representations_v<EffectHeader>);
 
 /// Adds one effect (such as a reply or a sent message) to the running hash `effects` and returns the result.
@@ -165,9 +180,10 @@ class EffectStage {
     fill(stage(header, payload.size()), payload);
   }
 
-  /// Discards the handler's buffered output and replaces it with one entry that reports the failure.
+  /// Discards the handler's buffered output and replaces it with one entry that reports the failure. A reply
+  /// header becomes EffectKind::trap; any other header keeps its kind.
   void replace_by_trap(EffectHeader header, TrapKind kind) {
-    header.kind = EffectKind::trap;
+    if (header.kind == EffectKind::reply) header.kind = EffectKind::trap;
     header.trap = kind;
     std::memcpy(block_.get(), &header, sizeof header);
     used_bytes_ = sizeof header;

@@ -6,11 +6,12 @@
 namespace lockstep {
 
 TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
-                         std::span<const std::byte> payload) {
+                         std::span<const std::byte> payload, std::uint32_t spare_bytes) {
   arena_.before_write(&header_, sizeof header_);
   if (header_.free_timer_slot == 0) grow();
   const std::uint32_t index = header_.free_timer_slot - 1;
-  const Link bytes = payload.empty() ? Link{} : arena_.allocate(static_cast<std::uint32_t>(payload.size()));
+  const std::uint32_t length = static_cast<std::uint32_t>(payload.size()) + spare_bytes;
+  const Link bytes = length == 0 ? Link{} : arena_.allocate(length);
   if (!payload.empty()) {
     arena_.before_write(arena_.at(bytes), payload.size());
     std::memcpy(arena_.at(bytes), payload.data(), payload.size());
@@ -21,8 +22,14 @@ TimerId ActorTimers::set(std::int64_t deadline_ns, std::int64_t period_ns, std::
   header_.timer_count += 1;
   header_.timers_created += 1;
   const TimerId id{header_.timers_created << slot_bits | index};
-  slot = {id, deadline_ns, period_ns, message_type, static_cast<std::uint32_t>(payload.size()), bytes, 0};
+  slot = {id, deadline_ns, period_ns, message_type, length, bytes, 0};
   return id;
+}
+
+void ActorTimers::reschedule(TimerId id, std::int64_t deadline_ns) {
+  TimerSlot& slot = slots()[slot_of(id)];
+  arena_.before_write(&slot, sizeof slot);
+  slot.deadline_ns = deadline_ns;
 }
 
 std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {

@@ -41,8 +41,11 @@ class ActorTimers {
   ActorTimers(Arena& arena, ActorHeader& header) : arena_(arena), header_(header) {}
 
   /// Creates a timer, which is periodic unless `period_ns` is 0. Throws TrapError if the arena or the undo log is full.
+  /// The stored payload is extended by `spare_bytes` zeros.
   TimerId set(std::int64_t deadline_ns, std::int64_t period_ns, std::uint32_t message_type,
-              std::span<const std::byte> payload);
+              std::span<const std::byte> payload, std::uint32_t spare_bytes = 0);
+  /// Changes the deadline of a pending timer.
+  void reschedule(TimerId id, std::int64_t deadline_ns);
   /// Records that a due timer fires at `now_ns`. Moves a periodic timer to its first deadline after `now_ns` and
   /// returns that deadline. Removes any other timer.
   std::optional<std::int64_t> fire(TimerId id, std::int64_t now_ns);

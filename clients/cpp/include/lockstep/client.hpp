@@ -64,13 +64,14 @@ struct ClientError {
     closed,       ///< Reconnecting failed. Pending requests stay in flight.
     rejected,     ///< The request was not executed. See `code`.
     trapped,      ///< The handler failed and its changes were rolled back.
+    incomplete,   ///< The request's own handler took effect, but a handler that ran because of it failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
     unknown,      ///< Outcome unknown: the session expired or the node halted.
     misuse,       ///< The message is too large or the request is not in flight.
   };
   Kind kind = Kind::closed;
-  wire::WireError code{};          ///< The node's error code, if `kind` is `rejected` or `trapped`.
-  TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped`.
+  wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
+  TrapKind trap = TrapKind::none;  ///< How the handler failed, if `kind` is `trapped` or `incomplete`.
   std::string message;
 };
 
@@ -138,8 +139,6 @@ class Client {
   /// Queues `M` and returns its request number. It is sent by the next flush() or collect(), or when the buffer fills.
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> send(Ref<Actor> to, const Args&... fields) {
-    static_assert(detail::AcceptsOf<Actor>::template contains<M>,
-                  "lockstep: the actor does not accept this message; add it to the actor's Accepts list");
     return queue<M>(std::uint8_t{0}, to, fields...);
   }
   /// Queues an already encoded message. See wire::FrameHeader for `flags`.
@@ -173,6 +172,7 @@ class Client {
 
   template <Message M, class Actor, class... Args>
   [[nodiscard]] ClientResult<std::uint64_t> queue(std::uint8_t flags, Ref<Actor> to, const Args&... fields) {
+    static_assert(detail::check_accepted<Actor, M>());
     try {
       return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),
                           message_id<M>, builder().template encode<M>(fields...), flags);

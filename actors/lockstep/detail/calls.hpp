@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// ActorCalls stores an actor's open calls in its arena, so that they are hashed, snapshotted and rolled back with its
+/// state. A call is open from Context::call() until its answered() or failed() handler commits.
+///
+/// A call occupies a timer slot, whose id is the id of the call. The slot has a deadline only while an outcome awaits a
+/// retry. Its payload includes room for the answer, so storing an outcome cannot fail:
+///
+///     CallRecord 32 | request, zeros to 16 | room for the answer
+///
+/// The thread rules of ActorTimers apply.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <type_traits>
+
+#include "lockstep/detail/timers.hpp"
+#include "lockstep/trap.hpp"
+
+namespace lockstep {
+
+struct CallRecord {
+  Address callee = {};
+  std::uint32_t request_type = 0;
+  std::uint32_t request_bytes = 0;
+  std::uint32_t answer_bytes = 0;     ///< Size of the stored answer.
+  TrapKind failure = TrapKind::none;  ///< The callee's trap, if the stored outcome is a failure.
+  std::uint16_t attempts = 0;         ///< Failed runs of the outcome handler, saturating. 0 if no outcome is stored.
+
+  [[nodiscard]] std::span<const std::byte> request() const {
+    return {reinterpret_cast<const std::byte*>(this + 1), request_bytes};
+  }
+  [[nodiscard]] std::span<const std::byte> answer() const { return {request().data() + answer_offset(), answer_bytes}; }
+  [[nodiscard]] std::uint32_t answer_offset() const { return (request_bytes + 15) & ~15U; }
+};
+static_assert(sizeof(CallRecord) == 32 && std::has_unique_object_representations_v<CallRecord>);
+static_assert(offsetof(CallRecord, request_type) == 16 && offsetof(CallRecord, failure) == 28);
+
+class ActorCalls {
+ public:
+  /// The deadline of a call that has no retry scheduled.
+  static constexpr std::int64_t never = INT64_MAX;
+
+  ActorCalls(Arena& arena, ActorHeader& header) : arena_(arena), timers_(arena, header) {}
+
+  /// Stores a new call and returns its id. Throws TrapError if the arena or the undo log is full.
+  [[nodiscard]] TimerId open(const Address& callee, std::uint32_t request_type, std::span<const std::byte> request,
+                             std::uint32_t answer_bytes);
+  /// Returns null if `id` is not an open call.
+  [[nodiscard]] const CallRecord* find(TimerId id) const;
+  /// Stores an outcome whose handler failed. Returns the number of failed attempts, including this one.
+  std::uint16_t store_outcome(TimerId id, std::span<const std::byte> answer, TrapKind failure);
+  void retry_at(TimerId id, std::int64_t deadline_ns) { timers_.reschedule(id, deadline_ns); }
+  void close(TimerId id) { timers_.cancel(id); }
+
+  /// Calls visit(id, record, retry_deadline_ns) for each open call.
+  template <class Visit>
+  void for_each(Visit&& visit) const {
+    timers_.for_each([&](std::int64_t deadline_ns, TimerId id) {
+      if (const CallRecord* const record = find(id)) visit(id, *record, deadline_ns);
+    });
+  }
+
+ private:
+  /// Copies `from` to `to`, which points into a call's payload.
+  void write(const void* to, std::span<const std::byte> from);
+
+  Arena& arena_;
+  ActorTimers timers_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Gives every call between actors exactly one outcome, for one executor.
+///
+/// The request and the outcome travel as actor messages, which are never dropped. The callee either commits with an
+/// answer, or is rolled back and its trap becomes the outcome. The caller closes the call in the same atomic step that
+/// runs answered() or failed(). If that step fails, the outcome is stored in the caller's arena and retried by a timer.
+/// Such a call is *stuck*.
+///
+/// Executor thread only, except for stuck().
+
+#include <cstddef>
+#include <cstdint>
+#include <optional>
+#include <vector>
+
+#include "base/metrics.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/detail/calls.hpp"
+#include "runtime/executor/delivery.hpp"
+
+namespace lockstep {
+
+class CallManager {
+ public:
+  explicit CallManager(const Application& application) : application_(application) {}
+
+  /// Returns the handler that runs answered() or failed() for `outcome`.
+  [[nodiscard]] const Handler& handler_of(const Delivery& outcome) const;
+
+  /// Prepares to deliver the call `request`. The result is valid until the next call is delivered.
+  [[nodiscard]] IncomingCall* expect_answer(const Delivery& request);
+  /// Runs `handler` for a call or an outcome, inside the actor's atomic step. Throws if the handler fails.
+  void run(const Handler& handler, const Delivery& delivery, ActorCalls calls, std::byte* root, Context& cx);
+  /// Traps if the actor has an open call. Call before the actor is deleted.
+  static void require_none_open(const ActorCalls& calls);
+
+  /// Stores an outcome whose handler failed with `trap`, and returns the time of the retry. A skipped handler gets no
+  /// retry, because it would crash the node again. Call in a FinalStep scope.
+  [[nodiscard]] std::optional<std::int64_t> postpone(ActorCalls calls, const Delivery& outcome, TrapKind trap);
+  /// Returns a stored outcome, which is valid until the next retry_of(). The retry belongs to no client request.
+  [[nodiscard]] Delivery retry_of(const Address& caller, TimerId id, const CallRecord& record);
+  /// Records that the handler of a retry committed.
+  void retry_committed() { stuck_.set(stuck() - 1); }
+  /// Counts the stuck calls of an actor that was loaded from a snapshot.
+  void restore(const ActorCalls& calls);
+
+  /// Returns the number of stuck calls.
+  [[nodiscard]] std::uint64_t stuck() const { return stuck_.value(); }
+
+ private:
+  [[nodiscard]] const CallType& type_of(const Address& caller, std::uint32_t request_type) const;
+
+  const Application& application_;
+  IncomingCall incoming_;
+  std::vector<std::byte> request_;  // Copies for the outcome handler, which runs after the call is freed.
+  std::vector<std::byte> answer_;
+  Counter stuck_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+
+#include "lockstep/detail/effects.hpp"
+
+namespace lockstep {
+
+/// A message to pass to a handler.
+struct Delivery {
+  Address target = {};
+  std::uint32_t message_type = 0;
+  std::span<const std::byte> payload = {};  ///< 16-byte aligned.
+  std::uint64_t cause_seq = 0;
+  std::int64_t stamp_ns = 0;  ///< Time that the handler sees as now(), unless the actor already saw a later time.
+  Address sender = {};
+  std::uint64_t session = 0;
+  std::uint64_t request = 0;
+  std::uint32_t origin = 0;  ///< Shard that received the client's request.
+  MessageRole role = MessageRole::plain;
+  TrapKind failure = TrapKind::none;  ///< The callee's trap, if this is the outcome of a failed call.
+  std::uint64_t call = 0;             ///< Id of the call within the calling actor, unless `role` is plain.
+
+  /// Returns true for the outcome of a call. `message_type` is then that of the request, and `payload` is the answer.
+  [[nodiscard]] bool is_outcome() const { return role == MessageRole::outcome || role == MessageRole::retry; }
+};
+
+}  // namespace lockstep

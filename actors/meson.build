@@ -4,6 +4,7 @@ actors_sources = files(
   'lockstep/context.cpp',
   'lockstep/detail/arena.cpp',
   'lockstep/detail/calls.cpp',
+  'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',
   'lockstep/detail/timers.cpp',
   'lockstep/detail/write_barrier.cpp',
@@ -15,6 +16,8 @@ actors_dep = declare_dependency(link_with: actors_lib, dependencies: actors_deps
 
 actors_tests = files(
   'lockstep/application_test.cpp',
+  'lockstep/containers_test.cpp',
+  'lockstep/cursor_test.cpp',
   'lockstep/detail/arena_test.cpp',
   'lockstep/detail/encode_test.cpp',
   'lockstep/detail/persistent_test.cpp',

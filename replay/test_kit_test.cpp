@@ -30,7 +30,7 @@ struct Bank {
   }
   void on(const GetBalance& m, Query& query) const { query.reply<Balance>(m.account(), accounts.get(m.account(), 0)); }
   void on(const Accrue& m, Context& cx) {
-    for (auto [account, balance] : accounts) balance += balance * m.rate_ppm() / 1'000'000;
+    for (auto& [account, balance] : accounts) balance += balance * m.rate_ppm() / 1'000'000;
     cx.after<Accrue>(24h, m.rate_ppm());
   }
   void on(const Do& m, Context& cx) {

@@ -16,7 +16,7 @@ struct Array {
   T items[N] = {};
 
   [[nodiscard]] static constexpr std::size_t size() { return N; }
-  /// Throws std::out_of_range if `index` is out of range. The handler is then rolled back.
+  /// Traps if `index` is out of range.
   [[nodiscard]] constexpr T& operator[](std::size_t index) { return items[checked(index)]; }
   [[nodiscard]] constexpr const T& operator[](std::size_t index) const { return items[checked(index)]; }
   [[nodiscard]] constexpr T* begin() { return items; }
@@ -34,8 +34,7 @@ struct Array {
 
  private:
   static constexpr std::size_t checked(std::size_t index) {
-    if (index >= N) [[unlikely]]
-      detail::throw_out_of_range("Array", index, N);
+    detail::require(index < N, "Array index is out of range");
     return index;
   }
 };

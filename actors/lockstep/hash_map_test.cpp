@@ -45,11 +45,10 @@ void run(State& state, const Op& op) {
       static_cast<void>(state.map.erase(key));
       break;
     case 3:
-      if (auto* value = state.map.find(key)) *value = Value(State::value(op.value));
+      if (auto* value = state.map.get_if(key)) *value = Value(State::value(op.value));
       break;
     default:
       if (op.value % 100 == 0) state.map = state.map.clone();
-      if (op.value % 100 == 1) state.map.reserve(state.map.size() * 2);
       break;
   }
 }
@@ -135,15 +134,35 @@ TEST_SUITE("hash_map") {
     CHECK(allocated_bytes(fixture) == 0);
   }
 
-  TEST_CASE("erasing all entries restores the bytes of the empty table") {
-    StandaloneArena fixture;
+  TEST_CASE("an insert overwrites a bounded number of bytes at any size") {
+    StandaloneArena fixture(1 << 22);
     HashMap<std::uint64_t, std::uint64_t> map;
-    map.reserve(200);
-    fixture.commit();
-    const auto before = fixture.copy_image();
-    for (std::uint64_t i = 0; i < 200; ++i) map[i * 977] = i;
-    for (std::uint64_t i = 200; i-- > 0;) map.erase(i * 977);
-    CHECK(fixture.has_image(before));
+    std::size_t most_bytes = 0;
+    for (std::uint64_t i = 0; i < 50'000; ++i) {
+      map[i] = i;
+      most_bytes = std::max(most_bytes, fixture.barrier().used_bytes());
+      fixture.commit();
+    }
+    CHECK(most_bytes < 512);
+  }
+
+  TEST_CASE("the iteration order depends only on the set of keys, even if hashes collide") {
+    StandaloneArena fixture(1 << 22);
+    std::vector<std::string> keys;
+    std::unordered_map<std::uint32_t, std::string> seen;
+    for (int n = 0; keys.size() < 102; ++n) {  // 100 keys, and two with the same hash.
+      const std::string key = std::to_string(n);
+      const auto [earlier, is_new] =
+          seen.emplace(static_cast<std::uint32_t>(detail::KeyTraits<String>::hash(key)), key);
+      if (n < 100 || !is_new) keys.push_back(key);
+      if (!is_new) keys.push_back(earlier->second);
+    }
+    HashMap<String, bool> forward, backward;
+    for (const std::string& key : keys) forward[key] = true;
+    for (int n = 0; n < 5000; ++n) backward["other" + std::to_string(n)] = false;
+    for (auto key = keys.rbegin(); key != keys.rend(); ++key) backward[*key] = true;
+    CHECK(backward.erase_if([](const String&, bool kept) { return !kept; }) == 5000);
+    CHECK(std::ranges::equal(forward, backward));
   }
 
   TEST_CASE("regularly spaced keys are spread evenly over both the low and the high bits of the hash") {

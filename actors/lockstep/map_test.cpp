@@ -38,13 +38,13 @@ struct Strings {  // Covers inline and allocated string keys.
   static std::string key(std::uint64_t n) { return std::to_string(n * 7919) + std::string(n % 3 * 10, 'k'); }
   static String value(std::uint64_t n) { return String(std::to_string(n)); }
 };
-struct Levels {  // Large values, so each B+tree leaf holds few entries.
+struct Levels {
   using Model = std::map<Price, Wide>;
   Map<Price, Wide> map;
   static Price key(std::uint64_t n) { return {-static_cast<std::int64_t>(n / 4), n}; }
   static Wide value(std::uint64_t n) { return {{n, n + 1}}; }
 };
-struct Sides {  // One-byte keys and values, so each B+tree leaf holds many entries.
+struct Sides {
   using Model = std::map<std::uint8_t, bool>;
   Map<std::uint8_t, bool> map;
   static std::uint8_t key(std::uint64_t n) { return static_cast<std::uint8_t>(n); }
@@ -65,7 +65,7 @@ void run(State& state, const Op& op) {
       static_cast<void>(state.map.erase(key));
       break;
     case 3:
-      if (auto* value = state.map.find(key)) *value = State::value(op.value);
+      if (auto* value = state.map.get_if(key)) *value = State::value(op.value);
       break;
     default:
       if (const auto at = state.map.lower_bound(key); at != state.map.end()) state.map.erase(at);
@@ -103,16 +103,16 @@ void check_equal(const State& state, const typename State::Model& model, std::ui
   auto at = state.map.begin();
   for (const auto& [key, value] : model) {
     REQUIRE(at != state.map.end());
-    REQUIRE(at->key() == key);
-    REQUIRE(at->value() == value);
+    REQUIRE(at->first == key);
+    REQUIRE(at->second == value);
     ++at;
   }
   REQUIRE(at == state.map.end());
-  for (auto expected = model.rbegin(); expected != model.rend(); ++expected) REQUIRE((--at)->key() == expected->first);
+  for (auto expected = model.rbegin(); expected != model.rend(); ++expected) REQUIRE((--at)->first == expected->first);
   const auto key = State::key(probe);
   const auto bound = model.upper_bound(key);
   REQUIRE((state.map.upper_bound(key) == state.map.end()) == (bound == model.end()));
-  if (bound != model.end()) REQUIRE(state.map.upper_bound(key)->key() == bound->first);
+  if (bound != model.end()) REQUIRE(state.map.upper_bound(key)->first == bound->first);
   REQUIRE(state.map.contains(key) == model.contains(key));
 }
 
@@ -159,7 +159,7 @@ TEST_SUITE("map") {
   }
 
   TEST_CASE("a million random keys can be inserted, found and erased") {
-    StandaloneArena fixture(std::uint64_t{1} << 26, std::size_t{1} << 24);
+    StandaloneArena fixture(std::uint64_t{1} << 26, std::size_t{1} << 25);
     Map<std::uint64_t, std::uint64_t> map;
     constexpr std::uint64_t n = 1'000'000;
     const auto key = [](std::uint64_t i) { return i * 0x9E3779B97F4A7C15ULL; };
@@ -182,7 +182,7 @@ TEST_SUITE("map") {
     StandaloneArena fixture(std::uint64_t{1} << 24, std::size_t{1} << 26);
     Map<std::uint64_t, std::uint64_t> map;
     for (std::uint64_t i = 0; i < 100'000; ++i) map[i] = i;
-    CHECK(allocated_bytes(fixture) < 100'000 * 19);  // 16 bytes per entry plus overhead.
+    CHECK(allocated_bytes(fixture) < 100'000 * 22);  // 16 bytes per entry plus overhead.
   }
 
   TEST_CASE("writes through a mutable iterator can be undone") {

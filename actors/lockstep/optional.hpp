@@ -17,10 +17,9 @@ class Optional {
   explicit Optional(T value) { emplace(std::move(value)); }
   Optional(Optional&& other) noexcept { take(other); }
   Optional& operator=(Optional&& other) noexcept {
-    if (this != &other) {
-      reset();
-      take(other);
-    }
+    Optional taken(std::move(other));  // `other` may be this Optional or a part of its value.
+    reset();
+    take(taken);
     return *this;
   }
   Optional& operator=(T value) {
@@ -39,12 +38,14 @@ class Optional {
   [[nodiscard]] bool has_value() const { return engaged_[0] != 0; }
   explicit operator bool() const { return has_value(); }
 
-  /// Throws std::out_of_range if there is no value. The handler is then rolled back.
+  /// Traps if there is no value.
   [[nodiscard]] T& operator*() { return *checked(); }
   [[nodiscard]] const T& operator*() const { return *const_cast<Optional*>(this)->checked(); }
   [[nodiscard]] T* operator->() { return checked(); }
   [[nodiscard]] const T* operator->() const { return const_cast<Optional*>(this)->checked(); }
-  [[nodiscard]] T value_or(T fallback) const { return has_value() ? **this : fallback; }
+  [[nodiscard]] T& value() { return **this; }
+  [[nodiscard]] const T& value() const { return **this; }
+  [[nodiscard]] T value_or(T fallback) const { return has_value() ? detail::clone_of(**this) : std::move(fallback); }
 
   template <class... Args>
   T& emplace(Args&&... args) {
@@ -68,8 +69,7 @@ class Optional {
  private:
   [[nodiscard]] T* object() { return reinterpret_cast<T*>(storage_); }
   [[nodiscard]] T* checked() {
-    if (!has_value()) [[unlikely]]
-      detail::throw_out_of_range("Optional", 0, 0);
+    detail::require(has_value(), "Optional has no value");
     return object();
   }
   void take(Optional& other) noexcept {

@@ -75,14 +75,14 @@ TEST_SUITE("optional and array") {
     const Optional<String> fresh;
     CHECK(std::memcmp(&text, &fresh, sizeof text) == 0);
     CHECK(!(copy == text));
-    CHECK_THROWS_AS(static_cast<void>(*text), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return text->size(); }));
     CHECK(allocated_bytes(fixture) == 48);
   }
 
   TEST_CASE("an array checks its index") {
     Array<std::uint32_t, 3> levels{{1, 2, 3}};
     CHECK(levels[2] == 3);
-    CHECK_THROWS_AS(static_cast<void>(levels[3]), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return levels[3]; }));
     levels.fill(9);
     CHECK(levels == Array<std::uint32_t, 3>{{9, 9, 9}});
   }

@@ -18,6 +18,7 @@
 
 #include <bit>
 
+#include "lockstep/cursor.hpp"
 #include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
@@ -40,17 +41,15 @@ class alignas(8) Pool {
   Pool() = default;
   Pool(Pool&& other) noexcept { swap(other); }
   Pool& operator=(Pool&& other) noexcept {
-    if (this != &other) {
-      free_all();
-      swap(other);
-    }
+    Pool taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    swap(taken);
     return *this;
   }
   Pool(const Pool&) = delete;
   Pool& operator=(const Pool&) = delete;
   ~Pool() {
     static_assert(check_element<T>());
-    free_all();
+    detail::dispose(*this, high_ * sizeof(Slot), [](const Pool& old) { old.free_all(); });
   }
 
   [[nodiscard]] Pool clone() const {
@@ -66,6 +65,13 @@ class alignas(8) Pool {
     copy.free_ = free_;
     copy.size_ = size_;
     return copy;
+  }
+  void swap(Pool& other) noexcept {
+    std::swap(directory_, other.directory_);
+    std::swap(high_, other.high_);
+    std::swap(free_, other.free_);
+    std::swap(size_, other.size_);
+    std::swap(base_generation_, other.base_generation_);
   }
 
   [[nodiscard]] std::size_t size() const { return size_; }
@@ -102,9 +108,9 @@ class alignas(8) Pool {
     return at != nullptr ? &at->object() : nullptr;
   }
   [[nodiscard]] bool contains(Handle<T> handle) const { return lookup(handle) != nullptr; }
-  /// Throws std::out_of_range for a stale handle. The message handler is then rolled back.
-  [[nodiscard]] T& operator[](Handle<T> handle) { return *checked(find(handle), handle); }
-  [[nodiscard]] const T& operator[](Handle<T> handle) const { return *checked(peek(handle), handle); }
+  /// Traps if the handle is null or stale.
+  [[nodiscard]] T& operator[](Handle<T> handle) { return *checked(find(handle)); }
+  [[nodiscard]] const T& operator[](Handle<T> handle) const { return *checked(peek(handle)); }
 
   /// Removes the object. Returns false if the handle is null or stale.
   bool erase(Handle<T> handle) {
@@ -121,7 +127,7 @@ class alignas(8) Pool {
   }
 
   /// Calls `visit(handle, object)` for each object in slot order, which is deterministic. The non-const overload copies
-  /// every object to the undo log, in case the handler fails. `visit` must not insert or erase.
+  /// every object to the undo log, in case the handler fails. `visit` may insert and erase.
   template <class Visit>
   void for_each(Visit&& visit) {
     for (std::uint32_t index = 0; index < high_; ++index) {
@@ -139,11 +145,26 @@ class alignas(8) Pool {
     }
   }
 
+  /// Calls `visit(handle, object)` for the objects in at most `limit` slots after `cursor`. Returns true and resets the
+  /// cursor if no slots remain. See cursor.hpp.
+  template <class Visit>
+  bool sweep(Cursor<>& cursor, std::size_t limit, Visit&& visit) {
+    detail::require_sweep_limit(limit);
+    for (std::uint32_t index = cursor.active() ? *cursor.last + 1 : 0; index < high_; ++index, --limit) {
+      if (limit == 0) return false;
+      cursor.last = index;
+      Slot* const at = slot(index);
+      if (at->in_use()) visit(Handle<T>{index, at->generation}, detail::writable(at->object()));
+    }
+    cursor.reset();
+    return true;
+  }
+
   /// Removes all objects and frees their memory. Existing handles become stale.
   void clear() noexcept {
     std::uint32_t newest = base_generation_;
     for (std::uint32_t index = 0; index < high_; ++index) newest = std::max(newest, slot(index)->generation);
-    free_all();
+    *this = Pool();
     base_generation_ = newest + newest % 2;
   }
 
@@ -177,21 +198,16 @@ class alignas(8) Pool {
     return at->generation == handle.generation ? at : nullptr;
   }
   template <class Object>
-  [[nodiscard]] Object* checked(Object* object, Handle<T> handle) const {
-    if (object == nullptr) [[unlikely]]
-      throw_stale(handle);
+  [[nodiscard]] static Object* checked(Object* object) {
+    detail::require(object != nullptr, "Pool handle is null or refers to an erased object");
     return object;
-  }
-  [[noreturn, gnu::cold, gnu::noinline]] static void throw_stale(Handle<T> handle) {
-    throw std::out_of_range("lockstep::Pool: no object has index " + std::to_string(handle.index) + " and generation " +
-                            std::to_string(handle.generation) + "; the handle is stale or invalid");
   }
 
   /// Appends a slot. The caller can write to it without calling before_write().
   Slot* append_slot() {
     const std::uint32_t chunk = chunk_of(high_);
     if (directory_.is_null()) directory_ = detail::allocate_block(max_chunks * sizeof(Link));
-    if (chunk == max_chunks) throw TrapError{TrapKind::arena_exhausted};
+    if (chunk == max_chunks) detail::trap_oversized_block();
     if (directory()[chunk].is_null()) {
       const Link link = detail::allocate_block(chunk_bytes(chunk));
       detail::record_write(directory() + chunk, 1);
@@ -202,7 +218,7 @@ class alignas(8) Pool {
     ++high_;
     return result;
   }
-  void free_all() noexcept {
+  void free_all() const noexcept {
     if (directory_.is_null()) return;
     if constexpr (!std::is_trivially_destructible_v<T>) {
       for (std::uint32_t index = 0; index < high_; ++index) {
@@ -213,15 +229,6 @@ class alignas(8) Pool {
       detail::free_block(directory()[chunk], chunk_bytes(chunk));
     }
     detail::free_block(directory_, max_chunks * sizeof(Link));
-    directory_ = {};
-    high_ = free_ = size_ = 0;
-  }
-  void swap(Pool& other) noexcept {
-    std::swap(directory_, other.directory_);
-    std::swap(high_, other.high_);
-    std::swap(free_, other.free_);
-    std::swap(size_, other.size_);
-    std::swap(base_generation_, other.base_generation_);
   }
 
   Link directory_;

@@ -96,7 +96,7 @@ TEST_SUITE("pool") {
     CHECK(pool.peek(first) == nullptr);
     CHECK(!pool.erase(first));
     CHECK(pool[second] == 2);
-    CHECK_THROWS_AS(static_cast<void>(pool[first]), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return pool[first]; }));
     CHECK(pool.peek(Handle<std::uint64_t>{}) == nullptr);
     pool.clear();
     const auto third = pool.insert(3);

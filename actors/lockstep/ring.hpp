@@ -8,132 +8,37 @@
 ///     queue.push_back(order);
 ///     while (!queue.empty() && queue.front().expired(now)) queue.pop_front();
 ///
-/// Non-const operator[], front() and back() save the element in the undo log, which has limited space. Use
-/// peek() to read. Growth invalidates references.
+/// Growth invalidates references and iterators. detail/sequence.hpp declares element access.
 
 #include <bit>
 
-#include "lockstep/detail/elements.hpp"
+#include "lockstep/cursor.hpp"
+#include "lockstep/detail/sequence.hpp"
 
 namespace lockstep {
 
 template <class T>
-class alignas(8) Ring {
+class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
  public:
-  using value_type = T;
-
   Ring() = default;
   Ring(Ring&& other) noexcept { swap(other); }
   Ring& operator=(Ring&& other) noexcept {
-    if (this != &other) {
-      clear();
-      swap(other);
-    }
+    Ring taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    swap(taken);
     return *this;
   }
   Ring(const Ring&) = delete;
   Ring& operator=(const Ring&) = delete;
   ~Ring() {
     static_assert(check_element<T>());
-    clear();
+    free_all();
   }
 
   [[nodiscard]] Ring clone() const {
     Ring copy;
+    copy.head_ = head_;
     for (std::size_t i = 0; i < size_; ++i) copy.push_back(detail::clone_of(peek(i)));
     return copy;
-  }
-
-  [[nodiscard]] std::size_t size() const { return size_; }
-  [[nodiscard]] bool empty() const { return size_ == 0; }
-  /// Returns the capacity, which is initially 0 and grows by doubling.
-  [[nodiscard]] std::uint32_t capacity() const { return data_.is_null() ? 0 : std::uint32_t{1} << log2_capacity_; }
-
-  /// Index 0 is the front. An invalid index throws std::out_of_range, which rolls back the handler.
-  [[nodiscard]] T& operator[](std::size_t index) {
-    T* const element = slot(checked(index));
-    detail::record_write(element, 1);
-    return *element;
-  }
-  [[nodiscard]] const T& operator[](std::size_t index) const { return peek(index); }
-  [[nodiscard]] const T& peek(std::size_t index) const { return *slot(checked(index)); }
-  [[nodiscard]] T& front() { return (*this)[0]; }
-  [[nodiscard]] const T& front() const { return peek(0); }
-  [[nodiscard]] T& back() { return (*this)[std::size_t{size_} - 1]; }
-  [[nodiscard]] const T& back() const { return peek(std::size_t{size_} - 1); }
-
-  void push_back(T value) {
-    if (size_ == capacity()) grow();
-    construct(slot(size_), std::move(value));
-  }
-  void push_front(T value) {
-    if (size_ == capacity()) grow();
-    T* const to = slot(capacity() - 1);  // The slot before the front.
-    head_ = (head_ - 1) & (capacity() - 1);
-    construct(to, std::move(value));
-  }
-  void pop_front() {
-    remove(slot(checked(0)));
-    head_ = (head_ + 1) & (capacity() - 1);
-  }
-  void pop_back() { remove(slot(checked(std::size_t{size_} - 1))); }
-
-  /// Removes all elements and frees their memory.
-  void clear() noexcept {
-    if (data_.is_null()) return;
-    if constexpr (!std::is_trivially_destructible_v<T>) {
-      for (std::uint32_t i = 0; i < size_; ++i) detail::destroy(slot(i), 1);
-    }
-    detail::free_block(data_, std::uint64_t{capacity()} * sizeof(T));
-    data_ = {};
-    head_ = size_ = 0;
-    log2_capacity_ = 0;
-  }
-
-  friend bool operator==(const Ring& a, const Ring& b) {
-    if (a.size_ != b.size_) return false;
-    for (std::size_t i = 0; i < a.size_; ++i) {
-      if (!(a.peek(i) == b.peek(i))) return false;
-    }
-    return true;
-  }
-
- private:
-  [[nodiscard]] T* slot(std::size_t index) const {
-    return detail::block_at<T>(data_) + ((head_ + index) & (capacity() - 1));
-  }
-  [[nodiscard]] std::size_t checked(std::size_t index) const {
-    if (index >= size_) [[unlikely]]
-      detail::throw_out_of_range("Ring", index, size_);
-    return index;
-  }
-  void construct(T* at, T&& value) {
-    detail::record_write(at, 1);
-    ::new (static_cast<void*>(at)) T(std::move(value));
-    ++size_;
-  }
-  void remove(T* at) {
-    detail::record_write(at, 1);
-    detail::destroy(at, 1);
-    detail::zero(at, 1);
-    --size_;
-  }
-  /// Doubles the capacity and moves the front to slot 0.
-  [[gnu::noinline]] void grow() {
-    constexpr std::uint64_t first = std::bit_ceil(sizeof(T) < 64 ? 64 / sizeof(T) : 1);
-    const std::uint64_t larger = data_.is_null() ? first : std::uint64_t{capacity()} * 2;
-    const Link link = detail::allocate_block(larger * sizeof(T));
-    T* const to = detail::block_at<T>(link);
-    if (size_ != 0) {
-      detail::record_write(to, size_);
-      const std::uint32_t until_wrap = std::min(size_, capacity() - head_);
-      detail::relocate(to, slot(0), until_wrap);
-      detail::relocate(to + until_wrap, detail::block_at<T>(data_), size_ - until_wrap);
-    }
-    if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity()} * sizeof(T));
-    data_ = link;
-    log2_capacity_ = static_cast<std::uint8_t>(std::countr_zero(larger));
-    head_ = 0;
   }
   void swap(Ring& other) noexcept {
     std::swap(data_, other.data_);
@@ -142,8 +47,103 @@ class alignas(8) Ring {
     std::swap(log2_capacity_, other.log2_capacity_);
   }
 
+  [[nodiscard]] std::size_t size() const { return size_; }
+  /// Returns the capacity, which is initially 0 and grows by doubling.
+  [[nodiscard]] std::uint32_t capacity() const { return data_.is_null() ? 0 : std::uint32_t{1} << log2_capacity_; }
+
+  /// Returns an element for reading, without saving it for undo. Index 0 is the front.
+  [[nodiscard]] const T& peek(std::size_t index) const { return *slot(checked(index)); }
+
+  void push_back(T value) {
+    if (size_ == capacity()) grow();
+    construct(slot(size_), std::move(value));
+  }
+  void push_front(T value) {
+    if (size_ == capacity()) grow();
+    construct(slot(capacity() - 1), std::move(value));  // The slot before the front.
+    --head_;
+  }
+  template <class... Args>
+  T& emplace_back(Args&&... args) {
+    push_back(T(std::forward<Args>(args)...));
+    return this->back();
+  }
+  void pop_front() {
+    remove(slot(checked(0)));
+    ++head_;
+  }
+  void pop_back() { remove(slot(checked(std::size_t{size_} - 1))); }
+
+  /// Removes all elements and frees their memory.
+  void clear() noexcept {
+    const Ring old(std::move(*this));
+    head_ = old.head_ + old.size_;
+  }
+
+  /// Calls `visit(element)` for at most `limit` elements after `cursor`, from front to back. Returns true and resets
+  /// the cursor if no elements remain. See cursor.hpp.
+  template <class Visit>
+  bool sweep(Cursor<>& cursor, std::size_t limit, Visit&& visit) {
+    detail::require_sweep_limit(limit);
+    for (;; --limit) {
+      const std::int32_t visited = cursor.active() ? static_cast<std::int32_t>(*cursor.last + 1 - head_) : 0;
+      const auto index = static_cast<std::uint32_t>(std::max(visited, 0));
+      if (index >= size_) break;
+      if (limit == 0) return false;
+      cursor.last = head_ + index;
+      visit((*this)[index]);
+    }
+    cursor.reset();
+    return true;
+  }
+
+ private:
+  template <class, class>
+  friend class detail::SequenceIterator;
+
+  [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, head_}; }
+  [[nodiscard]] T* slot(std::size_t index) const {
+    return detail::block_at<T>(data_) + ((head_ + index) & (capacity() - 1));
+  }
+  [[nodiscard]] std::size_t checked(std::size_t index) const {
+    detail::require(index < size_, "Ring index or iterator is out of range");
+    return index;
+  }
+  void construct(T* element, T&& value) {
+    detail::record_write(element, 1);
+    ::new (static_cast<void*>(element)) T(std::move(value));
+    ++size_;
+  }
+  void remove(T* element) {
+    detail::record_write(element, 1);
+    detail::destroy(element, 1);
+    detail::zero(element, 1);
+    --size_;
+  }
+  /// Doubles the capacity.
+  [[gnu::noinline]] void grow() {
+    constexpr std::uint64_t first = std::bit_ceil(sizeof(T) < 64 ? 64 / sizeof(T) : 1);
+    const std::uint64_t larger = data_.is_null() ? first : std::uint64_t{capacity()} * 2;
+    const Link link = detail::allocate_block(larger * sizeof(T));
+    T* const to = detail::block_at<T>(link);
+    detail::record_write(to, larger);
+    for (std::uint32_t i = 0; i < size_; ++i) detail::relocate(to + ((head_ + i) & (larger - 1)), slot(i), 1);
+    if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity()} * sizeof(T));
+    data_ = link;
+    log2_capacity_ = static_cast<std::uint8_t>(std::countr_zero(larger));
+  }
+  void free_all() const noexcept {
+    if (data_.is_null()) return;
+    detail::dispose(*this, std::is_trivially_destructible_v<T> ? 0 : size_ * sizeof(T), [](const Ring& old) {
+      if constexpr (!std::is_trivially_destructible_v<T>) {
+        for (std::uint32_t i = 0; i < old.size_; ++i) detail::destroy(old.slot(i), 1);
+      }
+      detail::free_block(old.data_, std::uint64_t{old.capacity()} * sizeof(T));
+    });
+  }
+
   Link data_;
-  std::uint32_t head_ = 0;
+  std::uint32_t head_ = 0;  // Position of the front, modulo 2^32. An element keeps its position until it is removed.
   std::uint32_t size_ = 0;
   std::uint8_t log2_capacity_ = 0;
   [[maybe_unused]] std::uint8_t zeros_[3] = {};
@@ -152,7 +152,7 @@ static_assert(sizeof(Ring<std::uint8_t>) == 16);
 
 template <class T>
 struct ContainerTraits<Ring<T>> {
-  static constexpr std::string_view kind = "ring/1";
+  static constexpr std::string_view kind = "ring/2";
   static constexpr std::uint64_t parameter = 0;
   using Elements = TypeList<T>;
 };

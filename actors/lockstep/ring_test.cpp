@@ -104,14 +104,14 @@ TEST_SUITE("ring") {
     CHECK(lockstep::testing::allocated_bytes(fixture) == before);
   }
 
-  TEST_CASE("accessing an empty ring or an invalid index throws") {
+  TEST_CASE("accessing an empty ring or an invalid index traps") {
     StandaloneArena fixture;
     Ring<int> ring;
-    CHECK_THROWS_AS(ring.pop_front(), std::out_of_range);
-    CHECK_THROWS_AS(ring.pop_back(), std::out_of_range);
-    CHECK_THROWS_AS(static_cast<void>(ring.front()), std::out_of_range);
+    CHECK(testing::is_misuse([&] { ring.pop_front(); }));
+    CHECK(testing::is_misuse([&] { ring.pop_back(); }));
+    CHECK(testing::is_misuse([&] { return ring.front(); }));
     ring.push_front(1);
-    CHECK_THROWS_AS(static_cast<void>(ring.peek(1)), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return ring.peek(1); }));
   }
 }
 

@@ -2,8 +2,8 @@
 #pragma once
 
 /// String is a byte string for actor state, up to 4 GiB long. Strings of at most 12 bytes are always stored inline. It
-/// has no encoding and compares as unsigned bytes. Use it only inside a handler. It is move-only; call clone() to copy
-/// it. Any modification invalidates its views.
+/// has no encoding and compares as unsigned bytes. Use it only inside a handler. To copy it, assign it or call
+/// clone(). Any modification invalidates its views.
 ///
 ///     lockstep::String name;
 ///     name.assign(message.name()->string_view());
@@ -29,7 +29,7 @@ class alignas(8) String {
     return *this;
   }
   String(const String&) = delete;
-  String& operator=(const String&) = delete;
+  String& operator=(const String& other) { return *this = other.view(); }
   ~String() { free_block(); }
 
   [[nodiscard]] String clone() const { return String(view()); }

@@ -9,69 +9,74 @@
 ///     orders[0].price += 1;
 ///     for (const Order& order : orders.view()) sum += order.price;
 ///
-/// Non-const operator[] and begin() save the elements in the undo log, which has limited space. Use peek() or
-/// view() to read. Growing or erasing invalidates references, iterators and views.
+/// A function with a std::vector name behaves as in std::vector, except that a violated precondition is a misuse trap.
+/// Growing or erasing invalidates references, iterators and views. detail/sequence.hpp declares element access.
 
 #include <algorithm>
 #include <initializer_list>
 #include <span>
 
-#include "lockstep/detail/elements.hpp"
+#include "lockstep/detail/sequence.hpp"
 
 namespace lockstep {
 
 template <class T>
-class alignas(8) Vector {
+class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
  public:
-  using value_type = T;
+  using typename detail::Sequence<Vector, T>::iterator;
+  using typename detail::Sequence<Vector, T>::const_iterator;
 
   Vector() = default;
   Vector(Vector&& other) noexcept { swap(other); }
   Vector& operator=(Vector&& other) noexcept {
-    if (this != &other) {
-      clear();
-      swap(other);
-    }
+    Vector taken(std::move(other));  // `other` may be this container or a part of one of its elements.
+    swap(taken);
     return *this;
   }
   Vector(const Vector&) = delete;
   Vector& operator=(const Vector&) = delete;
   ~Vector() {
     static_assert(check_element<T>());
-    clear();
+    free_all();
   }
 
   [[nodiscard]] Vector clone() const {
     Vector copy;
-    copy.reserve(size_);
-    for (const T& element : view()) copy.push_back(detail::clone_of(element));
+    copy.assign(view());
     return copy;
+  }
+  void swap(Vector& other) noexcept {
+    std::swap(data_, other.data_);
+    std::swap(size_, other.size_);
+    std::swap(capacity_, other.capacity_);
   }
 
   [[nodiscard]] std::size_t size() const { return size_; }
-  [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] std::size_t capacity() const { return capacity_; }
 
-  /// Throws std::out_of_range if `index` is out of range. The handler is then rolled back.
-  [[nodiscard]] T& operator[](std::size_t index) {
-    T* const element = data() + checked(index);
-    detail::record_write(element, 1);
-    return *element;
+  /// Returns an element for reading, without saving it for undo.
+  [[nodiscard]] const T& peek(std::size_t index) const {
+    detail::require(index < size_, "Vector index or iterator is out of range");
+    return detail::block_at<T>(data_)[index];
   }
-  [[nodiscard]] const T& operator[](std::size_t index) const { return peek(index); }
-  [[nodiscard]] const T& peek(std::size_t index) const { return data()[checked(index)]; }
-  [[nodiscard]] T& back() { return (*this)[size_ - 1]; }
-  [[nodiscard]] const T& back() const { return peek(size_ - 1); }
-
-  [[nodiscard]] std::span<const T> view() const { return {data(), size_}; }
-  /// Saves all elements for undo. Use view() for read-only iteration.
-  [[nodiscard]] T* begin() {
-    if (size_ != 0) detail::record_write(data(), size_);
-    return data();
+  /// Returns all elements for reading.
+  [[nodiscard]] std::span<const T> view() const { return {elements(), size_}; }
+  [[nodiscard]] const T* data() const { return elements(); }
+  /// Saves all elements for undo, so that any of them can be written through the pointer.
+  [[nodiscard]] T* data() {
+    if (size_ != 0) detail::record_write(elements(), size_);
+    return elements();
   }
-  [[nodiscard]] T* end() { return data() + size_; }
-  [[nodiscard]] const T* begin() const { return data(); }
-  [[nodiscard]] const T* end() const { return data() + size_; }
+  template <class Element>
+    requires std::is_same_v<Element, const T>
+  operator std::span<Element>() const {
+    return view();
+  }
+  template <class Element>
+    requires std::is_same_v<Element, T>
+  operator std::span<Element>() {
+    return {data(), size_};
+  }
 
   void push_back(T value) { append(std::move(value)); }
   template <class... Args>
@@ -81,73 +86,113 @@ class alignas(8) Vector {
   void pop_back() { erase(std::size_t{size_} - 1); }
 
   /// Inserts `value` before `index`, or appends it if `index` equals size().
-  void insert(std::size_t index, T value) {
-    if (index > size_) detail::throw_out_of_range("Vector", index, size_);
-    if (size_ == capacity_) reserve_for(std::uint64_t{size_} + 1);
-    T* const slot = data() + index;
-    detail::record_write(slot, size_ - index + 1);
-    detail::relocate(slot + 1, slot, size_ - index);
-    ::new (static_cast<void*>(slot)) T(std::move(value));
-    ++size_;
+  iterator insert(std::size_t index, T value) {
+    ::new (static_cast<void*>(open_gap(index, 1))) T(std::move(value));
+    return {*this, index};
   }
-  /// Removes elements and preserves the order of the rest.
-  void erase(std::size_t index) { erase(index, 1); }
-  void erase(std::size_t index, std::size_t count) {
-    if (count > size_ || index > size_ - count) detail::throw_out_of_range("Vector", index, size_);
-    if (count == 0) return;
-    T* const first = data() + index;
+  iterator insert(const_iterator before, T value) { return insert(before.index_in(this), std::move(value)); }
+  /// Inserts copies of a range, which may be part of this vector.
+  template <class Iterator>
+    requires(!std::is_integral_v<Iterator>)
+  iterator insert(const_iterator before, Iterator first, Iterator last) {
+    const std::size_t index = before.index_in(this);
+    Vector values;
+    values.assign(first, last);
+    if (!values.empty()) std::uninitialized_move_n(values.elements(), values.size_, open_gap(index, values.size_));
+    return {*this, index};
+  }
+
+  /// Removes `count` elements and preserves the order of the rest.
+  iterator erase(std::size_t index, std::size_t count = 1) {
+    detail::require(count <= size_ && index <= size_ - count, "Vector cannot remove an element that is out of range");
+    if (count == 0) return {*this, index};
+    T* const first = elements() + index;
     detail::record_write(first, size_ - index);
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
-    detail::zero(data() + size_, count);
+    detail::zero(elements() + size_, count);
+    return {*this, index};
+  }
+  iterator erase(const_iterator element) { return erase(element.index_in(this)); }
+  iterator erase(const_iterator first, const_iterator last) {
+    return erase(first.index_in(this), last.index_in(this) - first.index_in(this));
+  }
+  /// Removes the elements for which `predicate(element)` is true. Returns the number removed.
+  template <class Predicate>
+  std::size_t erase_if(Predicate predicate) {
+    const std::size_t before = size_;
+    erase(std::remove_if(this->begin(), this->end(), predicate), this->end());
+    return before - size_;
   }
 
-  /// Resizes the vector. New elements are value-initialised.
   void resize(std::size_t size) {
-    if (size <= size_) return erase(size, size_ - size);
-    reserve(size);
-    detail::record_write(data() + size_, size - size_);
-    for (; size_ < size; ++size_) ::new (static_cast<void*>(data() + size_)) T();
+    for (prepare_resize(size); size_ < size; ++size_) ::new (static_cast<void*>(elements() + size_)) T();
+  }
+  void resize(std::size_t size, T value) {
+    for (prepare_resize(size); size_ < size;) append(detail::clone_of(value));
   }
   void reserve(std::size_t capacity) {
     if (capacity > capacity_) reallocate(detail::fitting_capacity<T>(capacity));
   }
   /// Removes all elements and frees their memory.
-  void clear() noexcept {
-    if (data_.is_null()) return;
-    detail::destroy(data(), size_);
-    detail::free_block(data_, std::uint64_t{capacity_} * sizeof(T));
-    data_ = {};
-    size_ = capacity_ = 0;
-  }
+  void clear() noexcept { *this = Vector(); }
 
-  void assign(std::span<const T> values) {
+  /// Replaces the contents with copies of a range, which may be part of this vector.
+  template <class Iterator>
+    requires(!std::is_integral_v<Iterator>)
+  void assign(Iterator first, Iterator last) {
+    Vector values;
+    if constexpr (requires { last - first; }) values.reserve(static_cast<std::size_t>(last - first));
+    for (; first != last; ++first) {
+      if constexpr (std::is_constructible_v<T, decltype(*first)>) {
+        values.emplace_back(*first);
+      } else {
+        values.append(detail::clone_of(*first));
+      }
+    }
+    swap(values);
+  }
+  void assign(std::span<const T> values) { assign(values.begin(), values.end()); }
+  void assign(std::initializer_list<T> values) { assign(values.begin(), values.end()); }
+  void assign(std::size_t count, T value) {
     clear();
-    reserve(values.size());
-    for (const T& value : values) push_back(detail::clone_of(value));
+    resize(count, std::move(value));
   }
-  void assign(std::initializer_list<T> values) { assign(std::span<const T>(values.begin(), values.size())); }
-
-  friend bool operator==(const Vector& a, const Vector& b) { return std::ranges::equal(a.view(), b.view()); }
 
  private:
-  [[nodiscard]] T* data() { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }
-  [[nodiscard]] const T* data() const { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }
-  [[nodiscard]] std::size_t checked(std::size_t index) const {
-    if (index >= size_) [[unlikely]]
-      detail::throw_out_of_range("Vector", index, size_);
-    return index;
+  template <class, class>
+  friend class detail::SequenceIterator;
+
+  [[nodiscard]] detail::SequenceOrigin origin() const { return {data_, 0}; }
+  [[nodiscard]] T* elements() const { return data_.is_null() ? nullptr : detail::block_at<T>(data_); }
+  /// Inserts `count` slots before `index`. The caller must construct the elements without throwing.
+  T* open_gap(std::size_t index, std::uint32_t count) {
+    detail::require(index <= size_, "Vector insert position is out of range");
+    if (count > capacity_ - size_) reserve_for(std::uint64_t{size_} + count);
+    T* const gap = elements() + index;
+    detail::record_write(gap, size_ - index + count);
+    detail::relocate(gap + count, gap, size_ - index);
+    size_ += count;
+    return gap;
   }
-  void swap(Vector& other) noexcept {
-    std::swap(data_, other.data_);
-    std::swap(size_, other.size_);
-    std::swap(capacity_, other.capacity_);
+  /// Removes the elements from index `size` onwards, or makes the slots up to `size` writable.
+  void prepare_resize(std::size_t size) {
+    if (size <= size_) return static_cast<void>(erase(size, size_ - size));
+    reserve(size);
+    detail::record_write(elements() + size_, size - size_);
+  }
+  void free_all() const noexcept {
+    if (data_.is_null()) return;
+    detail::dispose(*this, std::is_trivially_destructible_v<T> ? 0 : size_ * sizeof(T), [](const Vector& old) {
+      detail::destroy(old.elements(), old.size_);
+      detail::free_block(old.data_, std::uint64_t{old.capacity_} * sizeof(T));
+    });
   }
   T& append(T&& value) {
     if (size_ == capacity_) [[unlikely]]
       reserve_for(std::uint64_t{size_} + 1);
-    T* const slot = data() + size_;
+    T* const slot = elements() + size_;
     detail::record_write(slot, 1);
     ::new (static_cast<void*>(slot)) T(std::move(value));
     ++size_;
@@ -159,7 +204,7 @@ class alignas(8) Vector {
     if (size_ != 0) {
       T* const to = detail::block_at<T>(link);
       detail::record_write(to, size_);
-      detail::relocate(to, data(), size_);
+      detail::relocate(to, elements(), size_);
     }
     if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity_} * sizeof(T));
     data_ = link;

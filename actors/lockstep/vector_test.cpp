@@ -4,7 +4,6 @@
 #include <doctest/doctest.h>
 
 #include <random>
-#include <stdexcept>
 #include <string>
 
 #include "lockstep/string.hpp"
@@ -124,17 +123,16 @@ TEST_SUITE("vector") {
     CHECK(twins.owns_nothing());
   }
 
-  TEST_CASE("an out-of-range index throws") {
+  TEST_CASE("an out-of-range index traps") {
     StandaloneArena fixture;
     Vector<int> vector;
-    CHECK_THROWS_AS(static_cast<void>(vector[0]), std::out_of_range);
-    CHECK_THROWS_AS(vector.pop_back(), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return vector[0]; }));
+    CHECK(testing::is_misuse([&] { vector.pop_back(); }));
     vector.push_back(1);
     CHECK(vector[0] == 1);
-    CHECK_THROWS_WITH_AS(static_cast<void>(vector.peek(1)), "lockstep::Vector: index 1 is out of range for size 1",
-                         std::out_of_range);
-    CHECK_THROWS_AS(vector.insert(2, 1), std::out_of_range);
-    CHECK_THROWS_AS(vector.erase(0, 2), std::out_of_range);
+    CHECK(testing::is_misuse([&] { return vector.peek(1); }));
+    CHECK(testing::is_misuse([&] { vector.insert(2, 1); }));
+    CHECK(testing::is_misuse([&] { vector.erase(0, 2); }));
   }
 
   TEST_CASE("emplace_back accepts a view of an existing element during reallocation") {

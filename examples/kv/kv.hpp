@@ -164,10 +164,10 @@ struct Database {
   void on(const Sweep&, Context& cx) {
     sweeping = 0;
     for (int budget = sweep_keys; budget > 0 && !expiries.empty(); --budget) {
-      const auto due = std::as_const(expiries).begin();
-      const Expiry at = (*due).key();
+      const auto due = expiries.cbegin();
+      const Expiry at = due->first;
       if (at.at_ns > now_ns(cx)) break;
-      (void)find((*due).value().view(), cx);  // Erases the key if it has expired.
+      (void)find(due->second, cx);  // Erases the key if it has expired.
       expiries.erase(at);
     }
     schedule_sweep(cx);
@@ -194,7 +194,7 @@ struct Database {
 
   /// Returns the entry, or null if it is missing or expired. Erases an expired entry.
   Entry* find(std::string_view key, const Context& cx) {
-    Entry* entry = entries.find(key);
+    Entry* entry = entries.get_if(key);
     if (entry == nullptr || entry->expires_ns == 0 || entry->expires_ns > now_ns(cx)) return entry;
     entries.erase(key);
     return nullptr;
@@ -214,8 +214,7 @@ struct Database {
   void schedule_sweep(Context& cx) {
     if (sweeping != 0 || expiries.empty()) return;
     sweeping = 1;
-    const std::int64_t wait_ns =
-        std::max<std::int64_t>((*std::as_const(expiries).begin()).key().at_ns - now_ns(cx), 1'000'000);
+    const std::int64_t wait_ns = std::max<std::int64_t>(expiries.cbegin()->first.at_ns - now_ns(cx), 1'000'000);
     cx.after<Sweep>(std::chrono::nanoseconds(wait_ns));
   }
 };

@@ -38,7 +38,7 @@ struct Book::EventDetails {
 std::int64_t Book::best_price(Side of) const {
   const Levels& ranked = side(of);
   if (ranked.empty()) return 0;
-  const std::int64_t rank = ranked.begin()->key();
+  const std::int64_t rank = ranked.begin()->first;
   return rank < 0 ? -rank : rank;
 }
 
@@ -59,9 +59,9 @@ void Book::enter(const Entry& entry, const MessageContext& context, ReportList& 
   Levels& contra = levels_of(opposite(entry.side));
   std::uint32_t trades = 0;
   for (; incoming.remaining != 0 && trades < max_trades && !contra.empty(); ++trades) {
-    const std::int64_t best = std::as_const(contra).begin()->key();
+    const std::int64_t best = std::as_const(contra).begin()->first;
     if (best > incoming.limit()) break;
-    trade(incoming, *contra.find(best), context, reports);
+    trade(incoming, contra.at(best), context, reports);
   }
   if (incoming.remaining == 0) return;
 
@@ -112,8 +112,8 @@ bool Book::can_fill(const Subject& incoming) const {
   const Levels& contra = side(opposite(incoming.side));
   std::uint64_t found = 0;
   std::uint32_t trades = 0;
-  for (auto level = contra.begin(); level != contra.end() && level->key() <= incoming.limit(); ++level) {
-    for (auto handle = level->value().first; !handle.is_null(); ++trades) {
+  for (auto level = contra.begin(); level != contra.end() && level->first <= incoming.limit(); ++level) {
+    for (auto handle = level->second.first; !handle.is_null(); ++trades) {
       if (trades == max_trades) return false;
       const Order& order = orders[handle];
       found += order.remaining;
@@ -173,7 +173,7 @@ void Book::remove(lockstep::Handle<Order> handle, const Order& order, Level& lev
 void Book::reduce_order(lockstep::Handle<Order> handle, std::uint32_t by, const MessageContext& context,
                         ReportList& reports) {
   Order& order = orders[handle];
-  Level& level = *levels_of(order.side()).find(order.rank);
+  Level& level = levels_of(order.side()).at(order.rank);
   const std::uint32_t quantity = std::min(by, order.remaining);
   order.remaining -= quantity;
   level.quantity -= quantity;

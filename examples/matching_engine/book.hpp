@@ -28,7 +28,7 @@ namespace matching {
 
 inline constexpr std::int64_t largest_price = 1'000'000'000'000;  ///< Highest valid order price, in ticks.
 inline constexpr std::uint32_t largest_quantity = 1'000'000'000;
-/// Maximum orders per book: 3/4 of a hash table with 2^17 slots. The limit bounds the pause for rehashing.
+/// Maximum orders per book.
 inline constexpr std::uint32_t max_orders = 98'304;
 
 [[nodiscard]] inline Side opposite(Side side) {

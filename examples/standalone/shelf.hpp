@@ -28,7 +28,7 @@ struct Shelf {
   }
 
   void on(const Take& m, lockstep::Context& cx) {
-    std::uint32_t* count = items.find(m.item());
+    std::uint32_t* count = items.get_if(m.item());
     if (count == nullptr || *count < m.count()) return cx.reply<Short>(m.item(), count == nullptr ? 0U : *count);
     *count -= m.count();
     cx.reply<Stock>(m.item(), *count);

@@ -15,8 +15,6 @@
 #include <cstdint>
 #include <cstring>
 #include <memory>
-#include <stdexcept>
-#include <string>
 #include <type_traits>
 #include <utility>
 
@@ -25,15 +23,23 @@
 
 namespace lockstep::detail {
 
-[[noreturn, gnu::cold, gnu::noinline]] inline void throw_out_of_range(const char* container, std::size_t index,
-                                                                      std::size_t size) {
-  throw std::out_of_range("lockstep::" + std::string(container) + ": index " + std::to_string(index) +
-                          " is out of range for size " + std::to_string(size));
+/// Raises a misuse trap unless a precondition holds. `violation` must be a string literal.
+constexpr void require(bool holds, const char* violation) {
+  if (!holds) [[unlikely]]
+    trap(TrapKind::misuse, violation);
+}
+
+inline void require_sweep_limit(std::size_t limit) {
+  require(limit != 0, "sweep() needs a limit of at least 1");
+}
+
+[[noreturn]] inline void trap_oversized_block() {
+  trap(TrapKind::arena_exhausted, "bytes in one container block", UINT32_MAX);
 }
 
 /// Allocates from the current arena. Throws TrapError{arena_exhausted} if it is full or `bytes` is 4 GiB or more.
 [[nodiscard]] inline Link allocate_block(std::uint64_t bytes) {
-  if (bytes > UINT32_MAX) throw TrapError{TrapKind::arena_exhausted};
+  if (bytes > UINT32_MAX) trap_oversized_block();
   return Arena::current().allocate(static_cast<std::uint32_t>(bytes));
 }
 
@@ -52,11 +58,25 @@ void record_write(T* first, std::size_t count) {
   Arena::current().before_write(first, count * sizeof(T));
 }
 
+/// Saves an object in the undo log and returns it for writing.
+template <class T>
+[[nodiscard]] T& writable(const T& object) {
+  T& result = const_cast<T&>(object);
+  record_write(&result, 1);
+  return result;
+}
+
+/// Frees the contents of a container by calling `Free{}(container)`.
+template <class T, class Free>
+void dispose(const T& container, std::uint64_t, Free) noexcept {
+  Free{}(container);
+}
+
 /// Rounds an element count up so that it fills the allocator's block size. Throws TrapError at 4 GiB or more.
 template <class T>
 [[nodiscard]] std::uint32_t fitting_capacity(std::uint64_t wanted) {
+  if (wanted > UINT32_MAX / sizeof(T)) trap_oversized_block();
   const std::uint64_t bytes = wanted * sizeof(T);
-  if (bytes > UINT32_MAX) throw TrapError{TrapKind::arena_exhausted};
   const std::uint64_t whole = class_bytes(size_class(static_cast<std::uint32_t>(bytes))) / sizeof(T);
   return static_cast<std::uint32_t>(whole * sizeof(T) > UINT32_MAX ? wanted : whole);
 }

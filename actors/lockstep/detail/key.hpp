@@ -36,6 +36,7 @@ struct KeyTraits {
   [[nodiscard]] static K make(Arg key) { return key; }
   [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
+  [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return std::memcmp(&a, &b, sizeof(K)) < 0; }
 
   [[nodiscard]] static std::uint64_t hash(Arg key) {
     std::uint64_t hash = 0;
@@ -61,6 +62,7 @@ struct KeyTraits<String> {
   [[nodiscard]] static String make(Arg key) { return String(key); }
   [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
+  [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static std::uint64_t hash(Arg key) { return xxh3_64(std::as_bytes(std::span(key.data(), key.size()))); }
 };
 

@@ -1,111 +1,76 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// MapIterator traverses a Map in key order, in either direction. On first access to a B+tree leaf, a mutable iterator
-/// saves the leaf's values so that a failed handler can be rolled back. Any insert or erase invalidates the iterator.
+/// The iterator of Map and HashMap. It is valid until its entry is erased or its map is moved. Dereferencing a mutable
+/// iterator saves the value for undo.
 
 #include <iterator>
 
-#include "lockstep/detail/map_node.hpp"
+#include "lockstep/detail/elements.hpp"
 
-namespace lockstep {
+namespace lockstep::detail {
 
-/// A reference to an entry. Supports structured bindings, key() and value(). `V` is const for a const map.
-template <class K, class V>
-class MapEntry {
- public:
-  MapEntry() = default;
-  MapEntry(const K* key, V* value) : key_(key), value_(value) {}
-  [[nodiscard]] const K& key() const { return *key_; }
-  [[nodiscard]] V& value() const { return *value_; }
-
-  template <std::size_t I>
-  [[nodiscard]] auto& get() const {
-    if constexpr (I == 0) {
-      return *key_;
-    } else {
-      return *value_;
-    }
-  }
-
- private:
-  const K* key_ = nullptr;
-  V* value_ = nullptr;
-};
-
-/// An iterator over a Map. With a const `V`, it serves as the const_iterator.
-template <class K, class V>
+template <class Index, bool IsConst>
 class MapIterator {
-  using Layout = detail::MapLayout<K, std::remove_const_t<V>>;
+  using Position = typename Index::Position;
 
  public:
-  using iterator_category = std::input_iterator_tag;
-  using value_type = MapEntry<K, V>;
+  using iterator_category =
+      std::conditional_t<Index::is_ordered, std::bidirectional_iterator_tag, std::forward_iterator_tag>;
+  using value_type = typename Index::Entry;
   using difference_type = std::ptrdiff_t;
-  using reference = MapEntry<K, V>&;
-  using pointer = MapEntry<K, V>*;
+  using reference = std::conditional_t<IsConst, const value_type&, value_type&>;
+  using pointer = std::add_pointer_t<reference>;
 
   MapIterator() = default;
-  MapIterator(detail::MapNode* leaf, std::uint32_t index) : leaf_(leaf), index_(index) { normalise(); }
+  MapIterator(const Index& owner, Position at) : index_(&owner), at_(at) {}
+  template <bool OtherIsConst>
+    requires(IsConst && !OtherIsConst)
+  MapIterator(const MapIterator<Index, OtherIsConst>& other) : index_(other.index_), at_(other.at_) {}
+
+  /// Returns the position. Traps unless this iterator belongs to `owner`.
+  [[nodiscard]] Position position_in(const Index& owner) const {
+    require(&owner == index_, "iterator belongs to another map");
+    return at_;
+  }
 
   reference operator*() const {
-    if constexpr (!std::is_const_v<V>) {
-      if (recorded_leaf_ != leaf_) {
-        detail::record_write(Layout::values(leaf_), leaf_->count);
-        recorded_leaf_ = leaf_;
-      }
-    }
-    entry_ = {Layout::keys(leaf_) + index_, Layout::values(leaf_) + index_};
-    return entry_;
+    value_type& entry = Index::entry(index().checked(at_).link);
+    if constexpr (!IsConst) record_write(&entry.second, 1);
+    return entry;
   }
   pointer operator->() const { return &**this; }
 
   MapIterator& operator++() {
-    ++index_;
-    normalise();
+    at_ = index().next(at_);
     return *this;
   }
-  MapIterator operator++(int) {
-    MapIterator before = *this;
-    ++*this;
-    return before;
-  }
-  MapIterator& operator--() {
-    if (index_ == 0) {
-      leaf_ = detail::block_at<detail::MapNode>(leaf_->prev);
-      index_ = leaf_->count;
-    }
-    --index_;
+  MapIterator& operator--()
+    requires Index::is_ordered
+  {
+    at_ = index().previous(at_);
     return *this;
+  }
+  MapIterator operator++(int) { return std::exchange(*this, ++MapIterator(*this)); }
+  MapIterator operator--(int)
+    requires Index::is_ordered
+  {
+    return std::exchange(*this, --MapIterator(*this));
   }
 
-  friend bool operator==(const MapIterator& a, const MapIterator& b) {
-    return a.leaf_ == b.leaf_ && a.index_ == b.index_;
-  }
+  friend bool operator==(const MapIterator& a, const MapIterator& b) { return a.at_.link == b.at_.link; }
 
  private:
-  /// Advances to the next leaf if needed, so that only end() points past a leaf's last entry.
-  void normalise() {
-    if (leaf_ == nullptr || index_ < leaf_->count || leaf_->next.is_null()) return;
-    leaf_ = detail::block_at<detail::MapNode>(leaf_->next);
-    index_ = 0;
+  template <class, bool>
+  friend class MapIterator;
+
+  [[nodiscard]] const Index& index() const {
+    require(index_ != nullptr, "map iterator is default-constructed");
+    return *index_;
   }
 
-  detail::MapNode* leaf_ = nullptr;
-  std::uint32_t index_ = 0;
-  mutable detail::MapNode* recorded_leaf_ = nullptr;
-  mutable MapEntry<K, V> entry_;
+  const Index* index_ = nullptr;
+  Position at_;
 };
 
-}  // namespace lockstep
-
-template <class K, class V>
-struct std::tuple_size<lockstep::MapEntry<K, V>> : std::integral_constant<std::size_t, 2> {};
-template <class K, class V>
-struct std::tuple_element<0, lockstep::MapEntry<K, V>> {
-  using type = const K&;
-};
-template <class K, class V>
-struct std::tuple_element<1, lockstep::MapEntry<K, V>> {
-  using type = V&;
-};
+}  // namespace lockstep::detail

@@ -3,7 +3,8 @@
 
 /// TwinState keeps two copies of an actor's state at different addresses, for randomised container tests. step()
 /// applies a change to both and checks that their bytes are identical. It also checks that undo restores the previous
-/// bytes. Tests must not allocate in the arena outside step(). Not thread-safe.
+/// bytes, and that every changed page is marked dirty. Tests must not allocate in the arena outside step(). Not
+/// thread-safe.
 
 #include <doctest/doctest.h>
 
@@ -24,6 +25,17 @@ struct Op {
 
 [[nodiscard]] inline std::uint64_t allocated_bytes(StandaloneArena& fixture) {
   return std::as_const(fixture.arena()).header().allocated_bytes;
+}
+
+/// Returns true if `action` raises a misuse trap. Clears the trap.
+[[nodiscard]] bool is_misuse(auto action) {
+  try {
+    action();
+  } catch (const TrapError& error) {
+    detail::clear_trap();
+    return error.kind == TrapKind::misuse;
+  }
+  return false;
 }
 
 template <class State>
@@ -47,12 +59,14 @@ class TwinState {
   void step(bool keep, Step&& run) {
     for (auto& twin : twins_) {
       State& state = enter(*twin);
-      if (!keep) before_.assign(twin->arena().image().begin(), twin->arena().image().end());
+      twin->clear_marks();
+      before_.assign(twin->arena().image().begin(), twin->arena().image().end());
       twin->arena().before_write(&state, sizeof state);
       run(state);
       REQUIRE(twin->barrier().raised() == TrapKind::none);
       if (keep) {
         twin->commit();
+        require_changes_marked(*twin);
       } else {
         twin->undo();
         REQUIRE(twin->has_image(before_));
@@ -73,6 +87,14 @@ class TwinState {
  private:
   static constexpr std::size_t budget_bytes = std::size_t{1} << 22;
 
+  void require_changes_marked(StandaloneArena& twin) {
+    const std::span<const std::byte> image = twin.arena().image();
+    before_.resize(image.size());
+    for (std::size_t at = 0; at < image.size(); at += page_bytes) {
+      const bool changed = std::memcmp(&image[at], &before_[at], std::min(page_bytes, image.size() - at)) != 0;
+      if (changed) REQUIRE(twin.is_marked(at / page_bytes));
+    }
+  }
   State& enter(StandaloneArena& twin) {
     twin.use();
     return *reinterpret_cast<State*>(twin.arena().at(Arena::first_block));

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A Cursor records the progress of a sweep, which visits a large container over several handler calls. Store the
+/// cursor in the actor's state, and pass it to the sweep() function of a Map, HashMap, Pool or Ring.
+///
+///     lockstep::Cursor<std::uint64_t> cursor;
+///     const bool done = accounts.sweep(cursor, 1000, [](std::uint64_t id, std::int64_t& balance) { ++balance; });
+///
+/// The container may change between calls and inside the visitor. An element that exists for the whole sweep is visited
+/// exactly once. An element that is inserted during the sweep is visited only if it is ahead of the cursor.
+
+#include "lockstep/optional.hpp"
+
+namespace lockstep {
+
+/// `K` is the key type of a Map or HashMap. A Pool or Ring uses `Cursor<>`.
+template <class K = std::uint32_t>
+struct Cursor {
+  Optional<K> last;  ///< Key or position of the last visited element.
+
+  /// Returns true if a sweep has started and has not finished.
+  [[nodiscard]] bool active() const { return last.has_value(); }
+  /// Makes the next call of sweep() start from the beginning.
+  void reset() { last.reset(); }
+};
+
+}  // namespace lockstep

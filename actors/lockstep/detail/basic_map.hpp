@@ -1,0 +1,191 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The functions that Map and HashMap share. A function with a std::map name behaves as in std::map, except that a
+/// violated precondition is a misuse trap. BasicMap owns the entries, and `Index` (MapTree or HashTable) locates them.
+
+#include "lockstep/cursor.hpp"
+#include "lockstep/detail/key.hpp"
+#include "lockstep/detail/map_iterator.hpp"
+
+namespace lockstep::detail {
+
+template <class Derived, class K, class V, class Index>
+class alignas(8) BasicMap {
+  using Traits = KeyTraits<K>;
+  using Position = typename Index::Position;
+
+ public:
+  using Key = KeyArg<K>;  ///< Key parameter type: K, const K& or std::string_view.
+  using key_type = K;
+  using mapped_type = V;
+  using value_type = std::pair<const K, V>;
+  using size_type = std::size_t;
+  using iterator = MapIterator<Index, false>;
+  using const_iterator = MapIterator<Index, true>;
+
+  BasicMap() = default;
+  BasicMap(BasicMap&& other) noexcept : index_(other.index_.take()) {}
+  BasicMap& operator=(BasicMap&& other) noexcept {
+    const Index taken = other.index_.take();  // `other` may be this map or a part of one of its values.
+    clear();
+    index_ = taken;
+    return *this;
+  }
+  ~BasicMap() {
+    static_assert(check_element<V>());
+    free_all();
+  }
+
+  /// Returns a deep copy.
+  [[nodiscard]] Derived clone() const {
+    Derived copy;
+    for (const auto& [key, value] : *this) copy.insert(Traits::view(key), clone_of(value));
+    return copy;
+  }
+  void swap(BasicMap& other) noexcept { std::swap(*this, other); }
+
+  [[nodiscard]] std::size_t size() const { return index_.size(); }
+  [[nodiscard]] bool empty() const { return size() == 0; }
+
+  [[nodiscard]] iterator begin() { return {index_, index_.first()}; }
+  [[nodiscard]] iterator end() { return {index_, {}}; }
+  [[nodiscard]] const_iterator begin() const { return {index_, index_.first()}; }
+  [[nodiscard]] const_iterator end() const { return {index_, {}}; }
+  [[nodiscard]] const_iterator cbegin() const { return begin(); }
+  [[nodiscard]] const_iterator cend() const { return end(); }
+
+  [[nodiscard]] iterator find(Key key) { return {index_, index_.find(key)}; }
+  [[nodiscard]] const_iterator find(Key key) const { return {index_, index_.find(key)}; }
+  [[nodiscard]] bool contains(Key key) const { return peek(key) != nullptr; }
+  [[nodiscard]] std::size_t count(Key key) const { return contains(key) ? 1 : 0; }
+  [[nodiscard]] V& at(Key key) { return writable(std::as_const(*this).at(key)); }
+  [[nodiscard]] const V& at(Key key) const {
+    const V* const value = peek(key);
+    require(value != nullptr, "at() was called with a key that is not in the map");
+    return *value;
+  }
+  /// Returns the value for reading, or null if `key` is absent.
+  [[nodiscard]] const V* peek(Key key) const {
+    const Link link = index_.find(key).link;
+    return link.is_null() ? nullptr : &Index::entry(link).second;
+  }
+  /// Returns the value for writing, or null if `key` is absent.
+  [[nodiscard]] V* get_if(Key key) {
+    const V* const value = peek(key);
+    return value == nullptr ? nullptr : &writable(*value);
+  }
+  [[nodiscard]] const V* get_if(Key key) const { return peek(key); }
+  /// Returns a copy of the value, or `fallback` if `key` is absent.
+  [[nodiscard]] V get(Key key, V fallback) const {
+    if (const V* const value = peek(key)) return clone_of(*value);
+    return fallback;
+  }
+
+  V& operator[](Key key) {
+    V* const value = get_if(key);
+    return value != nullptr ? *value : Index::entry(add(key).link).second;
+  }
+  template <class... Args>
+  std::pair<iterator, bool> try_emplace(Key key, Args&&... args) {
+    if (const iterator found = find(key); found != end()) return {found, false};
+    return {{index_, add(key, V(std::forward<Args>(args)...))}, true};
+  }
+  template <class Value = V>
+  std::pair<iterator, bool> emplace(Key key, Value&& value) {
+    return try_emplace(key, std::forward<Value>(value));
+  }
+  template <class Value = V>
+  std::pair<iterator, bool> insert_or_assign(Key key, Value&& value) {
+    const auto result = try_emplace(key);
+    result.first->second = V(std::forward<Value>(value));
+    return result;
+  }
+  std::pair<iterator, bool> insert(std::pair<std::remove_cvref_t<Key>, V> entry) {
+    return try_emplace(entry.first, std::move(entry.second));
+  }
+  /// Inserts an entry. Returns false and changes nothing if `key` exists.
+  bool insert(Key key, V value) { return try_emplace(key, std::move(value)).second; }
+
+  std::size_t erase(Key key) {
+    const Position found = index_.find(key);
+    if (found.link.is_null()) return 0;
+    remove(found);
+    return 1;
+  }
+  iterator erase(const_iterator entry) {
+    const Position erased = index_.checked(entry.position_in(index_));
+    const Position next = index_.next(erased);
+    remove(erased);
+    return {index_, next};
+  }
+  iterator erase(const_iterator first, const_iterator last) {
+    while (first != last) first = erase(first);
+    return {index_, last.position_in(index_)};
+  }
+  /// Removes the entries for which `predicate(key, value)` is true. Returns the number removed.
+  template <class Predicate>
+  std::size_t erase_if(Predicate&& predicate) {
+    const std::size_t before = size();
+    for (const_iterator next = cbegin(); next != cend();) {
+      const const_iterator entry = next++;
+      if (predicate(entry->first, entry->second)) erase(entry);
+    }
+    return before - size();
+  }
+  /// Removes all entries and frees their memory.
+  void clear() noexcept {
+    free_all();
+    index_.take();
+  }
+
+  /// Calls `visit(key, value)` for at most `limit` entries after `cursor`, in iteration order. Returns true and resets
+  /// the cursor if no entries remain. See cursor.hpp.
+  template <class Visit>
+  bool sweep(Cursor<K>& cursor, std::size_t limit, Visit&& visit) {
+    require_sweep_limit(limit);
+    for (;; --limit) {
+      const Link link = (cursor.active() ? index_.upper_bound(Traits::view(*cursor.last)) : index_.first()).link;
+      if (link.is_null()) break;
+      if (limit == 0) return false;
+      if (!cursor.active()) cursor.last.emplace();
+      *cursor.last = Index::entry(link).first;
+      visit(std::as_const(*cursor.last), writable(Index::entry(link).second));
+    }
+    cursor.reset();
+    return true;
+  }
+
+  friend bool operator==(const Derived& a, const Derived& b) {
+    return a.size() == b.size() && std::equal(a.begin(), a.end(), b.begin());
+  }
+
+ protected:
+  [[nodiscard]] const Index& index() const { return index_; }
+
+ private:
+  /// Adds an entry whose key is absent. Constructs the key and value separately, so that padding stays zero.
+  template <class... Value>
+  [[gnu::noinline]] Position add(Key key, Value&&... value) {
+    const Link link = allocate_block(Index::block_bytes());
+    value_type& entry = writable(Index::entry(link));
+    ::new (static_cast<void*>(const_cast<K*>(&entry.first))) K(Traits::make(key));
+    ::new (static_cast<void*>(&entry.second)) V(std::forward<Value>(value)...);
+    return index_.insert(link);
+  }
+  void remove(Position position) {
+    index_.erase(position);
+    free_entry(position.link);
+  }
+  void free_all() const noexcept {
+    dispose(index_, size() * Index::block_bytes(), [](const Index& old) { old.free_all(free_entry); });
+  }
+  static void free_entry(Link link) noexcept {
+    destroy(&Index::entry(link), 1);
+    free_block(link, Index::block_bytes());
+  }
+
+  Index index_;
+};
+
+}  // namespace lockstep::detail

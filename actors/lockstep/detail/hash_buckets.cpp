@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/hash_buckets.hpp"
+
+namespace lockstep::detail {
+
+namespace {
+
+constexpr std::uint64_t min_buckets_per_node = 2;
+constexpr std::uint64_t max_buckets_per_node = 8;
+
+/// Moves the chain at `from` to the null link `to`.
+void move_chain(const Link& from, const Link& to) {
+  if (!from.is_null()) std::swap(writable(from), writable(to));
+}
+
+}  // namespace
+
+Link HashBuckets::next_chain(std::uint32_t hash) const {
+  for (;;) {
+    // Increment the bucket number in reversed bit order: set its highest zero bit and clear the bits above.
+    const std::uint32_t bit = std::bit_floor(~hash & mask_for(hash));
+    if (bit == 0) return {};
+    hash = (hash & (bit - 1)) | bit;
+    if (const Link head = chain(hash); !head.is_null()) return head;
+  }
+}
+
+void HashBuckets::prepare_insert() {
+  if (directory_.is_null()) directory_ = allocate_block(max_segments * sizeof(Link));
+  while (buckets_ < min_buckets_per_node * (size_ + 1)) add_bucket();
+}
+
+void HashBuckets::insert(const Link& slot, Link link, std::uint32_t hash) {
+  writable(node(link)) = {slot, hash};
+  writable(slot) = link;
+  if (size_++ == 0 || is_before(hash, first_hash_)) first_hash_ = hash;
+}
+
+void HashBuckets::erase(const Link& slot) {
+  const Link link = slot;
+  if (node(link).hash == first_hash_ && link == first()) first_hash_ = size_ == 1 ? 0 : node(next(link)).hash;
+  writable(slot) = node(link).next;
+  --size_;
+  while (buckets_ > max_buckets_per_node * (size_ + 1)) remove_bucket();
+}
+
+void HashBuckets::free_all(void (*free_node)(Link)) const noexcept {
+  if (directory_.is_null()) return;
+  for (std::uint32_t index = 0; index < buckets_; ++index) {
+    for (Link link = bucket(index); !link.is_null();) free_node(std::exchange(link, node(link).next));
+  }
+  for (std::uint32_t segment = 0; segment < max_segments && !segments()[segment].is_null(); ++segment) {
+    free_block(segments()[segment], segment_bytes(segment));
+  }
+  free_block(directory_, max_segments * sizeof(Link));
+}
+
+/// Returns the link at which the nodes of bucket `index` belong in the chain that the bucket is split from.
+const Link& HashBuckets::split_point(std::uint32_t index) const {
+  const std::uint32_t bit = std::bit_floor(index);
+  const Link* slot = &bucket(index - bit);
+  while (!slot->is_null() && (node(*slot).hash & bit) == 0) slot = &node(*slot).next;
+  return *slot;
+}
+
+void HashBuckets::add_bucket() {
+  const std::uint32_t segment = segment_of(buckets_);
+  if (segments()[segment].is_null()) writable(segments()[segment]) = allocate_block(segment_bytes(segment));
+  move_chain(split_point(buckets_), bucket(buckets_));
+  ++buckets_;
+}
+
+void HashBuckets::remove_bucket() {
+  move_chain(bucket(buckets_ - 1), split_point(buckets_ - 1));
+  --buckets_;
+}
+
+}  // namespace lockstep::detail

@@ -1,0 +1,79 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// HashBuckets is a chained hash table that grows and shrinks one bucket at a time: linear hashing (Litwin, VLDB 1980).
+/// The buckets are stored in segments of 8, 16, 32 and so on, which never move.
+///
+/// Chains are sorted by bit-reversed hash, the "split order" of Shalev and Shavit (JACM 2006). Splitting a bucket thus
+/// cuts its chain in two, and the order of all nodes is independent of the number of buckets.
+
+#include <bit>
+
+#include "lockstep/detail/elements.hpp"
+
+namespace lockstep::detail {
+
+/// The start of each block in a chain.
+struct HashNode {
+  Link next;
+  std::uint32_t hash;
+};
+static_assert(sizeof(HashNode) == 8);
+
+class HashBuckets {
+ public:
+  [[nodiscard]] static const HashNode& node(Link link) { return *block_at<HashNode>(link); }
+  /// Compares two hashes in split order.
+  [[nodiscard]] static bool is_before(std::uint32_t a, std::uint32_t b) { return (b & (a ^ b) & -(a ^ b)) != 0; }
+
+  [[nodiscard]] std::size_t size() const { return size_; }
+  /// Returns the head of the chain for `hash`. The table must be non-empty, or prepare_insert() must have been called.
+  [[nodiscard]] const Link& chain(std::uint32_t hash) const { return bucket(hash & mask_for(hash)); }
+  [[nodiscard]] Link first() const { return size_ == 0 ? Link{} : chain(first_hash_); }
+  /// Returns the node after `link` in split order, or null.
+  [[nodiscard]] Link next(Link link) const {
+    return node(link).next.is_null() ? next_chain(node(link).hash) : node(link).next;
+  }
+  /// Returns the first node after the chain for `hash`, or null.
+  [[nodiscard]] Link next_chain(std::uint32_t hash) const;
+
+  /// Adds the buckets for one more node.
+  void prepare_insert();
+  /// Inserts a node at `slot`, which is a link in the chain for `hash`.
+  void insert(const Link& slot, Link link, std::uint32_t hash);
+  /// Unlinks the node that `slot` refers to.
+  void erase(const Link& slot);
+  /// Frees the buckets, and calls `free_node` for each node.
+  void free_all(void (*free_node)(Link)) const noexcept;
+
+ private:
+  static constexpr std::uint32_t first_buckets = 8;
+  static constexpr std::uint32_t max_segments = 28;
+
+  [[nodiscard]] static std::uint32_t segment_of(std::uint32_t index) {
+    return static_cast<std::uint32_t>(std::bit_width(index + first_buckets)) - 4;
+  }
+  [[nodiscard]] static std::uint64_t segment_bytes(std::uint32_t segment) {
+    return first_buckets * sizeof(Link) << segment;
+  }
+  [[nodiscard]] const Link* segments() const { return block_at<Link>(directory_); }
+  [[nodiscard]] const Link& bucket(std::uint32_t index) const {
+    const std::uint32_t segment = segment_of(index);
+    return block_at<Link>(segments()[segment])[index + first_buckets - (first_buckets << segment)];
+  }
+  /// Returns the bits of `hash` that select its bucket. A bucket that has been split uses one more bit.
+  [[nodiscard]] std::uint32_t mask_for(std::uint32_t hash) const {
+    const std::uint32_t high = std::bit_floor(buckets_);
+    return (high << static_cast<int>((hash & (high - 1)) < buckets_ - high)) - 1;
+  }
+  [[nodiscard]] const Link& split_point(std::uint32_t index) const;
+  void add_bucket();
+  void remove_bucket();
+
+  Link directory_;  // An array of max_segments links to segments.
+  std::uint32_t buckets_ = 0;
+  std::uint32_t size_ = 0;
+  std::uint32_t first_hash_ = 0;  // Hash of the first node in split order.
+};
+
+}  // namespace lockstep::detail

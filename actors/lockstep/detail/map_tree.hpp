@@ -1,0 +1,263 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// MapTree is the index of a Map: a B+tree of links to entries. Each entry has its own block and never moves.
+///
+/// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Slots
+/// are not redistributed, so erasing never allocates.
+
+#include "lockstep/detail/map_node.hpp"
+
+namespace lockstep::detail {
+
+/// Counts the events on this thread that removed leaves from a tree. A remembered leaf exists while this is unchanged.
+inline constinit thread_local std::uint64_t map_leaf_removals = 0;
+
+template <class K, class V>
+class MapTree {
+  using Traits = KeyTraits<K>;
+  using Key = KeyArg<K>;
+  using Inner = MapInner<K>;
+
+ public:
+  using Entry = std::pair<const K, V>;
+  static constexpr bool is_ordered = true;
+
+  /// Identifies an entry, or the end if `link` is null. The other fields record where the link was last seen.
+  struct Position {
+    Link link = {};
+    std::uint32_t index = 0;
+    const MapLeaf* leaf = nullptr;
+    std::uint64_t leaf_removals = 0;
+  };
+
+  [[nodiscard]] static constexpr std::size_t block_bytes() { return sizeof(Entry); }
+  [[nodiscard]] static Entry& entry(Link link) { return *block_at<Entry>(link); }
+  [[nodiscard]] std::size_t size() const { return size_; }
+
+  [[nodiscard]] Position find(Key key) const {
+    if (size_ == 0) return {};
+    const MapLeaf& leaf = leaf_at(descend(key));
+    const std::string_view labels(reinterpret_cast<const char*>(leaf.labels), leaf.count);
+    const auto label = static_cast<char>(label_of(key));
+    for (std::size_t i = labels.find(label); i != labels.npos; i = labels.find(label, i + 1)) {
+      if (has_key(leaf.links[i], key)) return position(leaf, static_cast<std::uint32_t>(i));
+    }
+    if constexpr (!has_bytewise_equality) {
+      const std::uint32_t index = rank(leaf, key);
+      if (index < leaf.count && has_key(leaf.links[index], key)) return position(leaf, index);
+    }
+    return {};
+  }
+  [[nodiscard]] Position lower_bound(Key key) const {
+    if (size_ == 0) return {};
+    const MapLeaf& leaf = leaf_at(descend(key));
+    return position_from(leaf, rank(leaf, key));
+  }
+  [[nodiscard]] Position upper_bound(Key key) const {
+    const Position at = lower_bound(key);
+    return !at.link.is_null() && has_key(at.link, key) ? next(at) : at;
+  }
+
+  /// Returns the current position of an entry. Traps if the entry is not in the tree.
+  [[nodiscard]] Position checked(Position at) const {
+    require(!at.link.is_null(), "Map iterator is at the end");
+    if (at.leaf_removals == map_leaf_removals && at.leaf->links[at.index] == at.link) return at;
+    const Position found = lower_bound(key_of(at.link));
+    require(found.link == at.link, "Map iterator refers to an erased entry, or its Map has moved");
+    return found;
+  }
+  [[nodiscard]] Position first() const { return size_ == 0 ? Position{} : position(leaf_at(first_), 0); }
+  [[nodiscard]] Position next(Position at) const {
+    at = checked(at);
+    return position_from(*at.leaf, at.index + 1);
+  }
+  [[nodiscard]] Position previous(Position at) const {
+    if (!at.link.is_null()) at = checked(at);
+    if (at.index != 0) return position(*at.leaf, at.index - 1);
+    const Link leaf = at.link.is_null() ? last_ : at.leaf->prev;
+    require(!leaf.is_null(), "Map iterator was decremented at the beginning");
+    return position(leaf_at(leaf), leaf_at(leaf).count - 1);
+  }
+
+  /// Adds an entry whose key is absent.
+  Position insert(Link link) {
+    if (root_.is_null()) root_ = first_ = last_ = allocate_block(sizeof(MapLeaf));
+    const Key key = key_of(link);
+    Path path;
+    const Link leaf_link = descend(key, &path);
+    MapLeaf& leaf = leaf_at(leaf_link);
+    const std::uint32_t index = rank(leaf, key);
+    const Link right = insert_or_split(leaf, index, label_of(key), link, leaf_link == last_);
+    ++size_;
+    if (right.is_null()) return position(leaf, index);
+    connect(right, leaf.next);
+    connect(leaf_link, right);
+    add_leaf(path, right);
+    return index < leaf.count ? position(leaf, index) : position(leaf_at(right), index - leaf.count);
+  }
+  /// Removes the link at a current position. The caller frees the entry.
+  void erase(Position at) {
+    auto& leaf = const_cast<MapLeaf&>(*at.leaf);
+    leaf.erase(at.index);
+    --size_;
+    if (leaf.count < MapLeaf::capacity / 4) shrink(key_of(at.link));
+  }
+  /// Frees all nodes, and calls `free_entry(link)` for each entry.
+  void free_all(auto free_entry) const noexcept {
+    if (root_.is_null()) return;
+    ++map_leaf_removals;
+    free_subtree(root_, free_entry);
+  }
+  /// Returns the contents and leaves this tree empty.
+  MapTree take() noexcept {
+    ++map_leaf_removals;
+    return std::exchange(*this, {});
+  }
+
+ private:
+  // An aggregate's operator< may ignore some bytes, so equivalent keys may have different labels.
+  static constexpr bool has_bytewise_equality = std::is_scalar_v<K> || std::is_same_v<K, String>;
+
+  struct Step {
+    Inner* parent;
+    std::uint32_t child;
+  };
+  struct Path {  // The steps from the root to a leaf.
+    Step steps[32];
+    std::uint32_t depth = 0;
+  };
+
+  [[nodiscard]] static MapLeaf& leaf_at(Link link) { return *block_at<MapLeaf>(link); }
+  [[nodiscard]] static Inner& inner_at(Link link) { return *block_at<Inner>(link); }
+  [[nodiscard]] static std::uint32_t level_of(Link node) {
+    return block_at<std::uint32_t>(node)[offsetof(MapLeaf, level) / sizeof(std::uint32_t)];
+  }
+  [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
+  [[nodiscard]] static std::uint8_t label_of(Key key) { return static_cast<std::uint8_t>(Traits::hash(key) >> 56); }
+  [[nodiscard]] static bool has_key(Link link, Key key) {
+    if constexpr (has_bytewise_equality) return key_of(link) == key;
+    return !Traits::less(key_of(link), key) && !Traits::less(key, key_of(link));
+  }
+  /// Counts the keys of a leaf that are < `key`.
+  [[nodiscard]] static std::uint32_t rank(const MapLeaf& leaf, Key key) {
+    const auto is_before = [&](Link link) { return Traits::less(key_of(link), key); };
+    return static_cast<std::uint32_t>(std::partition_point(leaf.links, leaf.links + leaf.count, is_before) -
+                                      leaf.links);
+  }
+  [[nodiscard]] static Position position(const MapLeaf& leaf, std::uint32_t index) {
+    return {leaf.links[index], index, &leaf, map_leaf_removals};
+  }
+  /// Like position(), but continues in the next leaf if `index` is past the last entry.
+  [[nodiscard]] static Position position_from(const MapLeaf& leaf, std::uint32_t index) {
+    if (index < leaf.count) return position(leaf, index);
+    return leaf.next.is_null() ? Position{} : position(leaf_at(leaf.next), 0);
+  }
+
+  /// Returns the leaf whose range contains `key`.
+  Link descend(Key key, Path* path = nullptr) const {
+    Link link = root_;
+    for (std::uint32_t level = level_of(root_); level != 0; --level) {
+      Inner& node = inner_at(link);
+      const std::uint32_t child = count_up_to(node.labels + 1, node.count - 1, key);
+      if (path != nullptr) path->steps[path->depth++] = {&node, child};
+      link = node.links[child];
+    }
+    return link;
+  }
+  /// Makes two leaves adjacent. A null link stands for an end of the list.
+  void connect(Link left, Link right) {
+    (left.is_null() ? first_ : writable(leaf_at(left).next)) = right;
+    (right.is_null() ? last_ : writable(leaf_at(right).prev)) = left;
+  }
+
+  /// Inserts a slot. If `node` is full, splits it and returns the new right sibling. Appending to the last node of a
+  /// level leaves that node full, so that ascending inserts waste no space.
+  template <class Node, class Label>
+  static Link insert_or_split(Node& node, std::uint32_t index, Label label, Link link, bool is_last) {
+    if (node.count < Node::capacity) {
+      node.insert(index, std::move(label), link);
+      return {};
+    }
+    const std::uint32_t kept = is_last && index == node.count ? node.count : node.count / 2;
+    const Link right_link = allocate_block(sizeof(Node));
+    Node& right = *block_at<Node>(right_link);
+    node.move_tail(kept, right);
+    right.level = node.level;
+    (index < kept ? node : right).insert(index < kept ? index : index - kept, std::move(label), link);
+    return right_link;
+  }
+  /// Adds `right` as the next sibling of the leaf at the end of `path`, splitting parents as needed.
+  [[gnu::noinline]] void add_leaf(Path& path, Link right) {
+    const bool is_last = right == last_;
+    K bound = Traits::make(key_of(leaf_at(right).links[0]));
+    while (path.depth != 0) {
+      const auto [parent, child] = path.steps[--path.depth];
+      right = insert_or_split(*parent, child + 1, std::move(bound), right, is_last);
+      if (right.is_null()) return;
+      bound = std::move(inner_at(right).labels[0]);
+    }
+    LOCKSTEP_ASSERT(level_of(root_) < std::size(path.steps), "tree height must fit in a Path");
+    const Link link = allocate_block(sizeof(Inner));
+    Inner& root = inner_at(link);
+    root.insert(0, K{}, root_);
+    root.insert(1, std::move(bound), right);
+    root.level = level_of(root_) + 1;
+    root_ = link;
+  }
+
+  /// Removes empty nodes and merges sparse nodes on the path to `key`.
+  [[gnu::noinline]] void shrink(Key key) {
+    if (size_ == 0) return free_block(take().root_, sizeof(MapLeaf));
+    Path path;
+    descend(key, &path);
+    bool removed = path.depth != 0 && remove_if_sparse<MapLeaf>(path.steps[--path.depth]);
+    while (removed && path.depth != 0) removed = remove_if_sparse<Inner>(path.steps[--path.depth]);
+    while (level_of(root_) != 0 && inner_at(root_).count == 1) {
+      free_inner(std::exchange(root_, inner_at(root_).links[0]));
+    }
+  }
+  /// Removes a child if it is empty, or merges it with a sibling if it is sparse. Returns true if a node was freed.
+  template <class Node>
+  bool remove_if_sparse(Step step) {
+    Inner& parent = *step.parent;
+    const auto child = [&](std::uint32_t index) -> Node& { return *block_at<Node>(parent.links[index]); };
+    std::uint32_t at = step.child;
+    if (child(at).count != 0) {
+      if (child(at).count >= Node::capacity / 4 || parent.count == 1) return false;
+      at = std::max(at, 1U);
+      if (child(at - 1).count + child(at).count >= Node::capacity) return false;
+      if constexpr (std::is_same_v<Node, Inner>) std::swap(writable(child(at).labels[0]), writable(parent.labels[at]));
+      child(at).move_tail(0, child(at - 1));
+    }
+    if constexpr (std::is_same_v<Node, MapLeaf>) {
+      connect(child(at).prev, child(at).next);
+      ++map_leaf_removals;
+    }
+    const Link link = parent.links[at];
+    parent.erase(at);
+    free_block(link, sizeof(Node));
+    return true;
+  }
+
+  static void free_inner(Link link) noexcept {
+    destroy(inner_at(link).labels, inner_at(link).count);
+    free_block(link, sizeof(Inner));
+  }
+  /// Frees in descending key order, so that the free lists return the blocks in ascending order.
+  static void free_subtree(Link link, auto free_entry) noexcept {
+    if (level_of(link) == 0) {
+      for (std::uint32_t i = leaf_at(link).count; i-- > 0;) free_entry(leaf_at(link).links[i]);
+      return free_block(link, sizeof(MapLeaf));
+    }
+    for (std::uint32_t i = inner_at(link).count; i-- > 0;) free_subtree(inner_at(link).links[i], free_entry);
+    free_inner(link);
+  }
+
+  Link root_;
+  Link first_;  // first_ and last_ are the leftmost and rightmost leaves.
+  Link last_;
+  std::uint32_t size_ = 0;
+};
+
+}  // namespace lockstep::detail

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Element access and iterators for Vector and Ring. An iterator holds an index and dereferences through the
+/// container's operator[]. Every access is therefore bounds-checked, and every mutable access is saved for undo.
+
+#include <compare>
+#include <iterator>
+
+#include "lockstep/detail/elements.hpp"
+
+namespace lockstep::detail {
+
+/// Tells an iterator how its container has changed since the iterator was created.
+struct SequenceOrigin {
+  Link block;              ///< The block that holds the elements.
+  std::uint32_t head = 0;  ///< Increases by one, modulo 2^32, for each element removed from the front of a Ring.
+};
+
+/// `Owner` and `T` are const in a const_iterator.
+template <class Owner, class T>
+class SequenceIterator {
+ public:
+  using iterator_category = std::random_access_iterator_tag;
+  using value_type = std::remove_const_t<T>;
+  using difference_type = std::ptrdiff_t;
+  using reference = T&;
+  using pointer = T*;
+
+  SequenceIterator() = default;
+  SequenceIterator(Owner& owner, std::size_t index) : owner_(&owner), origin_(owner.origin()), index_(index) {}
+  template <class Mutable>
+    requires std::is_same_v<const Mutable, Owner>
+  SequenceIterator(const SequenceIterator<Mutable, value_type>& other)
+      : owner_(other.owner_), origin_(other.origin_), index_(other.index_) {}
+
+  /// Returns the current index of the element. Traps unless this is a valid iterator of `owner`.
+  [[nodiscard]] std::size_t index_in(const Owner* owner) const {
+    require(owner != nullptr && owner == owner_ && owner->origin().block == origin_.block,
+            "iterator belongs to another container, or its container has grown or moved");
+    return index_from(owner->origin());
+  }
+
+  T& operator*() const {
+    const std::size_t index = index_in(owner_);
+    return (*owner_)[index];
+  }
+  T* operator->() const { return &**this; }
+  T& operator[](difference_type n) const { return *(*this + n); }
+
+  SequenceIterator& operator+=(difference_type n) {
+    index_ += static_cast<std::size_t>(n);
+    return *this;
+  }
+  SequenceIterator& operator-=(difference_type n) { return *this += -n; }
+  SequenceIterator& operator++() { return *this += 1; }
+  SequenceIterator& operator--() { return *this -= 1; }
+  SequenceIterator operator++(int) { return std::exchange(*this, *this + 1); }
+  SequenceIterator operator--(int) { return std::exchange(*this, *this - 1); }
+
+  friend SequenceIterator operator+(SequenceIterator at, difference_type n) { return at += n; }
+  friend SequenceIterator operator+(difference_type n, SequenceIterator at) { return at += n; }
+  friend SequenceIterator operator-(SequenceIterator at, difference_type n) { return at -= n; }
+  friend difference_type operator-(const SequenceIterator& a, const SequenceIterator& b) {
+    return static_cast<difference_type>(a.index_ - b.index_from(a.origin_));
+  }
+  friend bool operator==(const SequenceIterator& a, const SequenceIterator& b) { return a - b == 0; }
+  friend std::strong_ordering operator<=>(const SequenceIterator& a, const SequenceIterator& b) { return a - b <=> 0; }
+
+ private:
+  template <class, class>
+  friend class SequenceIterator;
+
+  [[nodiscard]] std::size_t index_from(SequenceOrigin origin) const {
+    return index_ - static_cast<std::size_t>(static_cast<std::int32_t>(origin.head - origin_.head));
+  }
+
+  Owner* owner_ = nullptr;
+  SequenceOrigin origin_;
+  std::size_t index_ = 0;
+};
+
+/// The base class of Vector and Ring. `Derived` provides size(), peek() and origin().
+template <class Derived, class T>
+class Sequence {
+ public:
+  using value_type = T;
+  using size_type = std::size_t;
+  using difference_type = std::ptrdiff_t;
+  using reference = T&;
+  using const_reference = const T&;
+  using iterator = SequenceIterator<Derived, T>;
+  using const_iterator = SequenceIterator<const Derived, const T>;
+
+  [[nodiscard]] bool empty() const { return self().size() == 0; }
+
+  /// These functions trap if the element does not exist. The non-const overloads save the element for undo.
+  [[nodiscard]] T& operator[](std::size_t index) { return writable(self().peek(index)); }
+  [[nodiscard]] const T& operator[](std::size_t index) const { return self().peek(index); }
+  [[nodiscard]] T& at(std::size_t index) { return (*this)[index]; }
+  [[nodiscard]] const T& at(std::size_t index) const { return (*this)[index]; }
+  [[nodiscard]] T& front() { return at(0); }
+  [[nodiscard]] const T& front() const { return at(0); }
+  [[nodiscard]] T& back() { return at(self().size() - 1); }
+  [[nodiscard]] const T& back() const { return at(self().size() - 1); }
+
+  [[nodiscard]] iterator begin() { return {self(), 0}; }
+  [[nodiscard]] iterator end() { return {self(), self().size()}; }
+  [[nodiscard]] const_iterator begin() const { return {self(), 0}; }
+  [[nodiscard]] const_iterator end() const { return {self(), self().size()}; }
+  [[nodiscard]] const_iterator cbegin() const { return begin(); }
+  [[nodiscard]] const_iterator cend() const { return end(); }
+  [[nodiscard]] auto rbegin() { return std::reverse_iterator(end()); }
+  [[nodiscard]] auto rend() { return std::reverse_iterator(begin()); }
+  [[nodiscard]] auto rbegin() const { return std::reverse_iterator(end()); }
+  [[nodiscard]] auto rend() const { return std::reverse_iterator(begin()); }
+
+  friend bool operator==(const Derived& a, const Derived& b) {
+    return std::equal(a.begin(), a.end(), b.begin(), b.end());
+  }
+
+ private:
+  [[nodiscard]] Derived& self() { return static_cast<Derived&>(*this); }
+  [[nodiscard]] const Derived& self() const { return static_cast<const Derived&>(*this); }
+};
+
+}  // namespace lockstep::detail

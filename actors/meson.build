@@ -6,9 +6,12 @@ actors_sources = files(
   'lockstep/detail/calls.cpp',
   'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',
+  'lockstep/detail/state_reader.cpp',
+  'lockstep/detail/state_text.cpp',
   'lockstep/detail/timers.cpp',
   'lockstep/detail/write_barrier.cpp',
   'lockstep/state_descriptor.cpp',
+  'lockstep/state_view.cpp',
 )
 actors_deps = [base_dep, flatbuffers_dep, declare_dependency(include_directories: '.')]
 actors_lib = static_library('lockstep_actors', actors_sources, dependencies: [actors_deps, pch_dep])
@@ -28,6 +31,7 @@ actors_tests = files(
   'lockstep/pool_test.cpp',
   'lockstep/ring_test.cpp',
   'lockstep/state_descriptor_test.cpp',
+  'lockstep/state_view_test.cpp',
   'lockstep/string_test.cpp',
   'lockstep/vector_test.cpp',
 )

@@ -15,6 +15,7 @@ if get_option('fuzz')
     'native': hostile_dep,
     'resp': hostile_dep,
     'verify': hostile_dep,
+    'state': actors_dep,
     'peer': hostile_peer_dep,
     'journal': [replay_dep, fakes_dep],
   }

@@ -20,6 +20,12 @@ struct HashNode {
 };
 static_assert(sizeof(HashNode) == 8);
 
+/// Returns the bits of `hash` that select one of `buckets` buckets. A bucket that has been split uses one more bit.
+[[nodiscard]] inline std::uint32_t bucket_mask(std::uint32_t hash, std::uint32_t buckets) {
+  const std::uint32_t high = std::bit_floor(buckets);
+  return (high << static_cast<int>((hash & (high - 1)) < buckets - high)) - 1;
+}
+
 class HashBuckets {
  public:
   [[nodiscard]] static const HashNode& node(Link link) { return *block_at<HashNode>(link); }
@@ -61,11 +67,7 @@ class HashBuckets {
     const std::uint32_t segment = segment_of(index);
     return block_at<Link>(segments()[segment])[index + first_buckets - (first_buckets << segment)];
   }
-  /// Returns the bits of `hash` that select its bucket. A bucket that has been split uses one more bit.
-  [[nodiscard]] std::uint32_t mask_for(std::uint32_t hash) const {
-    const std::uint32_t high = std::bit_floor(buckets_);
-    return (high << static_cast<int>((hash & (high - 1)) < buckets_ - high)) - 1;
-  }
+  [[nodiscard]] std::uint32_t mask_for(std::uint32_t hash) const { return bucket_mask(hash, buckets_); }
   [[nodiscard]] const Link& split_point(std::uint32_t index) const;
   void add_bucket();
   void remove_bucket();

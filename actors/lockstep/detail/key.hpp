@@ -26,6 +26,17 @@ namespace lockstep::detail {
   return fold_multiply(word ^ 0x9E3779B97F4A7C15ULL, seed ^ 0xE7037ED1A0B428DBULL);
 }
 
+/// Hashes the bytes of any key other than a String.
+[[nodiscard, gnu::always_inline]] inline std::uint64_t hash_fixed_key(const void* key, std::size_t bytes) {
+  std::uint64_t hash = 0;
+  for (std::size_t at = 0; at < bytes; at += 8) {
+    std::uint64_t word = 0;
+    std::memcpy(&word, static_cast<const std::byte*>(key) + at, bytes - at < 8 ? bytes - at : 8);
+    hash = hash_word(word, hash);
+  }
+  return hash;
+}
+
 template <class K>
 struct KeyTraits {
   static_assert(std::is_trivially_copyable_v<K> && Persistent<K>,
@@ -37,21 +48,7 @@ struct KeyTraits {
   [[nodiscard]] static bool less(Arg a, Arg b) { return a < b; }
   [[nodiscard]] static bool equal(Arg a, Arg b) { return a == b; }
   [[nodiscard]] static bool bytes_less(Arg a, Arg b) { return std::memcmp(&a, &b, sizeof(K)) < 0; }
-
-  [[nodiscard]] static std::uint64_t hash(Arg key) {
-    std::uint64_t hash = 0;
-    std::size_t at = 0;
-    for (; at + 8 <= sizeof(K); at += 8) hash = hash_word(word_at(key, at, 8), hash);
-    if constexpr (sizeof(K) % 8 != 0) hash = hash_word(word_at(key, at, sizeof(K) % 8), hash);
-    return hash;
-  }
-
- private:
-  [[nodiscard]] static std::uint64_t word_at(const K& key, std::size_t at, std::size_t bytes) {
-    std::uint64_t word = 0;
-    std::memcpy(&word, reinterpret_cast<const std::byte*>(&key) + at, bytes);
-    return word;
-  }
+  [[nodiscard]] static std::uint64_t hash(Arg key) { return hash_fixed_key(&key, sizeof(K)); }
 };
 
 template <>

@@ -57,9 +57,12 @@ struct MapNode {
 using MapLeaf = MapNode<std::uint8_t, 48>;
 static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offsetof(MapLeaf, links) == 64);
 
-/// An inner node takes about 512 bytes.
+/// Returns the number of children for which an inner node takes about 512 bytes.
+[[nodiscard]] constexpr std::uint32_t map_inner_capacity(std::size_t key_bytes) {
+  return std::max(8U, static_cast<std::uint32_t>(496 / (key_bytes + sizeof(Link))));
+}
 template <class K>
-using MapInner = MapNode<K, std::max<std::uint32_t>(8, 496 / (sizeof(K) + sizeof(Link)))>;
+using MapInner = MapNode<K, map_inner_capacity(sizeof(K))>;
 
 /// Counts the keys in a sorted array that are <= `key`, using a branchless search.
 template <class K>

@@ -1,0 +1,347 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/state_reader.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <bit>
+#include <cstring>
+
+#include "base/aligned_buffer.hpp"
+#include "lockstep/detail/hash_buckets.hpp"
+#include "lockstep/detail/key.hpp"
+#include "lockstep/detail/map_node.hpp"
+#include "lockstep/detail/state_text.hpp"
+
+namespace lockstep::detail {
+namespace {
+
+// The inline bytes of each container, for the layout versions that reader_kind() accepts.
+struct StoredString {
+  static constexpr std::uint32_t inline_bytes = 12;
+  std::uint32_t size;
+  Link data;  // A short string stores its characters from here on.
+  std::uint32_t capacity, zero;
+};
+struct StoredVector {
+  Link data;
+  std::uint32_t size, capacity, zero;
+};
+struct StoredRing {
+  Link data;
+  std::uint32_t head, size, log2_capacity;
+};
+struct StoredPool {
+  Link directory;
+  std::uint32_t slots, free, size, base_generation, zero;
+};
+struct StoredMap {
+  Link root, first, last;
+  std::uint32_t size;
+};
+struct StoredHashMap {
+  Link directory;
+  std::uint32_t buckets, size, first_hash;
+};
+
+// Pool and HashMap store their slots in segments that double in size. A directory block links the segments.
+constexpr std::uint64_t first_segment_slots = 8;
+constexpr std::uint64_t directory_links = 28;
+constexpr std::uint64_t slot_prefix_bytes = 8;  // Precedes a Pool object or a HashMap entry.
+constexpr std::uint32_t max_tree_levels = 32;
+
+StateReader::Kind reader_kind(const StateType& type) {
+  using Kind = StateReader::Kind;
+  static constexpr std::pair<std::string_view, Kind> kinds[] = {
+      {"int", Kind::number},      {"uint", Kind::number},        {"struct", Kind::structure},
+      {"bool", Kind::number},     {"fixed", Kind::number},       {"float", Kind::number},
+      {"string/1", Kind::string}, {"array", Kind::array},        {"optional/1", Kind::optional},
+      {"vector/1", Kind::vector}, {"ring/2", Kind::ring},        {"pool/1", Kind::pool},
+      {"map/2", Kind::map},       {"hash_map/2", Kind::hash_map}};
+  for (const auto& [name, kind] : kinds) {
+    if (name == type.kind) return kind;
+  }
+  throw StateError(
+      fmt::format("cannot read container format {}; use the version of lockstep that wrote it", type.kind));
+}
+
+std::uint64_t pool_slot_bytes(const StateType& object) {
+  return round_up(round_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
+}
+
+std::string_view key_bytes(const StateView& key) {
+  StateWalk walk;
+  return StateReader(key, walk).bytes();
+}
+
+}  // namespace
+
+void StateReader::require(bool condition, const char* fault) const {
+  if (condition) return;
+  throw StateError(fmt::format("cannot read the {} at offset {} of the image: {}", view_.descriptor().name_of(type_),
+                               view_.offset_, fault));
+}
+
+std::string_view StateReader::read(std::uint64_t offset, std::uint64_t count) const {
+  const std::span<const std::byte> image = view_.image_;
+  require(offset <= image.size() && count <= image.size() - offset, "a block is out of bounds");
+  return {reinterpret_cast<const char*>(image.data()) + offset, count};
+}
+
+template <class T>
+T StateReader::load(std::uint64_t offset) const {
+  T value;
+  std::memcpy(&value, read(offset, sizeof value).data(), sizeof value);
+  return value;
+}
+
+template <class Header>
+Header StateReader::header() const {
+  require(type_.bytes == sizeof(Header), "the descriptor has the wrong size");
+  return load<Header>(view_.offset_);
+}
+
+StateReader::StateReader(const StateView& view, StateWalk& walk)
+    : view_(view), walk_(walk), type_(stored_type(view.descriptor(), view.type())), kind_(reader_kind(type_)) {
+  visit_storage();
+}
+
+std::uint64_t StateReader::follow(Link link) const {
+  require(link.units > Arena::first_block.units, "a link is null or points to a header");
+  return std::uint64_t{link.units} << 4;
+}
+
+/// Checks a block of `count` bytes, adds it to the traversal and returns its offset.
+std::uint64_t StateReader::visit_block(Link link, std::uint64_t count) const {
+  if (count == 0) return 0;
+  const std::uint64_t offset = follow(link);
+  walk_.visited_bytes += read(offset, count).size();
+  require(walk_.visited_bytes <= view_.image_.size(), "blocks overlap or form a cycle");
+  if (walk_.target - offset < class_bytes(size_class(static_cast<std::uint32_t>(count)))) walk_.met_target = true;
+  return offset;
+}
+
+/// Checks the container's header and visits its arrays. Tree nodes and map entries are visited during iteration.
+void StateReader::visit_storage() const {
+  if (kind_ == Kind::string) {
+    const auto text = header<StoredString>();
+    if (text.size <= StoredString::inline_bytes) return;
+    require(text.size <= text.capacity, "the size exceeds the capacity");
+    visit_block(text.data, text.capacity);
+  } else if (kind_ == Kind::vector) {
+    const auto list = header<StoredVector>();
+    require(list.size <= list.capacity, "the size exceeds the capacity");
+    visit_block(list.data, std::uint64_t{list.capacity} * part(0).bytes);
+  } else if (kind_ == Kind::ring) {
+    const auto queue = header<StoredRing>();
+    require(queue.log2_capacity < 32, "the capacity is invalid");
+    const std::uint64_t capacity = queue.data.is_null() ? 0 : 1U << queue.log2_capacity;
+    require(queue.size <= capacity, "the size exceeds the capacity");
+    visit_block(queue.data, capacity * part(0).bytes);
+  } else if (kind_ == Kind::pool) {
+    visit_segments(header<StoredPool>().directory, header<StoredPool>().slots, pool_slot_bytes(part(0)));
+  } else if (kind_ == Kind::hash_map) {
+    visit_segments(header<StoredHashMap>().directory, header<StoredHashMap>().buckets, sizeof(Link));
+  }
+}
+
+void StateReader::visit_segments(Link directory, std::uint64_t slots, std::uint64_t slot_bytes) const {
+  if (slots == 0) return;
+  std::uint64_t link_at = visit_block(directory, directory_links * sizeof(Link));
+  for (std::uint64_t count = first_segment_slots; count - first_segment_slots < slots; count *= 2) {
+    visit_block(load<Link>(link_at), count * slot_bytes);
+    link_at += sizeof(Link);
+  }
+}
+
+std::uint64_t StateReader::segment_slot(Link directory, std::uint64_t index, std::uint64_t slot_bytes) const {
+  const std::uint64_t count = std::bit_floor(index + first_segment_slots);
+  const auto segment = static_cast<std::uint64_t>(std::countr_zero(count / first_segment_slots));
+  return follow(load<Link>(follow(directory) + segment * sizeof(Link))) +
+         (index + first_segment_slots - count) * slot_bytes;
+}
+
+const StateType& StateReader::part(std::size_t index) const {
+  return view_.descriptor().type(type_.parts[index]);
+}
+
+/// Returns a view of the value at `offset`, which has the type of part `index`.
+StateView StateReader::child(std::size_t index, std::uint64_t offset) const {
+  require(view_.depth_ < StateView::max_depth, "values are nested too deeply or form a cycle");
+  StateView view = view_;
+  view.type_ = &part(index);
+  view.offset_ = offset;
+  view.depth_ += 1;
+  return view;
+}
+
+std::string_view StateReader::bytes() const {
+  if (kind_ != Kind::string) return read(view_.offset_, type_.bytes);
+  const auto text = header<StoredString>();
+  return read(text.size <= StoredString::inline_bytes ? view_.offset_ + sizeof text.size : follow(text.data),
+              text.size);
+}
+
+std::uint64_t StateReader::size() const {
+  switch (kind_) {
+    case Kind::number:
+    case Kind::string:
+      break;
+    case Kind::structure:
+      return type_.parts.size();
+    case Kind::array:
+      return type_.parameter;
+    case Kind::optional:
+      return load<std::uint8_t>(view_.offset_ + part(0).bytes) != 0 ? 1 : 0;
+    case Kind::vector:
+      return header<StoredVector>().size;
+    case Kind::ring:
+      return header<StoredRing>().size;
+    case Kind::pool:
+      return header<StoredPool>().size;
+    case Kind::map:
+      return header<StoredMap>().size;
+    case Kind::hash_map:
+      return header<StoredHashMap>().size;
+  }
+  return 0;
+}
+
+std::optional<StateEntry> StateReader::at(std::uint64_t index) const {
+  if (kind_ == Kind::pool) return pool_slot(index);
+  if (index >= size()) return std::nullopt;
+  if (kind_ == Kind::structure)
+    return StateEntry{child(index, view_.offset_ + type_.parts[index].offset), type_.parts[index].name};
+  if (kind_ == Kind::optional) return StateEntry{child(0, view_.offset_)};
+  std::uint64_t data = view_.offset_;
+  std::uint64_t slot = index;
+  if (kind_ == Kind::vector) data = follow(header<StoredVector>().data);
+  if (kind_ == Kind::ring) {
+    const auto queue = header<StoredRing>();
+    data = follow(queue.data);
+    slot = (queue.head + index) % (1U << queue.log2_capacity);
+  }
+  return StateEntry{.value = child(0, data + slot * part(0).bytes), .index = index};
+}
+
+std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
+  const auto stored = header<StoredPool>();
+  if (index >= stored.slots) return std::nullopt;
+  const std::uint64_t slot = segment_slot(stored.directory, index, pool_slot_bytes(part(0)));
+  const auto generation = load<std::uint32_t>(slot);
+  if (generation % 2 == 0) return std::nullopt;
+  return StateEntry{.value = child(0, slot + round_up(slot_prefix_bytes, part(0).alignment)),
+                    .index = index,
+                    .generation = generation};
+}
+
+/// Returns the map entry in a block that holds `prefix_bytes`, a key and a value.
+StateEntry StateReader::visit_pair(Link link, std::uint64_t prefix_bytes) const {
+  const std::uint64_t key_at = round_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
+  const std::uint64_t value_at = round_up(key_at + part(0).bytes, part(1).alignment);
+  const std::uint64_t block = visit_block(link, value_at + part(1).bytes);
+  return {.value = child(1, block + value_at), .key = child(0, block + key_at)};
+}
+
+/// Visits the entries of a subtree or, if `key` is not null, only those of the leaf that may hold the key.
+bool StateReader::visit_tree(Link link, std::uint32_t parent_level, const std::string_view* key,
+                             const Visit& visit) const {
+  constexpr std::uint64_t labels_at = offsetof(MapLeaf, labels);
+  const auto node = load<MapLeaf>(follow(link));  // An inner node is larger and starts with the same fields.
+  require(node.level < parent_level, "tree nodes form a cycle");
+  const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : map_inner_capacity(part(0).bytes);
+  require(node.count <= capacity, "a tree node has too many entries");
+  if (node.level == 0) {
+    visit_block(link, sizeof(MapLeaf));
+    return std::all_of(node.links, node.links + node.count, [&](Link entry) { return visit(visit_pair(entry, 0)); });
+  }
+  const std::uint64_t links_at = round_up(labels_at + capacity * part(0).bytes, alignof(Link));
+  const std::uint64_t block = visit_block(link, links_at + capacity * sizeof(Link));
+  for (std::uint64_t i = 0; i < node.count; ++i) {
+    if (key != nullptr && i + 1 < node.count) {
+      const StateView next_label = child(0, block + labels_at + (i + 1) * part(0).bytes);
+      if (compare_keys(view_.descriptor(), part(0), *key, key_bytes(next_label)) >= 0) continue;
+    }
+    const auto subtree = load<Link>(block + links_at + i * sizeof(Link));
+    if (!visit_tree(subtree, node.level, key, visit) || key != nullptr) return false;
+  }
+  return true;
+}
+
+bool StateReader::visit_bucket(std::uint64_t bucket, const Visit& visit) const {
+  const std::uint64_t head = segment_slot(header<StoredHashMap>().directory, bucket, sizeof(Link));
+  for (auto link = load<Link>(head); !link.is_null(); link = load<Link>(follow(link))) {
+    if (!visit(visit_pair(link, slot_prefix_bytes))) return false;
+  }
+  return true;
+}
+
+void StateReader::for_each(const Visit& visit, std::uint64_t first) const {
+  if (kind_ != Kind::pool && !is_map()) {
+    for (std::uint64_t index = first; index < size(); ++index) {
+      if (!visit(*at(index))) return;
+    }
+    return;
+  }
+  std::uint64_t count = 0;
+  const Visit counted = [&](const StateEntry& entry) { return count++ < first || visit(entry); };
+  if (kind_ == Kind::map) {
+    const Link root = header<StoredMap>().root;
+    if (!root.is_null() && !visit_tree(root, max_tree_levels, nullptr, counted)) return;
+  } else if (kind_ == Kind::hash_map) {
+    for (std::uint64_t bucket = 0; bucket < header<StoredHashMap>().buckets; ++bucket) {
+      if (!visit_bucket(bucket, counted)) return;
+    }
+  } else {
+    for (std::uint64_t index = 0; index < header<StoredPool>().slots; ++index) {
+      if (const auto entry = pool_slot(index); entry && !counted(*entry)) return;
+    }
+  }
+  require(count == size(), "the size differs from the number of entries");
+}
+
+std::vector<StateEntry> StateReader::entries(std::uint64_t first, std::uint64_t limit) const {
+  std::vector<StateEntry> found;
+  if (limit == 0) return found;
+  const bool unordered = kind_ == Kind::hash_map;
+  const auto add = [&](const StateEntry& entry) {
+    found.push_back(entry);
+    return unordered || found.size() < limit;
+  };
+  for_each(add, unordered ? 0 : first);
+  if (!unordered) return found;
+  first = std::min(first, found.size());
+  const auto begin = found.begin() + static_cast<std::ptrdiff_t>(first);
+  const auto end = begin + static_cast<std::ptrdiff_t>(std::min(limit, found.size() - first));
+  std::ranges::partial_sort(found, end, precedes);
+  return {begin, end};
+}
+
+std::optional<StateEntry> StateReader::find(std::string_view key) const {
+  std::optional<StateEntry> found;
+  if (size() == 0) return found;
+  const Visit match = [&](const StateEntry& entry) {
+    if (key_bytes(*entry.key) == key) found = entry;
+    return !found;
+  };
+  if (kind_ == Kind::hash_map) {
+    const std::uint32_t buckets = header<StoredHashMap>().buckets;
+    require(buckets != 0, "the hash table has no buckets");
+    const bool is_string = part(0).kind == ContainerTraits<String>::kind;
+    const auto hash =
+        static_cast<std::uint32_t>(is_string ? KeyTraits<String>::hash(key) : hash_fixed_key(key.data(), key.size()));
+    visit_bucket(hash & bucket_mask(hash, buckets), match);
+    return found;
+  }
+  visit_tree(header<StoredMap>().root, max_tree_levels, &key, match);
+  StateWalk scan;
+  if (!found && part(0).kind == "struct") StateReader(view_, scan).for_each(match);
+  return found;
+}
+
+bool StateReader::precedes(const StateEntry& a, const StateEntry& b) {
+  if (!a.key) return std::pair(a.index, a.generation) < std::pair(b.index, b.generation);
+  return compare_keys(a.key->descriptor(), a.key->type(), key_bytes(*a.key), key_bytes(*b.key)) < 0;
+}
+
+}  // namespace lockstep::detail

@@ -1,0 +1,77 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// StateReader decodes one value of an untrusted image. It is the only part of StateView that knows the byte layouts of
+/// the containers. Every function throws StateError if the image is corrupt.
+
+#include <functional>
+
+#include "lockstep/detail/arena.hpp"
+#include "lockstep/state_view.hpp"
+
+namespace lockstep::detail {
+
+/// Shared by the readers of one traversal, which visits each value at most once. The blocks of a valid image do not
+/// overlap, so a traversal that visits more bytes than the image has must have met a cycle or a shared block.
+struct StateWalk {
+  std::uint64_t visited_bytes = 0;
+  std::uint64_t target = UINT64_MAX;  ///< An image offset to search for.
+  bool met_target = false;            ///< Set when a visited block contains `target`.
+};
+
+class StateReader {
+ public:
+  enum class Kind { number, string, structure, array, optional, vector, ring, pool, map, hash_map };
+  /// Returns false to end the iteration.
+  using Visit = std::function<bool(const StateEntry&)>;
+
+  StateReader(const StateView& view, StateWalk& walk);
+
+  [[nodiscard]] Kind kind() const { return kind_; }
+  [[nodiscard]] const StateType& type() const { return type_; }
+  [[nodiscard]] bool is_scalar() const { return kind_ == Kind::number || kind_ == Kind::string; }
+  [[nodiscard]] bool is_map() const { return kind_ == Kind::map || kind_ == Kind::hash_map; }
+  /// Returns the characters of a String, or the inline bytes of any other value.
+  [[nodiscard]] std::string_view bytes() const;
+  [[nodiscard]] std::uint64_t size() const;
+
+  /// Visits the fields or elements in storage order, after skipping `first`.
+  void for_each(const Visit& visit, std::uint64_t first = 0) const;
+  /// Implements StateView::entries().
+  [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first, std::uint64_t limit) const;
+  /// Returns a field, an element or a Pool slot by position. The value must not be a map.
+  [[nodiscard]] std::optional<StateEntry> at(std::uint64_t index) const;
+  /// Returns the map entry whose key has the stored bytes `key`.
+  [[nodiscard]] std::optional<StateEntry> find(std::string_view key) const;
+
+  /// Orders two entries of containers of the same type by key, or by index and generation.
+  [[nodiscard]] static bool precedes(const StateEntry& a, const StateEntry& b);
+
+ private:
+  void require(bool condition, const char* fault) const;
+  [[nodiscard]] std::string_view read(std::uint64_t offset, std::uint64_t count) const;
+  template <class T>
+  [[nodiscard]] T load(std::uint64_t offset) const;
+  template <class Header>
+  [[nodiscard]] Header header() const;
+  [[nodiscard]] std::uint64_t follow(Link link) const;
+  std::uint64_t visit_block(Link link, std::uint64_t count) const;
+  [[nodiscard]] const StateType& part(std::size_t index) const;
+  [[nodiscard]] StateView child(std::size_t index, std::uint64_t offset) const;
+
+  [[nodiscard]] std::uint64_t segment_slot(Link directory, std::uint64_t index, std::uint64_t slot_bytes) const;
+  void visit_segments(Link directory, std::uint64_t slots, std::uint64_t slot_bytes) const;
+  [[nodiscard]] std::optional<StateEntry> pool_slot(std::uint64_t index) const;
+  void visit_storage() const;
+
+  [[nodiscard]] StateEntry visit_pair(Link link, std::uint64_t prefix_bytes) const;
+  bool visit_tree(Link link, std::uint32_t parent_level, const std::string_view* key, const Visit& visit) const;
+  bool visit_bucket(std::uint64_t bucket, const Visit& visit) const;
+
+  StateView view_;
+  StateWalk& walk_;
+  const StateType& type_;
+  Kind kind_;
+};
+
+}  // namespace lockstep::detail

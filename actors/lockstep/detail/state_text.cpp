@@ -1,0 +1,188 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/state_text.hpp"
+
+#include <flatbuffers/util.h>
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <cstring>
+
+namespace lockstep::detail {
+namespace {
+
+__extension__ using WideBits = unsigned __int128;
+
+/// Returns nullopt if `bytes` is not UTF-8.
+std::optional<std::string> json_string(std::string_view bytes) {
+  const std::string terminated(bytes);  // EscapeString() reads past a truncated character.
+  std::string text;
+  if (!flatbuffers::EscapeString(terminated.c_str(), terminated.size(), &text, false, true)) return std::nullopt;
+  return text;
+}
+
+std::string quoted_text(std::string_view bytes) {
+  const bool is_utf8 = json_string(bytes).has_value();
+  std::string text = "\"";
+  for (const char c : bytes) {
+    const auto byte = static_cast<std::uint8_t>(c);
+    if (c == '"' || c == '\\') text += '\\';
+    if (byte < 0x20 || byte == 0x7F || (byte >= 0x80 && !is_utf8)) {
+      text += fmt::format("\\x{:02x}", byte);
+    } else {
+      text += c;
+    }
+  }
+  return text + '"';
+}
+
+std::string_view take_before(std::string_view& text, const char* delimiters) {
+  const std::string_view word = text.substr(0, text.find_first_of(delimiters));
+  text.remove_prefix(word.size());
+  return word;
+}
+
+void skip_spaces(std::string_view& text) {
+  while (text.starts_with(' ')) text.remove_prefix(1);
+}
+
+std::string take_string(std::string_view& text) {
+  if (!text.starts_with('"')) return std::string(take_before(text, "]"));
+  text.remove_prefix(1);
+  std::string bytes(take_before(text, "\"\\"));
+  while (text.starts_with('\\')) {
+    std::uint8_t byte = 0;
+    if (text.starts_with("\\\"") || text.starts_with("\\\\")) {
+      bytes += text[1];
+      text.remove_prefix(2);
+    } else if (text.size() > 4 && text[1] == 'x' && std::from_chars(&text[2], &text[4], byte, 16).ptr == &text[4]) {
+      bytes += static_cast<char>(byte);
+      text.remove_prefix(4);
+    } else {
+      throw StateError(R"(a string has an invalid escape; use \", \\ or \xNN)");
+    }
+    bytes += take_before(text, "\"\\");
+  }
+  take_token(text, "\"");
+  return bytes;
+}
+
+std::string take_integer(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
+  const std::string_view word = take_before(text, " ,}]");
+  std::string padded(word);
+  if (type.kind == "fixed" && type.parameter != 0 && !word.empty()) {
+    if (!word.contains('.')) padded += '.';
+    padded.resize(std::max(padded.size(), padded.find('.') + 1 + type.parameter), '0');
+  }
+  WideBits bits = word == "true" ? 1 : 0;
+  for (const char c : padded) {
+    if (c >= '0' && c <= '9') bits = bits * 10 + static_cast<unsigned>(c - '0');
+  }
+  if (word.starts_with('-')) bits = -bits;
+  std::string bytes(reinterpret_cast<const char*>(&bits), type.bytes);
+  // Formatting the result detects both invalid characters and overflow.
+  if (scalar_text(type, bytes) != padded)
+    throw StateError(fmt::format("'{}' is not a valid {}", word, descriptor.name_of(type)));
+  return bytes;
+}
+
+std::uint64_t part_count(const StateType& type) {
+  return type.kind == "array" ? type.parameter : type.parts.size();
+}
+
+}  // namespace
+
+const StateType& stored_type(const StateDescriptor& descriptor, const StateType& type) {
+  const StateType* stored = &type;
+  while (stored->kind == "duration" || stored->kind == "time_point") stored = &descriptor.type(stored->parts[0]);
+  return *stored;
+}
+
+bool is_integer(const StateType& type) {
+  return type.kind == "int" || type.kind == "uint" || type.kind == "bool" || type.kind == "fixed";
+}
+
+WideInt load_integer(const StateType& type, std::string_view bytes) {
+  const bool negative = (bytes.back() & 0x80) != 0 && (type.kind == "int" || type.kind == "fixed");
+  WideInt value = negative ? -1 : 0;
+  std::memcpy(&value, bytes.data(), bytes.size());
+  return value;
+}
+
+double load_real(std::string_view bytes) {
+  const auto load = [bytes](auto value) {
+    if (bytes.size() != sizeof value) throw StateError("only floating-point numbers of 32 or 64 bits can be read");
+    std::memcpy(&value, bytes.data(), sizeof value);
+    return static_cast<double>(value);
+  };
+  return bytes.size() == sizeof(float) ? load(0.0F) : load(0.0);
+}
+
+std::string scalar_text(const StateType& type, std::string_view bytes) {
+  if (type.kind == "float") return fmt::format("{}", load_real(bytes));
+  if (!is_integer(type)) return quoted_text(bytes);
+  const WideInt value = load_integer(type, bytes);
+  if (type.kind == "bool" && value <= 1) return value == 1 ? "true" : "false";
+  const bool negative = value < 0 && type.kind != "uint";
+  const auto bits = static_cast<WideBits>(value);
+  const std::size_t decimals = type.kind == "fixed" ? type.parameter : 0;
+  std::string digits = fmt::format("{:0{}}", negative ? -bits : bits, decimals + 1);
+  if (decimals != 0) digits.insert(digits.size() - decimals, 1, '.');
+  return negative ? '-' + digits : digits;
+}
+
+std::string scalar_json(const StateType& type, std::string_view bytes) {
+  if (type.kind == "float" && !std::isfinite(load_real(bytes))) return quoted_text(scalar_text(type, bytes));
+  if (type.kind == "float" || is_integer(type)) return scalar_text(type, bytes);
+  if (auto text = json_string(bytes)) return *std::move(text);
+  std::string text = R"({"hex": ")";
+  for (const char c : bytes) text += fmt::format("{:02x}", static_cast<std::uint8_t>(c));
+  return text + "\"}";
+}
+
+void take_token(std::string_view& text, std::string_view token) {
+  skip_spaces(text);
+  if (!text.starts_with(token))
+    throw StateError(fmt::format("expected '{}' at {}", token, text.empty() ? "the end" : quoted_text(text)));
+  text.remove_prefix(token.size());
+}
+
+std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text) {
+  const StateType& stored = stored_type(descriptor, type);
+  skip_spaces(text);
+  if (is_integer(stored)) return take_integer(descriptor, stored, text);
+  if (stored.kind.starts_with("string")) return take_string(text);
+  const bool is_struct = stored.kind == "struct";
+  if (!is_struct && stored.kind != "array")
+    throw StateError(fmt::format("a key of type {} cannot be looked up", descriptor.name_of(type)));
+  std::string bytes;
+  take_token(text, is_struct ? "{" : "[");
+  for (std::uint64_t i = 0; i < part_count(stored); ++i) {
+    if (i != 0) take_token(text, ",");
+    if (is_struct) take_token(text, stored.parts[i].name + ":");
+    bytes += take_key(descriptor, descriptor.type(stored.parts[is_struct ? i : 0]), text);
+  }
+  take_token(text, is_struct ? "}" : "]");
+  if (bytes.empty()) bytes += '\0';  // An empty struct occupies one byte.
+  if (bytes.size() != type.bytes) throw StateError("a key must consist of integers");
+  return bytes;
+}
+
+std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type, std::string_view a,
+                                  std::string_view b) {
+  const StateType& stored = stored_type(descriptor, type);
+  if (stored.kind == "uint")
+    return static_cast<WideBits>(load_integer(stored, a)) <=> static_cast<WideBits>(load_integer(stored, b));
+  if (is_integer(stored)) return load_integer(stored, a) <=> load_integer(stored, b);
+  if (stored.kind != "struct" && stored.kind != "array") return a <=> b;
+  for (std::uint64_t i = 0, at = 0; i < part_count(stored); ++i) {
+    const StateType& part = descriptor.type(stored.parts[stored.kind == "struct" ? i : 0]);
+    const auto order = compare_keys(descriptor, part, a.substr(at, part.bytes), b.substr(at, part.bytes));
+    if (order != 0) return order;
+    at += part.bytes;
+  }
+  return std::strong_ordering::equal;
+}
+
+}  // namespace lockstep::detail

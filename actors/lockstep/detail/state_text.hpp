@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Converts numbers, strings and map keys between their stored bytes and text, for StateView. The stored bytes of a
+/// String are its characters.
+
+#include <compare>
+#include <string>
+#include <string_view>
+
+#include "lockstep/state_view.hpp"
+
+namespace lockstep::detail {
+
+/// Returns the type that a duration or time point stores, or else `type`.
+[[nodiscard]] const StateType& stored_type(const StateDescriptor& descriptor, const StateType& type);
+/// Returns true for an integer, a bool or a Fixed.
+[[nodiscard]] bool is_integer(const StateType& type);
+[[nodiscard]] WideInt load_integer(const StateType& type, std::string_view bytes);
+[[nodiscard]] double load_real(std::string_view bytes);
+
+/// Format a number or a String.
+[[nodiscard]] std::string scalar_text(const StateType& type, std::string_view bytes);
+[[nodiscard]] std::string scalar_json(const StateType& type, std::string_view bytes);
+
+/// Removes a key from the start of `text` and returns its stored bytes. Throws StateError if the key is invalid.
+[[nodiscard]] std::string take_key(const StateDescriptor& descriptor, const StateType& type, std::string_view& text);
+/// Removes `token` and the spaces before it from the start of `text`. Throws StateError if the token is missing.
+void take_token(std::string_view& text, std::string_view token);
+/// Orders the stored bytes of two keys as a defaulted operator<=> orders the keys.
+[[nodiscard]] std::strong_ordering compare_keys(const StateDescriptor& descriptor, const StateType& type,
+                                                std::string_view a, std::string_view b);
+
+}  // namespace lockstep::detail

@@ -1,0 +1,278 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/state_view.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/state_reader.hpp"
+#include "lockstep/detail/state_text.hpp"
+
+namespace lockstep {
+namespace {
+
+using detail::StateReader;
+using detail::StateWalk;
+using StateKind = StateReader::Kind;
+
+[[noreturn]] void throw_wrong_type(const StateView& view, const char* expected) {
+  throw StateError(
+      fmt::format("expected {}, but the value has type {}", expected, view.descriptor().name_of(view.type())));
+}
+
+std::optional<StateEntry> take_field(const StateView& view, const StateReader& reader, std::string_view& path) {
+  if (reader.kind() != StateKind::structure) throw_wrong_type(view, "a struct");
+  if (path.starts_with('.')) path.remove_prefix(1);
+  const std::string_view name = path.substr(0, path.find_first_of(".["));
+  path.remove_prefix(name.size());
+  std::string names;
+  for (std::uint64_t i = 0; const StatePart& field : reader.type().parts) {
+    if (field.name == name) return reader.at(i);
+    names += (i++ == 0 ? "" : ", ") + field.name;
+  }
+  throw StateError(fmt::format("no field is named '{}'; the fields are: {}", name, names));
+}
+
+std::optional<StateEntry> take_element(const StateView& view, const StateReader& reader, std::string_view& path) {
+  if (reader.is_scalar() || reader.kind() == StateKind::structure) throw_wrong_type(view, "a container");
+  const StateType index{"uint", 8, 8};
+  const StateType& subscript = reader.is_map() ? view.descriptor().type(reader.type().parts[0]) : index;
+  detail::take_token(path, "[");
+  const std::string key = detail::take_key(view.descriptor(), subscript, path);
+  detail::take_token(path, "]");
+  return reader.is_map() ? reader.find(key) : reader.at(static_cast<std::uint64_t>(detail::load_integer(index, key)));
+}
+
+/// Removes one field name or subscript from `path` and returns the entry that it selects.
+std::optional<StateEntry> take_step(const StateView& view, std::string_view& path) {
+  StateWalk walk;
+  const StateReader reader(view, walk);
+  if (reader.kind() == StateKind::optional) return reader.at(0);
+  return path.starts_with('[') ? take_element(view, reader, path) : take_field(view, reader, path);
+}
+
+std::string text_of(const StateView& view, std::uint64_t limit, StateWalk& walk) {
+  const StateReader reader(view, walk);
+  if (reader.is_scalar()) return detail::scalar_text(reader.type(), reader.bytes());
+  if (reader.kind() == StateKind::optional)
+    return reader.size() == 0 ? "none" : text_of(reader.at(0)->value, limit, walk);
+  const bool is_struct = reader.kind() == StateKind::structure;
+  const bool is_pool = reader.kind() == StateKind::pool;
+  std::string text;
+  for (const StateEntry& entry : reader.entries(0, is_struct ? StateView::all : limit)) {
+    if (!text.empty()) text += ", ";
+    if (is_struct) text += fmt::format("{}: ", entry.name);
+    if (is_pool) text += fmt::format("{}: ", *entry.index);
+    if (entry.key) text += text_of(*entry.key, StateView::all, walk) + ": ";
+    text += text_of(entry.value, limit, walk);
+  }
+  if (!is_struct && reader.size() > limit)
+    text += fmt::format("{}{} more", limit == 0 ? "" : ", ", reader.size() - limit);
+  return is_struct || is_pool || reader.is_map() ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
+}
+
+std::string json_of(const StateView& view, StateWalk& walk) {
+  const StateReader reader(view, walk);
+  if (reader.is_scalar()) return detail::scalar_json(reader.type(), reader.bytes());
+  if (reader.kind() == StateKind::optional) return reader.size() == 0 ? "null" : json_of(reader.at(0)->value, walk);
+  std::string text;
+  for (const StateEntry& entry : reader.entries(0, StateView::all)) {
+    if (!text.empty()) text += ", ";
+    const std::string value = json_of(entry.value, walk);
+    if (entry.key) {
+      text += fmt::format(R"({{"key": {}, "value": {}}})", json_of(*entry.key, walk), value);
+    } else if (reader.kind() == StateKind::pool) {
+      text += fmt::format(R"({{"index": {}, "generation": {}, "value": {}}})", *entry.index, entry.generation, value);
+    } else {
+      text += entry.name.empty() ? value : fmt::format(R"("{}": {})", entry.name, value);
+    }
+  }
+  return reader.kind() == StateKind::structure ? fmt::format("{{{}}}", text) : fmt::format("[{}]", text);
+}
+
+/// Searches for the owner of one byte.
+class StateLocator {
+ public:
+  explicit StateLocator(std::uint64_t offset) : walk_{.target = offset} {}
+
+  std::optional<StateLocation> run(const StateView& root) {
+    if (!search(root)) return std::nullopt;
+    StateLocation location{"", in_value_};
+    for (; !trail_.empty(); trail_.pop_back()) location.path = trail_.back().path(location.path);
+    return location;
+  }
+
+ private:
+  bool search(const StateView& view) {
+    const bool parent_met_target = std::exchange(walk_.met_target, false);
+    const StateReader reader(view, walk_);
+    reader.for_each([this](const StateEntry& entry) {
+      const bool in_key = entry.key && search(*entry.key);
+      if (!in_key && !search(entry.value)) return true;
+      if (in_key) trail_.clear();  // A path cannot select a part of a key.
+      trail_.push_back(entry);
+      return false;
+    });
+    const bool in_block = std::exchange(walk_.met_target, parent_met_target);
+    if (!trail_.empty()) return true;
+    in_value_ = !in_block || reader.is_scalar();
+    return in_block || walk_.target - view.offset() < view.type().bytes;
+  }
+
+  StateWalk walk_;
+  std::vector<StateEntry> trail_;  // The entries that lead to the byte, innermost first.
+  bool in_value_ = true;
+};
+
+class StateComparison {
+ public:
+  explicit StateComparison(std::uint64_t limit) : limit_(limit) {}
+
+  std::vector<StateDifference> run(const StateView& left, const StateView& right) && {
+    if (limit_ != 0) compare_values(left, right);
+    return std::move(differences_);
+  }
+
+ private:
+  static std::vector<StateEntry> sorted_entries(const StateReader& reader) {
+    std::vector<StateEntry> entries = reader.entries(0, StateView::all);
+    if (!std::ranges::is_sorted(entries, StateReader::precedes)) std::ranges::sort(entries, StateReader::precedes);
+    return entries;
+  }
+
+  void compare_values(const StateView& left, const StateView& right) {
+    const StateReader left_reader(left, left_walk_);
+    const StateReader right_reader(right, right_walk_);
+    if (!left_reader.is_scalar()) return merge(sorted_entries(left_reader), sorted_entries(right_reader));
+    if (left_reader.bytes() != right_reader.bytes()) report(left, right);
+  }
+
+  void merge(const std::vector<StateEntry>& lefts, const std::vector<StateEntry>& rights) {
+    auto left = lefts.begin();
+    auto right = rights.begin();
+    while ((left != lefts.end() || right != rights.end()) && differences_.size() < limit_) {
+      const bool only_left = right == rights.end() || (left != lefts.end() && StateReader::precedes(*left, *right));
+      trail_.push_back(only_left ? &*left : &*right);
+      if (only_left) {
+        report(left++->value, std::nullopt);
+      } else if (left == lefts.end() || StateReader::precedes(*right, *left)) {
+        report(std::nullopt, right++->value);
+      } else {
+        compare_values(left++->value, right++->value);
+      }
+      trail_.pop_back();
+    }
+  }
+
+  void report(const std::optional<StateView>& left, const std::optional<StateView>& right) {
+    std::string path;
+    for (const StateEntry* entry : trail_) path = entry->path(path);
+    differences_.push_back({std::move(path), left, right});
+  }
+
+  std::uint64_t limit_;
+  StateWalk left_walk_;
+  StateWalk right_walk_;
+  std::vector<const StateEntry*> trail_;  // The entries that lead to the current value, outermost first.
+  std::vector<StateDifference> differences_;
+};
+
+}  // namespace
+
+StateView::StateView(const StateDescriptor& descriptor, std::span<const std::byte> image)
+    : descriptor_(&descriptor),
+      image_(image),
+      type_(&descriptor.root()),
+      offset_(sizeof(ArenaHeader) + sizeof(ActorHeader)) {
+  if (image.size() < offset_ + type_->bytes)
+    throw StateError(fmt::format("an image of {} bytes is too small for the actor struct", image.size()));
+}
+
+std::optional<StateView> StateView::find(std::string_view path) const {
+  try {
+    StateView view = *this;
+    for (std::string_view rest = path; !rest.empty();) {
+      const std::optional<StateEntry> entry = take_step(view, rest);
+      if (!entry) return std::nullopt;
+      view = entry->value;
+    }
+    return view;
+  } catch (const StateError& error) {
+    throw StateError(fmt::format("{}: {}", path, error.what()));
+  }
+}
+
+StateView StateView::operator[](std::string_view path) const {
+  const std::optional<StateView> view = find(path);
+  if (!view) throw StateError(fmt::format("{}: no such element", path));
+  return *view;
+}
+
+std::uint64_t StateView::size() const {
+  StateWalk walk;
+  return StateReader(*this, walk).size();
+}
+
+std::vector<StateEntry> StateView::entries(std::uint64_t first, std::uint64_t limit) const {
+  StateWalk walk;
+  return StateReader(*this, walk).entries(first, limit);
+}
+
+std::string StateView::text(std::uint64_t limit) const {
+  StateWalk walk;
+  return text_of(*this, limit, walk);
+}
+
+std::string StateView::json() const {
+  StateWalk walk;
+  return json_of(*this, walk);
+}
+
+std::optional<StateLocation> StateView::locate(std::uint64_t image_offset) const {
+  return StateLocator(image_offset).run(*this);
+}
+
+std::string_view StateView::string() const {
+  StateWalk walk;
+  const StateReader reader(*this, walk);
+  if (reader.kind() != StateKind::string) throw_wrong_type(*this, "a string");
+  return reader.bytes();
+}
+
+double StateView::real() const {
+  StateWalk walk;
+  const StateReader reader(*this, walk);
+  if (reader.type().kind != "float") throw_wrong_type(*this, "a floating-point number");
+  return detail::load_real(reader.bytes());
+}
+
+detail::WideInt StateView::integer(detail::WideInt min, detail::WideInt max) const {
+  StateWalk walk;
+  const StateReader reader(*this, walk);
+  if (!detail::is_integer(reader.type())) throw_wrong_type(*this, "an integer");
+  const detail::WideInt value = detail::load_integer(reader.type(), reader.bytes());
+  if (value < min || value > max || (value < 0 && reader.type().kind == "uint"))
+    throw StateError(fmt::format("{} is outside the requested range of {} to {}", text(), min, max));
+  return value;
+}
+
+std::string StateEntry::path(const std::string& parent) const {
+  if (key) return fmt::format("{}[{}]", parent, key->text());
+  if (index) return fmt::format("{}[{}]", parent, *index);
+  return fmt::format("{}{}{}", parent, parent.empty() || name.empty() ? "" : ".", name);
+}
+
+std::string StateDifference::text() const {
+  constexpr std::uint64_t elements = 8;
+  return fmt::format("{}: {} != {}", path, left ? left->text(elements) : "none",
+                     right ? right->text(elements) : "none");
+}
+
+std::vector<StateDifference> diff(const StateView& left, const StateView& right, std::uint64_t limit) {
+  if (left.descriptor() != right.descriptor() || left.type() != right.type())
+    throw StateError("cannot compare values that have different types or state descriptors");
+  return StateComparison(limit).run(left, right);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,139 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// StateView reads one value in an actor's image (the used bytes of its arena). It needs only the image and the
+/// StateDescriptor, and not the actor's code.
+///
+///     const lockstep::StateView branch(descriptor, image);
+///     const auto cents = branch["accounts[19].cents"].as<std::int64_t>();
+///
+/// A path consists of field names and subscripts. A subscript is an index, a Pool slot, or a key as text() prints it:
+/// `[19]`, `["alice"]`, `[{price: 1.50, id: 7}]`. A path passes through an Optional that has a value.
+///
+/// The image is untrusted. Any function throws StateError if it meets a link that is out of bounds, a cycle, or more
+/// than `max_depth` levels of nesting. The descriptor and the image must outlive the view and stay unchanged. Views are
+/// cheap to copy and thread-safe.
+
+#include <concepts>
+#include <cstddef>
+#include <cstdint>
+#include <limits>
+#include <optional>
+#include <span>
+#include <stdexcept>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "lockstep/state_descriptor.hpp"
+
+namespace lockstep {
+
+/// Reports a corrupt image, an invalid path, or a value of another type than requested.
+class StateError : public std::runtime_error {
+ public:
+  using std::runtime_error::runtime_error;
+};
+
+struct StateEntry;
+
+/// The value that a byte of an image belongs to.
+struct StateLocation {
+  std::string path;
+  bool in_value = true;  ///< False for the spare capacity or the index of the container at `path`.
+};
+
+namespace detail {
+class StateReader;
+__extension__ using WideInt = __int128;
+}  // namespace detail
+
+class StateView {
+ public:
+  static constexpr std::uint32_t max_depth = 256;
+  static constexpr std::uint64_t all = UINT64_MAX;
+
+  /// Views the actor struct.
+  StateView(const StateDescriptor& descriptor, std::span<const std::byte> image);
+  StateView(StateDescriptor&&, std::span<const std::byte>) = delete;
+
+  [[nodiscard]] const StateDescriptor& descriptor() const { return *descriptor_; }
+  [[nodiscard]] const StateType& type() const { return *type_; }
+  /// Returns the position of the value in the image, in bytes.
+  [[nodiscard]] std::uint64_t offset() const { return offset_; }
+
+  /// Returns the value at `path`, or nullopt if an element on the path is absent. Uses the index of each container.
+  /// Scans only a Map with struct keys that a search in field order misses, because such keys can define any order.
+  [[nodiscard]] std::optional<StateView> find(std::string_view path) const;
+  /// Like find(), but throws StateError if an element is absent.
+  [[nodiscard]] StateView operator[](std::string_view path) const;
+
+  /// Returns the number of fields or elements. It is 0 or 1 for an Optional, and 0 for a number or a String.
+  [[nodiscard]] std::uint64_t size() const;
+  /// Returns at most `limit` fields or elements, after skipping `first`. A HashMap is sorted by key on each call.
+  [[nodiscard]] std::vector<StateEntry> entries(std::uint64_t first = 0, std::uint64_t limit = all) const;
+
+  /// Returns the value as an integer, bool, double or std::string_view. Throws StateError if it does not fit. The
+  /// integer of a Fixed is its scaled units, and that of a duration or time point is its ticks.
+  template <class T>
+  [[nodiscard]] T as() const {
+    if constexpr (std::same_as<T, std::string_view>) {
+      return string();
+    } else if constexpr (std::same_as<T, double>) {
+      return real();
+    } else {
+      static_assert(std::integral<T>, "lockstep: StateView::as() needs an integer, bool, double or std::string_view");
+      return static_cast<T>(integer(std::numeric_limits<T>::min(), std::numeric_limits<T>::max()));
+    }
+  }
+
+  /// Returns the value on one line, with at most `limit` elements of each container.
+  [[nodiscard]] std::string text(std::uint64_t limit = all) const;
+  /// Returns the whole value as JSON. A map is an array of {"key", "value"}, and a Pool an array of {"index",
+  /// "generation", "value"}. A String that is not UTF-8 is {"hex"}. Infinity and NaN are strings.
+  [[nodiscard]] std::string json() const;
+
+  /// Returns the innermost part of this value that owns byte `image_offset`, or nullopt. Visits every element.
+  [[nodiscard]] std::optional<StateLocation> locate(std::uint64_t image_offset) const;
+
+ private:
+  friend class detail::StateReader;
+
+  [[nodiscard]] std::string_view string() const;
+  [[nodiscard]] double real() const;
+  [[nodiscard]] detail::WideInt integer(detail::WideInt min, detail::WideInt max) const;
+
+  const StateDescriptor* descriptor_;
+  std::span<const std::byte> image_;
+  const StateType* type_;
+  std::uint64_t offset_;
+  std::uint32_t depth_ = 0;
+};
+
+/// A field of a struct or an element of a container.
+struct StateEntry {
+  StateView value;
+  std::string_view name = {};               ///< Set for a field.
+  std::optional<StateView> key = {};        ///< Set in a Map or HashMap.
+  std::optional<std::uint64_t> index = {};  ///< Set in an array, Vector, Ring or Pool.
+  std::uint32_t generation = 0;             ///< Set in a Pool. With `index`, it forms the object's Handle.
+
+  /// Returns the path of the entry, given the path of its struct or container.
+  [[nodiscard]] std::string path(const std::string& parent = {}) const;
+};
+
+struct StateDifference {
+  std::string path;
+  std::optional<StateView> left;  ///< Empty if the element exists only on the other side.
+  std::optional<StateView> right;
+
+  /// Returns a line such as `accounts[19]: 50 != 51`.
+  [[nodiscard]] std::string text() const;
+};
+
+/// Returns the first `limit` values that differ. Ignores capacities, the placement of blocks and timers, so images with
+/// different hashes can have no differences. Throws StateError if the two views have different types.
+[[nodiscard]] std::vector<StateDifference> diff(const StateView& left, const StateView& right,
+                                                std::uint64_t limit = StateView::all);
+
+}  // namespace lockstep

@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/state_view.hpp"
+
+#include <doctest/doctest.h>
+
+#include <cstring>
+#include <random>
+#include <set>
+
+#include "lockstep/testing/sample_state.hpp"
+
+namespace lockstep::state_view_test {
+
+using testing::sample_descriptor;
+using testing::sample_image;
+using testing::SampleState;
+
+std::string error_of(const StateView& view, std::string_view path) {
+  try {
+    return view[path].text();
+  } catch (const StateError& error) {
+    return error.what();
+  }
+}
+
+TEST_CASE("a state view finds and lists the same entries as a model") {
+  std::set<std::int16_t> model;
+  const auto image = sample_image([&](SampleState& state) {
+    std::mt19937 random(1);
+    for (int step = 0; step < 1500; ++step) {
+      const auto n = static_cast<std::int16_t>(static_cast<int>(random() % 2000) - 1000);
+      if (model.insert(n).second) {
+        state.add(n);
+        continue;
+      }
+      model.erase(n);
+      state.accounts.erase(n);
+      state.rates.erase(n);
+      state.names.erase("customer " + std::to_string(n));
+      state.tokens.erase("customer " + std::to_string(n));
+      state.queue.pop_front();
+    }
+  });
+  const StateView view(sample_descriptor(), image);
+  for (std::int16_t n = -1000; n < 1000; n = static_cast<std::int16_t>(n + 3)) {
+    for (const char* prefix : {"accounts[", "rates[", "names[customer ", "tokens[customer "})
+      REQUIRE(view.find(prefix + std::to_string(n) + "]").has_value() == model.contains(n));
+  }
+  for (const char* field : {"accounts", "rates"}) {
+    std::vector<std::int16_t> keys;
+    for (std::uint64_t first = 0; first < 2000; first += 400) {
+      for (const StateEntry& entry : view[field].entries(first, 400)) keys.push_back(entry.key->as<std::int16_t>());
+    }
+    CHECK(std::ranges::equal(keys, model));
+  }
+  const auto number = [](const StateEntry& entry) { return entry.value.as<int>(); };
+  CHECK(std::ranges::equal(view["queue"].entries(), view["list"].entries(view["list"].size() - model.size()), {},
+                           number, number));
+  CHECK(std::ranges::equal(view["pool"].entries(), view["list"].entries(), {}, number, number));
+  for (const StateEntry& field : view.entries()) {
+    for (const StateEntry& entry : field.value.entries(300, 3)) {
+      const std::string path = entry.path(field.path());
+      CHECK_MESSAGE(view[path].offset() == entry.value.offset(), path);
+      CHECK_MESSAGE(view.locate(entry.value.offset()).value().path.starts_with(path), path);
+    }
+  }
+}
+
+TEST_CASE("a state view prints values and explains invalid paths") {
+  const auto image = sample_image([](SampleState& state) {
+    state.add(1950);
+    state.add(-5);
+    state.tokens["\"]\xff"] = 1;
+  });
+  const StateView view(sample_descriptor(), image);
+  CHECK(view["accounts[1950].owner"].as<std::string_view>() == "customer 1950");
+  CHECK(view["bids[{price: 19.5}]"].as<int>() == 1950);
+  CHECK(view["rates[-5]"].as<double>() == -2.5);
+  CHECK(view["accounts"].text(1) == R"({-5: {owner: "customer -5", cents: -5}, 1 more})");
+  CHECK(view["bids"].text() == "{{price: 19.50}: 1950, {price: -0.05}: -5}");
+  CHECK(view["bids"].json() == R"([{"key": {"price": 19.50}, "value": 1950}, {"key": {"price": -0.05}, "value": -5}])");
+  CHECK(view["pool"].json().starts_with(R"([{"index": 0, "generation": 1, "value": 1950}, )"));
+  CHECK(view["tokens"].json().starts_with(R"([{"key": {"hex": "225dff"}, "value": 1}, {"key": "customer -5")"));
+  CHECK(view.json().ends_with(R"("last": null, "limits": [0, 0], "tree": {"children": []}})"));
+  CHECK(view["tokens"].entries()[0].path() == R"(["\"]\xff"])");
+  CHECK(view[R"(tokens["\"]\xff"])"].as<bool>());
+  CHECK(!view.locate(view["list[1]"].offset() + 2).value().in_value);
+  CHECK(!view.locate(0).has_value());
+
+  CHECK(error_of(view, "accounts[-5].x") == "accounts[-5].x: no field is named 'x'; the fields are: owner, cents");
+  CHECK(error_of(view, "rates[70000]") == "rates[70000]: '70000' is not a valid int16");
+  CHECK(error_of(view, "list[1") == "list[1: expected ']' at the end");
+  CHECK(error_of(view, "list.x") == "list.x: expected a struct, but the value has type vector<int16>");
+  CHECK(error_of(view, "last.cents") == "last.cents: no such element");
+  CHECK_THROWS_AS(static_cast<void>(view["list[1]"].as<unsigned>()), StateError);
+}
+
+TEST_CASE("a state diff lists differing values and ignores placement") {
+  const auto left = sample_image([](SampleState& state) { state.add(19); });
+  const auto right = sample_image([](SampleState& state) {
+    state.list.reserve(500);
+    state.add(19);
+    state.accounts[19].cents = 20;
+    state.rates[3] = 1;
+    state.queue.pop_front();
+    state.pool.erase({0, 1});
+    state.pool.insert(19);
+  });
+  const StateView a(sample_descriptor(), left);
+  const StateView b(sample_descriptor(), right);
+  std::string text;
+  for (const StateDifference& difference : diff(a, b)) text += difference.text() + ";";
+  CHECK(
+      text ==
+      "accounts[19].cents: 19 != 20;rates[3]: none != 1;queue[0]: 19 != none;pool[0]: 19 != none;pool[0]: none != 19;");
+  CHECK(diff(a, b, 2).size() == 2);
+  CHECK_THROWS_AS(static_cast<void>(diff(a["list"], b["queue"])), StateError);
+}
+
+TEST_CASE("a state view rejects a cycle") {
+  auto image = sample_image([](SampleState& state) { state.tree.children.resize(2); });
+  const StateView tree = StateView(sample_descriptor(), image)["tree"];
+  std::memcpy(&image[tree["children[1]"].offset()], &image[tree.offset()], sizeof(SampleState::Tree));
+  CHECK(error_of(tree, "").ends_with("blocks overlap or form a cycle"));
+  image.resize(1 << 20);
+  CHECK(error_of(StateView(sample_descriptor(), image), "").ends_with("values are nested too deeply or form a cycle"));
+}
+
+TEST_CASE("a state view stays within a randomly corrupted image") {
+  CHECK(testing::read_corrupt_sample({}) == 0);
+  std::mt19937 random(1);
+  int failures = 0;
+  for (int round = 0; round < 300; ++round) {
+    std::uint8_t edits[12];
+    for (std::uint8_t& byte : edits) byte = static_cast<std::uint8_t>(random());
+    failures += testing::read_corrupt_sample(edits);
+  }
+  CHECK(failures > 0);
+}
+
+}  // namespace lockstep::state_view_test

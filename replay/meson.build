@@ -11,6 +11,7 @@ replay_sources = files(
   'record_printer.cpp',
   'recorded_roots.cpp',
   'inline_replayer.cpp',
+  'stored_manifest.cpp',
   'test_kit.cpp',
 )
 replay_deps = [runtime_dep, json_dep]
@@ -24,6 +25,7 @@ replay_tests = files(
   'message_decoder_test.cpp',
   'periodic_timer_test.cpp',
   'recorded_roots_test.cpp',
+  'stored_manifest_test.cpp',
   'test_kit_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')

@@ -10,6 +10,7 @@
 #include <map>
 
 #include "actors/lockstep/address.hpp"
+#include "lockstep/manifest.hpp"
 #include "replay/flatbuffers_json.hpp"
 
 namespace lockstep {
@@ -96,7 +97,7 @@ struct MessageDecoder::State {
     const Schema* schema;
     const reflection::Object* object;
   };
-  std::vector<std::unique_ptr<Schema>> schemas;
+  std::unique_ptr<Schema> schema;
   std::map<std::uint32_t, Message> messages;
 };
 
@@ -106,20 +107,12 @@ MessageDecoder& MessageDecoder::operator=(MessageDecoder&&) noexcept = default;
 MessageDecoder::~MessageDecoder() = default;
 
 Result<MessageDecoder> MessageDecoder::from_schema(std::span<const std::byte> schema) {
-  constexpr std::size_t header_bytes = 16;
+  const auto manifest = Manifest::decode(schema);
+  if (!manifest) return fail(ErrorCode::corrupt, manifest.error());
   auto state = std::make_unique<State>();
-  while (!schema.empty()) {
-    std::uint64_t length = 0;
-    if (schema.size() >= header_bytes) std::memcpy(&length, schema.data(), sizeof length);
-    if (schema.size() < header_bytes || length == 0 || length > schema.size() - header_bytes)
-      return fail(ErrorCode::corrupt, "the journal's schema block is truncated");
-    auto loaded = LOCKSTEP_TRY(load_schema(schema.subspan(header_bytes, length)));
-    for (const reflection::Object* object : *loaded->root->objects())
-      state->messages[name_id(object->name()->string_view())] = {loaded.get(), object};
-    state->schemas.push_back(std::move(loaded));
-    const std::size_t padded = header_bytes + ((length + 15) & ~std::uint64_t{15});
-    schema = schema.subspan(std::min(padded, schema.size()));
-  }
+  state->schema = LOCKSTEP_TRY(load_schema(manifest->schema()));
+  for (const reflection::Object* object : *state->schema->root->objects())
+    state->messages[name_id(object->name()->string_view())] = {state->schema.get(), object};
   return MessageDecoder(std::move(state));
 }
 

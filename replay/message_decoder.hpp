@@ -17,8 +17,7 @@ namespace lockstep {
 
 class MessageDecoder {
  public:
-  /// Verifies and loads a SCHEMA block (Application::schema()). The block holds FlatBuffers binary schemas, each
-  /// preceded by a 16-byte length header and padded to a multiple of 16 bytes.
+  /// Verifies and loads a SCHEMA block (Application::schema()), which holds an encoded Manifest.
   [[nodiscard]] static Result<MessageDecoder> from_schema(std::span<const std::byte> schema);
   MessageDecoder(MessageDecoder&&) noexcept;
   MessageDecoder& operator=(MessageDecoder&&) noexcept;

@@ -9,6 +9,8 @@
 #include <vector>
 
 #include "base/testing/results.hpp"
+#include "lockstep/detail/actor_type.hpp"
+#include "lockstep/manifest.hpp"
 #include "replay/flatbuffers_json.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
@@ -16,11 +18,7 @@
 namespace lockstep::message_decoder_test {
 
 std::vector<std::byte> schema_block(std::span<const std::byte> bfbs) {
-  const std::uint64_t length = bfbs.size();
-  std::vector<std::byte> block(16 + ((bfbs.size() + 15) & ~std::size_t{15}));
-  std::memcpy(block.data(), &length, sizeof length);
-  std::memcpy(block.data() + 16, bfbs.data(), bfbs.size());
-  return block;
+  return Manifest({}, {&bfbs, 1}).encode();
 }
 
 std::span<const std::byte> test_schema() {

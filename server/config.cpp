@@ -96,6 +96,8 @@ const std::vector<Key>& config_keys() {
   constexpr std::int64_t any = std::numeric_limits<std::int64_t>::max();
   static const std::vector<Key> keys = {
       text("node", "data", &NodeConfig::data, "Data directory for the journal, hard state and hash log."),
+      text("node", "trusted_build", &NodeConfig::trusted_build,
+           "ID of a new build that may serve although the previous build did not shut down cleanly."),
       text("node", "listen", &NodeConfig::listen, "Listen address for the native protocol."),
       text("node", "resp", &NodeConfig::resp, "Listen address for the Redis protocol (RESP2). Empty disables it."),
       text("node", "admin", &NodeConfig::admin, "Loopback address of the admin HTTP server. Port 0 picks a free port."),

@@ -33,6 +33,7 @@ struct NodeConfig {
   std::string listen = "127.0.0.1:7070";  ///< Listen address for lockstep's own client protocol.
   std::string resp;                       ///< Listen address for the Redis protocol; empty disables it.
   std::string admin = "127.0.0.1:0";      ///< Listen address of the admin HTTP server; empty disables it.
+  std::string trusted_build;              ///< A build that may replay batches without recorded hashes.
   Durability durability = Durability::fsync;
   io::Backend io = io::Backend::automatic;
 

@@ -10,6 +10,8 @@
 #include "journal/repair/repair.hpp"
 #include "journal/snapshot/snapshot_install.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/stored_manifest.hpp"
+#include "server/build_check.hpp"
 
 namespace lockstep {
 namespace {
@@ -86,10 +88,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
     replay_start.emplace(LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot)));
     genesis = replay_start->genesis.value_or(first_genesis(env));
   }
-  if (genesis.application != env.application.digest())
-    return fail(ErrorCode::incompatible, fmt::format("{}: written by a different application ({:016x}; this program is "
-                                                     "{:016x}); serve it with the program that wrote it",
-                                                     config.data, genesis.application, env.application.digest()));
+  LOCKSTEP_TRY(check_application(env.application, genesis, disk, config.data));
   if (has_gaps) return validate(genesis);
   const auto state = LOCKSTEP_TRY(load_hard_state(disk, config.data));
   if (!env.is_member() && state.replica_id != 0)
@@ -156,7 +155,9 @@ Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& di
     LOCKSTEP_TRY(member->read_log(env.disk(), journal, plan.start.snapshot ? &*plan.start.snapshot : nullptr));
     plan.commit_index = member->stored().commit_index;
   }
+  LOCKSTEP_TRY(admit_build(env, preflight.genesis, plan, journal.hard_state));
   auto state = LOCKSTEP_TRY(StateMachine::open(env, journal.hard_state.value(), preflight.genesis, std::move(plan)));
+  LOCKSTEP_TRY(record_halt(*state, journal.hard_state));
   const NodeMode mode = serving_mode(env.is_member(), *state);
   return RecoveredNode{mode, std::move(journal), preflight.genesis, was_fenced, std::move(member), std::move(state)};
 }

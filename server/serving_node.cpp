@@ -177,14 +177,15 @@ Result<void> ServingNode::stop() {
   drain();
   for (auto& runner : runners_) runner->request_stop();
   for (auto& runner : runners_) runner->join();
-  if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
   // In halted mode the journal is read-only and has no writer. Recovery has already synced all its batches.
   const std::uint64_t durable_index =
       mode_ == NodeMode::halted ? log_->sealed_index() : log_->writer()->durable_index();
   log_unfinished_work(log_->sealed_index() - durable_index);
-  return state_->close_hash_log(durable_index);
+  const Result<void> recorded = state_->record_final_hashes(durable_index);
+  if (ActorLog* const actor_log = state_->actor_log()) (void)actor_log->close();  // Logs its own errors.
+  return recorded;
 }
 
 /// Stops accepting requests and waits up to shutdown_timeout_ms for those in flight.

@@ -164,6 +164,7 @@ void StateMachine::make_snapshots(std::uint64_t newest_index) {
   options.directory = config_.data;
   options.cluster_id = identity_.cluster_id;
   options.genesis = encode(genesis_);
+  options.manifest = env_.application.schema();
   options.shards = genesis_.shards;
   options.every_bytes = config_.snapshot_every_bytes;
   options.journaled_bytes = replayed_.journal_bytes;
@@ -185,11 +186,25 @@ Result<void> StateMachine::open_actor_log() {
   return {};
 }
 
-Result<void> StateMachine::close_hash_log(std::uint64_t durable_index) {
-  if (fence_ || checkpoints_->log_failed()) return {};  // After a state mismatch, keep the log as is for diagnosis.
+/// A member receives batches until it stops, so its executors may have stopped at different batches or within one.
+void StateMachine::finish_committed_batches() {
   BatchPool& pool = execution_->pool();
-  const std::uint64_t last = pool.sealed();
-  if (pool.executed_by_all() == last && last != hash_log_->last_index()) {
+  checkpoints_->set_listener({});
+  for (int work = 1; work != 0;) {
+    work = checkpoints_->do_work({});
+    if (pool.executed_by_all() == pool.committed().read()) return;
+    for (std::uint32_t i = 0; i < config_.perimeters; ++i) execution_->discard_replies(i);
+    for (std::uint32_t i = 0; i < execution_->executors(); ++i) work += execution_->agent(i).do_work({});
+  }
+}
+
+Result<void> StateMachine::record_final_hashes(std::uint64_t durable_index) {
+  if (fence_) return {};  // After a state mismatch, keep the log as is for diagnosis.
+  finish_committed_batches();
+  if (checkpoints_->log_failed()) return {};
+  BatchPool& pool = execution_->pool();
+  const std::uint64_t last = pool.committed().read();
+  if (pool.executed_by_all() == last && pool.header(last).index == last && last != hash_log_->last_index()) {
     const Checkpoint end = execution_->end(pool.header(last));
     LOCKSTEP_TRY(hash_log_->append(hash_entry(end, HashKind::closing, durable_index >= last)));
   }

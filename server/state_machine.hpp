@@ -41,9 +41,9 @@ class StateMachine {
   [[nodiscard]] static Result<std::unique_ptr<StateMachine>> open(const NodeEnvironment& env, const HardState& identity,
                                                                   const Genesis& genesis, ReplayPlan plan);
 
-  /// Records the final state hash so that a replay can verify the end of the journal. Call after all threads have
-  /// stopped. The record also notes whether the last executed batch is on disk (its index is at most `durable_index`).
-  [[nodiscard]] Result<void> close_hash_log(std::uint64_t durable_index);
+  /// Executes the remaining committed batches and records the hashes after the last one, so that a replay or another
+  /// build can verify all of them. Batches up to `durable_index` are on disk. No executor thread may be running.
+  [[nodiscard]] Result<void> record_final_hashes(std::uint64_t durable_index);
 
   [[nodiscard]] const HardState& identity() const { return identity_; }
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
@@ -70,6 +70,7 @@ class StateMachine {
   Result<void> open_fenced(const JournalPosition& end, const Execution::Options& options);
   void make_snapshots(std::uint64_t newest_index);
   Result<void> open_actor_log();
+  void finish_committed_batches();
 
   const NodeEnvironment& env_;
   const NodeConfig& config_;

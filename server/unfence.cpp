@@ -55,6 +55,14 @@ Result<void> move_snapshots(Disk& disk, const std::string& directory, const std:
   return {};
 }
 
+/// Lets a fixed build replay the journal, although the hashes of the diverged build are discarded.
+Result<void> forget_last_build(Disk& disk, const std::string& directory) {
+  auto file = LOCKSTEP_TRY(HardStateFile::open(disk, directory));
+  HardState next = file.value();
+  next.last_build = {};
+  return file.store(next);
+}
+
 Result<void> archive_diverged_state(Disk& disk, const std::string& directory, const std::string& folder,
                                     const HardState& state, const Fence& fence) {
   const auto sync = [&]() -> Result<void> {
@@ -62,6 +70,7 @@ Result<void> archive_diverged_state(Disk& disk, const std::string& directory, co
     return disk.sync_directory(directory);
   };
   const auto move = [&](const char* name) { return disk.rename(directory + "/" + name, folder + "/" + name); };
+  LOCKSTEP_TRY(forget_last_build(disk, directory));
   LOCKSTEP_TRY(disk.make_directory(folder));
   if (has_file(disk, directory, hash_log_name) && !has_file(disk, folder, hash_log_name))
     LOCKSTEP_TRY(move(hash_log_name));

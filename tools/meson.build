@@ -10,6 +10,7 @@ tools_sources = files(
   'cli/hash_command.cpp',
   'cli/journal_command.cpp',
   'cli/journal_repair_command.cpp',
+  'cli/manifest_command.cpp',
   'cli/output.cpp',
   'cli/query_command.cpp',
   'cli/replay_command.cpp',

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Application holds a program's actor types, an O(1) handler lookup table and the message schemas. application<A...>()
+/// Application holds a program's actor types, an O(1) handler lookup table and the manifest. application<A...>()
 /// builds it once. It is immutable and thread-safe.
 
 #include <array>
@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "lockstep/detail/actor_type.hpp"
+#include "lockstep/manifest.hpp"
 
 namespace lockstep {
 
@@ -37,12 +38,12 @@ class Application {
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
   [[nodiscard]] bool has_sends() const { return has_sends_; }
-  /// Returns the schemas as stored in the journal. Each binary FlatBuffers schema follows a 16-byte header
-  /// (little-endian u64 length, 8 zero bytes) and is zero-padded to a multiple of 16 bytes.
+  [[nodiscard]] const Manifest& manifest() const { return manifest_; }
+  /// Returns the encoded manifest, as stored in the journal's SCHEMA blocks and in snapshots.
   [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
-  /// Returns the XXH3-64 of schema(), or 0 if it is empty. Stored in BatchHeader::schema_id.
-  [[nodiscard]] std::uint64_t schema_id() const { return schema_id_; }
-  /// Returns a hash of the actor names, message types, state layouts and arena capacities. It excludes handler code.
+  /// Returns the value of BatchHeader::schema_id for this program's batches.
+  [[nodiscard]] std::uint64_t schema_id() const { return digest_; }
+  /// Returns the XXH3-64 of the encoded manifest. It excludes handler code.
   [[nodiscard]] std::uint64_t digest() const { return digest_; }
 
  private:
@@ -58,8 +59,8 @@ class Application {
   std::vector<Entry> table_;
   std::uint32_t mask_ = 0;
   bool has_sends_ = false;
+  Manifest manifest_;
   std::vector<std::byte> schema_;
-  std::uint64_t schema_id_ = 0;
   std::uint64_t digest_ = 0;
 };
 
@@ -75,18 +76,14 @@ consteval bool distinct_actors() {
 template <class A>
 void add_schema(std::vector<std::span<const std::byte>>& schemas) {
   if constexpr (requires { A::Schema::data(); }) {
-    const std::span schema = std::as_bytes(std::span(A::Schema::data(), A::Schema::size()));
-    for (const auto& known : schemas) {
-      if (known.data() == schema.data()) return;
-    }
-    schemas.push_back(schema);
+    schemas.push_back(std::as_bytes(std::span(A::Schema::data(), A::Schema::size())));
   }
 }
 
 }  // namespace detail
 
 /// Returns the Application for the given actor types. An actor declares its message schema with `using Schema =
-/// ns::RootBinarySchema;` (flatc --bfbs-gen-embed). Without a schema, tools print its messages as raw bytes.
+/// ns::RootBinarySchema;` (flatc --bfbs-gen-embed). `serve` requires a schema for every message that an actor reads.
 template <class... As>
 [[nodiscard]] const Application& application() {
   static_assert(sizeof...(As) != 0, "lockstep: an application needs at least one actor type");

@@ -75,21 +75,9 @@ TEST_CASE("has_sends is true only if an actor type declares Sends") {
 
 TEST_CASE("a schema shared by two actor types is stored once") {
   const Application& app = application<Ledger, Counter>();
-  CHECK(app.schema().size() == 16 + (OrderBinarySchema::size() + 15) / 16 * 16);
+  CHECK(std::ranges::equal(app.manifest().schema(), application<Counter>().manifest().schema()));
   CHECK(app.schema_id() == xxh3_64(app.schema()));
   CHECK(app.digest() != application<Counter>().digest());
-}
-
-struct Schemaless {
-  static constexpr auto name = "unexplained";
-  using Accepts = lockstep::Accepts<GetBalance>;
-  void on(const GetBalance&, Query&) const {}
-};
-
-TEST_CASE("an application without a schema has schema id 0") {
-  const Application& app = application<Schemaless>();
-  CHECK(app.schema().empty());
-  CHECK(app.schema_id() == 0);
 }
 
 }  // namespace lockstep::application_test

@@ -32,7 +32,7 @@ struct BatchHeader {
   std::int64_t last_time_ns = 0;   ///< Timestamp of the last record, or of the batch if it has no records.
   std::uint32_t record_count = 0;
   std::uint32_t payload_bytes = 0;
-  std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's binary schema (.bfbs).
+  std::uint64_t schema_id = 0;  ///< XXH3-64 of the application's manifest.
   Digest payload_digest;        ///< XXH3-128 of the payload.
   Digest prev_chain;            ///< Chain hash of the previous batch; zero for batch 1.
   Digest chain;                 ///< Running hash of the journal up to this batch; see batch_chain().

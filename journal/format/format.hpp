@@ -114,7 +114,7 @@ enum class BlockType : std::uint8_t {
   mark = 2,      ///< No payload. Written when idle to record that all earlier blocks are durable.
   truncate = 3,  ///< Payload: TruncateTarget. Written by a cluster member to discard uncommitted batches.
   seal = 4,      ///< Payload: SealSummary and its entries. Ends a segment.
-  schema = 5,    ///< Payload: the binary schema (.bfbs) of the following batches.
+  schema = 5,    ///< Payload: the program's manifest for the following batches.
 };
 /// Readers skip a block of unknown type, instead of failing, if the type has this bit set.
 inline constexpr std::uint8_t ignorable_block_bit = 0x80;

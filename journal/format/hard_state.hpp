@@ -13,13 +13,14 @@
 ///     | oldest segment | newest segment | snapshot: index term chain digest | previous snapshot | durable index, chain
 ///     +----------------+----------------+-----------------------------------+-------------------+--------------------
 ///      104              112              120   128  136   152                168                 176            184
-///     +---------------+------+------------+-------------+-----------+------+------------+------+
-///     | recovery state| zero | target idx | config index| config len| zero | config 2048| zero |
-///     +---------------+------+------------+-------------+-----------+------+------------+------+
-///      200             201    208          216           224         228    232          2280   4096
+///     +---------------+------+------------+-------------+-----------+------+------------+------------+------+
+///     | recovery state| zero | target idx | config index| config len| zero | config 2048| last build | zero |
+///     +---------------+------+------------+-------------+-----------+------+------------+------------+------+
+///      200             201    208          216           224         228    232          2280         2304   4096
 ///
 /// A running node locks this file as well as the data directory. Not thread-safe.
 
+#include <array>
 #include <optional>
 #include <string>
 
@@ -50,6 +51,14 @@ enum class RecoveryState : std::uint8_t {
 /// The recovery_target_index of a new member, which cannot know what a previous node with the same id acknowledged.
 inline constexpr std::uint64_t unknown_recovery_target = UINT64_MAX;
 
+/// The build of the program that last executed the journal.
+struct LastBuild {
+  using Id = std::array<std::uint8_t, 16>;
+  Id id = {};                ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
+  std::uint64_t halted = 0;  ///< 1 if the node has halted before a batch that crashes it, and has not served since.
+};
+static_assert(sizeof(LastBuild) == 24);
+
 struct HardState {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096), computed with copy = 0.
   std::uint64_t magic = hard_state_magic;
@@ -79,7 +88,8 @@ struct HardState {
   std::uint32_t config_bytes = 0;
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
-  std::uint8_t zero2[disk_block_bytes - 2280] = {};
+  LastBuild last_build;
+  std::uint8_t zero2[disk_block_bytes - 2304] = {};
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);
@@ -94,7 +104,7 @@ static_assert(offsetof(HardState, snapshot_digest) == 152 && offsetof(HardState,
 static_assert(offsetof(HardState, durable_index) == 176 && offsetof(HardState, durable_chain) == 184);
 static_assert(offsetof(HardState, recovery_state) == 200 && offsetof(HardState, recovery_target_index) == 208);
 static_assert(offsetof(HardState, config_index) == 216 && offsetof(HardState, config_bytes) == 224);
-static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, zero2) == 2280);
+static_assert(offsetof(HardState, config) == 232 && offsetof(HardState, last_build) == 2280);
 
 /// An open hard state file. The destructor closes it, which releases its lock.
 class HardStateFile {

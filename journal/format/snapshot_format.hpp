@@ -11,6 +11,8 @@
 ///     | 4096     | shard 1's, …; each padded to 4096       | padded to 4096            | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
+/// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
+///
 /// The state hash in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
 /// checksums of the header and table, and its own checksum identifies the snapshot. Integers are little-endian and
 /// naturally aligned. Readers reject nonzero padding or reserved bytes, higher versions and unknown flags.
@@ -35,9 +37,9 @@ inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 ///     +---------+-------+--------+-----+-------+-----------+------+-----+----+-----+-------+-----+---------+
 ///     | checksum| magic | version| flags| endian| cluster id| index| term| seq| time| chain | root| effects |
 ///     +---------+-------+--------+-----+-------+-----------+------+-----+----+-----+-------+-----+---------+
-///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | zero |
-///     +-------------+-------------+-------------+--------+--------+---------------+--------------+------+
-///      128           136           144           152      160      164             168            2216  4096
+///     | image bytes | table bytes | total bytes | arenas | shards | genesis bytes | genesis 2048 | manifest | zero |
+///     +-------------+-------------+-------------+--------+--------+---------------+--------------+----------+------+
+///      128           136           144           152      160      164             168            2216       2232 4096
 struct SnapshotHeader {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096).
   std::uint64_t magic = snapshot_magic;
@@ -59,7 +61,9 @@ struct SnapshotHeader {
   std::uint32_t shard_count = 0;
   std::uint32_t genesis_bytes = 0;
   std::uint8_t genesis[snapshot_genesis_bytes] = {};  ///< Payload of record 1, the initial configuration.
-  std::uint8_t zero[disk_block_bytes - 2216] = {};
+  std::uint64_t manifest_bytes = 0;                   ///< Size of the manifest, without padding.
+  std::uint64_t manifest_digest = 0;                  ///< XXH3-64 of the manifest, or 0 if it is empty.
+  std::uint8_t zero[disk_block_bytes - 2232] = {};
 };
 static_assert(sizeof(SnapshotHeader) == 4096 && alignof(SnapshotHeader) == 8);
 static_assert(offsetof(SnapshotHeader, magic) == 16 && offsetof(SnapshotHeader, version) == 24);
@@ -71,7 +75,8 @@ static_assert(offsetof(SnapshotHeader, root) == 96 && offsetof(SnapshotHeader, e
 static_assert(offsetof(SnapshotHeader, image_bytes) == 128 && offsetof(SnapshotHeader, table_bytes) == 136);
 static_assert(offsetof(SnapshotHeader, total_bytes) == 144 && offsetof(SnapshotHeader, arena_count) == 152);
 static_assert(offsetof(SnapshotHeader, shard_count) == 160 && offsetof(SnapshotHeader, genesis_bytes) == 164);
-static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, zero) == 2216);
+static_assert(offsetof(SnapshotHeader, genesis) == 168 && offsetof(SnapshotHeader, manifest_bytes) == 2216);
+static_assert(offsetof(SnapshotHeader, manifest_digest) == 2224 && offsetof(SnapshotHeader, zero) == 2232);
 
 /// A snapshot's table of contents has one SnapshotShard per shard, then one SnapshotArena per arena, in file order.
 struct SnapshotShard {

@@ -184,6 +184,7 @@ Result<void> SliceWriter::write_hard_state() {
   state.replica_id = standalone_replica_id;
   state.flags = source.flags;
   if (has_skips_) state.flags |= hard_state_has_skips;
+  state.last_build = source.last_build;
   state.incarnation = source.incarnation;
   state.oldest_segment_id = oldest_segment_id_;
   state.newest_segment_id = header_.segment_id;

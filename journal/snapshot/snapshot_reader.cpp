@@ -32,6 +32,7 @@ Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path,
   SnapshotReader reader(disk, path, file);
   reader.buffer_ = AlignedBuffer(disk_block_bytes);
   LOCKSTEP_TRY(reader.read_ends());
+  LOCKSTEP_TRY(reader.read_manifest());
   LOCKSTEP_TRY(reader.read_table());
   reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(read_chunk_bytes, reader.header_.image_bytes));
   return reader;
@@ -70,8 +71,19 @@ Result<void> SnapshotReader::read_ends() {
   return {};
 }
 
+Result<void> SnapshotReader::read_manifest() {
+  if (header_.manifest_bytes == 0) return {};
+  if (header_.manifest_bytes > header_.total_bytes - 2 * disk_block_bytes) return corrupt("invalid manifest size");
+  AlignedBuffer padded(header_.manifest_bytes);
+  LOCKSTEP_TRY(read_at(header_.total_bytes - disk_block_bytes - padded.size(), padded.span()));
+  manifest_.assign(padded.data(), padded.data() + header_.manifest_bytes);
+  if (xxh3_64(manifest_) != header_.manifest_digest || !all_zero(padded.span().subspan(manifest_.size())))
+    return corrupt("the manifest is corrupt");
+  return {};
+}
+
 Result<void> SnapshotReader::read_table() {
-  const std::uint64_t body = header_.total_bytes - 2 * disk_block_bytes;
+  const std::uint64_t body = header_.total_bytes - 2 * disk_block_bytes - round_up_to_block(manifest_.size());
   if (header_.shard_count == 0 || header_.shard_count > snapshot_shards_limit ||
       header_.genesis_bytes > snapshot_genesis_bytes || header_.image_bytes > body ||
       header_.image_bytes % disk_block_bytes != 0 || header_.table_bytes > body - header_.image_bytes ||

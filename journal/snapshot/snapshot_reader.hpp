@@ -30,6 +30,8 @@ class SnapshotReader {
   [[nodiscard]] std::span<const std::byte> genesis() const {
     return std::as_bytes(std::span(header_.genesis)).first(header_.genesis_bytes);
   }
+  /// Returns the encoded manifest of the program that wrote the snapshot.
+  [[nodiscard]] std::span<const std::byte> manifest() const { return manifest_; }
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
 
@@ -44,6 +46,7 @@ class SnapshotReader {
   SnapshotReader(Disk& disk, std::string path, FileId file) : disk_(&disk), path_(std::move(path)), file_(disk, file) {}
 
   [[nodiscard]] Result<void> read_ends();
+  [[nodiscard]] Result<void> read_manifest();
   [[nodiscard]] Result<void> read_table();
   [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into);
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
@@ -54,6 +57,7 @@ class SnapshotReader {
   SnapshotHeader header_;
   SnapshotFooter footer_;
   Digest digest_;
+  std::vector<std::byte> manifest_;
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
   AlignedBuffer buffer_;

@@ -88,7 +88,7 @@ Result<void> SnapshotWriter::flush() {
   return written;
 }
 
-Result<void> SnapshotWriter::seal(SnapshotHeader header) {
+Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::byte> manifest) {
   end_shard();
   std::vector<Digest> effects;
   effects.reserve(shards_.size());
@@ -111,7 +111,10 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   const auto arena_bytes = std::as_bytes(std::span(arenas_));
   std::ranges::copy(shard_bytes, table.begin());
   std::ranges::copy(arena_bytes, table.begin() + static_cast<std::ptrdiff_t>(shard_bytes.size()));
-  header.total_bytes = offset_ + round_up_to_block(table.size()) + disk_block_bytes;
+  header.manifest_bytes = manifest.size();
+  header.manifest_digest = manifest.empty() ? 0 : xxh3_64(manifest);
+  header.total_bytes =
+      offset_ + round_up_to_block(table.size()) + round_up_to_block(manifest.size()) + disk_block_bytes;
   header.checksum = page_checksum(header);
   SnapshotFooter footer;
   footer.header_checksum = header.checksum;
@@ -120,6 +123,8 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header) {
   footer.checksum = digest_ = page_checksum(footer);
 
   LOCKSTEP_TRY(put(table));
+  LOCKSTEP_TRY(flush());
+  LOCKSTEP_TRY(put(manifest));
   LOCKSTEP_TRY(flush());
   LOCKSTEP_TRY(put(object_bytes(footer)));
   LOCKSTEP_TRY(flush());

@@ -38,7 +38,7 @@ class SnapshotWriter {
   /// Writes the table of contents, footer and header, then syncs. In `header`, the caller sets the cluster id, journal
   /// position, initial configuration (`genesis`) and expected state and output hashes (`root`, `effects`). Fails with
   /// ErrorCode::diverged if the written data has different hashes.
-  [[nodiscard]] Result<void> seal(SnapshotHeader header);
+  [[nodiscard]] Result<void> seal(SnapshotHeader header, std::span<const std::byte> manifest = {});
   /// Reads back up to 1 MiB. Returns true once the whole file is verified.
   [[nodiscard]] Result<bool> verify();
   /// Durably renames the file to its final name.

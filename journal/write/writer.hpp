@@ -46,7 +46,7 @@ struct JournalCounters {
 class JournalWriter {
  public:
   /// Opens a writer that continues in a new segment. poll() creates that segment, so opening succeeds on a full disk;
-  /// can_append() is false until then. `schema` is the application's .bfbs (may be empty) and is written before the
+  /// can_append() is false until then. `schema` is the program's manifest (may be empty) and is written before the
   /// first batch of each segment.
   [[nodiscard]] static Result<std::unique_ptr<JournalWriter>> open(Disk& disk, Recovered&& recovered,
                                                                    const JournalOptions& options,
@@ -220,7 +220,7 @@ class JournalWriter {
   JournalCounters counters_;
 };
 
-/// Returns the XXH3-64 hash of a .bfbs schema, or 0 if it is empty.
+/// Returns the XXH3-64 hash of a SCHEMA block's payload, or 0 if it is empty.
 [[nodiscard]] std::uint64_t schema_id_of(std::span<const std::byte> schema);
 
 }  // namespace lockstep

@@ -168,7 +168,7 @@ Result<int> SnapshotAgent::wait() {
   header.effects = checkpoint_->effects;
   header.genesis_bytes = static_cast<std::uint32_t>(options_.genesis.size());
   std::memcpy(header.genesis, options_.genesis.data(), options_.genesis.size());
-  LOCKSTEP_TRY(writer_->seal(header));
+  LOCKSTEP_TRY(writer_->seal(header, options_.manifest));
   stage_ = Stage::verifying;
   return 1;
 }

@@ -44,7 +44,8 @@ class SnapshotAgent final : public Agent {
   struct Options {
     std::string directory;
     ClusterId cluster_id = {};
-    std::vector<std::byte> genesis;  ///< Payload of the genesis record.
+    std::vector<std::byte> genesis;            ///< Payload of the genesis record.
+    std::span<const std::byte> manifest = {};  ///< Application::schema().
     std::uint32_t shards = 0;
     std::uint64_t every_bytes = 0;           ///< Journal bytes between snapshots; 0 means on request only.
     std::uint64_t journaled_bytes = 0;       ///< Journal bytes written since the newest snapshot, as of startup.

@@ -13,6 +13,7 @@
 #include "tools/cli/doctor_command.hpp"
 #include "tools/cli/hash_command.hpp"
 #include "tools/cli/journal_command.hpp"
+#include "tools/cli/manifest_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
 #include "tools/cli/query_command.hpp"
@@ -52,6 +53,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   }
   add_journal(root);
   add_hash(root);
+  add_manifest(root, application);
   add_cluster(root);
   add_snapshot(root);
   add_skip(root);

@@ -16,6 +16,7 @@
 #include "replay/recorded_roots.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
+#include "replay/stored_manifest.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "tools/cli/output.hpp"
@@ -132,10 +133,7 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   auto start = LOCKSTEP_TRY(find_replay_start(disk, options.data, StartFrom::earliest));
   const std::optional<Genesis>& genesis = start.genesis;
   if (!genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", options.data));
-  if (genesis->application != application.digest())
-    return fail(ErrorCode::incompatible, fmt::format("{}: written by a different application ({:016x}; this program is "
-                                                     "{:016x}); replay it with the program that wrote it",
-                                                     options.data, genesis->application, application.digest()));
+  LOCKSTEP_TRY(check_application(application, *genesis, disk, options.data));
   const auto measured = LOCKSTEP_TRY(measure(disk, options.data, start.position.index + 1, options.stop_before_seq));
   if (measured.corruption_after)
     fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n",

@@ -20,6 +20,7 @@
 #include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "base/system_error.hpp"
+#include "replay/stored_manifest.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
 #include "server/config.hpp"
 #include "server/node.hpp"
@@ -181,6 +182,7 @@ Result<void> NodeSupervisor::stop() {
 
 /// Runs until SIGTERM, SIGINT or a fatal error.
 ExitCode serve_command(const Application& application, const ServeOptions& options) {
+  if (const auto declared = require_schemas(application); !declared) return report(declared.error());
   const StopSignals signals;
   std::signal(SIGPIPE, SIG_IGN);
   std::optional<ReadyFile> ready_file;
@@ -257,6 +259,8 @@ void add_serve(cli::Command parent, const Application& application, const Progra
   setting("--durability", "node.durability",
           "Journal durability required before replying: fsync (default), write or none");
   setting("--io", "node.io", "I/O backend: auto (default), uring or epoll");
+  setting("--trust-build", "node.trusted_build",
+          "ID of a new build that may serve although the previous build did not shut down cleanly");
   setting("--executors", "threads.executors", "Number of executors, which run actors; 0 uses all remaining cores");
   setting("--perimeters", "threads.perimeters", "Number of client I/O threads");
   setting("--threads", "threads.layout", "Thread layout: auto (default), one or dedicated");

@@ -98,8 +98,9 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
                     hello.node));
   if (hello.application != own.application || hello.schema_id != own.schema_id)
     return fail_with(
-        fmt::format("node {} runs another program: application {:016x}, schema {:016x}; expected {:016x}, {:016x}",
-                    hello.node, hello.application, hello.schema_id, own.application, own.schema_id));
+        fmt::format("node {} runs another program: its manifest is {:016x}, but this node has {:016x}; compare the "
+                    "output of `manifest show` of both executables",
+                    hello.node, hello.application, own.application));
   if (hello.genesis != own.genesis)
     return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
                                  hello.genesis.short_hex(), own.genesis.short_hex()));

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/manifest.hpp"
+
+#include <flatbuffers/reflection.h>
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+
+#include "lockstep/detail/actor_type.hpp"
+#include "lockstep/detail/canonical_schema.hpp"
+
+namespace lockstep {
+namespace {
+
+/// The value of the key "actor NAME" is the actor's state descriptor, with semicolons in place of newlines.
+constexpr std::string_view actor_key = "actor ";
+constexpr std::string_view owner_end = ": ";
+
+std::string with_replaced(std::string text, char from, char to) {
+  std::ranges::replace(text, from, to);
+  return text;
+}
+
+std::string sent_message_name(std::span<const ActorType> actors, std::uint32_t message_type) {
+  for (const ActorType& actor : actors) {
+    const auto found = std::ranges::find(actor.handlers, message_type, &Handler::message_type);
+    if (found != actor.handlers.end()) return found->message_name;
+  }
+  return fmt::format("{:08x}", message_type);
+}
+
+Manifest::Properties actor_properties(const ActorType& actor, std::span<const ActorType> actors) {
+  Manifest::Properties all{{"arena_bytes", std::to_string(actor.arena_bytes)}};
+  for (const Handler& handler : actor.handlers) {
+    std::string& text = all[fmt::format("message {}", handler.message_name)];
+    text = handler.from_clients ? "Accepts" : "Receives";
+    if (handler.is_query()) text += ", query";
+    if (handler.creates) text += ", Creates";
+    all["Keys"] = fmt::format("{} to {}", handler.keys.first, handler.keys.last);
+  }
+  for (const std::uint32_t message_type : actor.sends)
+    all["sent message " + sent_message_name(actors, message_type)] = "Sends";
+  for (const CallType& call : actor.calls)
+    all[fmt::format("call {}", call.request_name)] =
+        fmt::format("answer {} of at most {} bytes", call.answer_name, call.answer_bytes);
+  return all;
+}
+
+/// Returns the name in the key "actor NAME", or "" for any other key.
+std::string actor_named_by(const std::string& key) {
+  return key.starts_with(actor_key) && !key.contains(owner_end) ? key.substr(actor_key.size()) : "";
+}
+
+/// Lists the keys of `these` that `those` lacks. If a whole type is missing, its parts are not listed.
+void list_missing(const Manifest::Properties& these, const Manifest::Properties& those, std::string_view verb,
+                  std::vector<std::string>& changes) {
+  for (const auto& [key, value] : these) {
+    const std::string owner = key.substr(0, key.find(owner_end));
+    if (!those.contains(key) && (owner == key || those.contains(owner)))
+      changes.push_back(fmt::format("{} was {}", key, verb));
+  }
+}
+
+}  // namespace
+
+Manifest::Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas)
+    : properties_{{"release", "1"}, {"execution version", std::to_string(execution_version)}},
+      schema_(detail::canonical_schema(schemas)) {
+  for (const ActorType& actor : actors) {
+    const std::string owner = fmt::format("{}{}", actor_key, actor.name);
+    LOCKSTEP_ASSERT(!actor_named_by(owner).empty() && owner.find_first_of("\t\n") == std::string::npos,
+                    "an actor type's name must not be empty or contain a tab, a newline or ': '");
+    const StateDescriptor& state = states_.emplace(actor.name, actor.describe()).first->second;
+    properties_[owner] = with_replaced(state.encode(), '\n', ';');
+    for (const auto& [key, value] : actor_properties(actor, actors))
+      properties_[fmt::format("{}{}{}", owner, owner_end, key)] = value;
+  }
+}
+
+std::vector<std::byte> Manifest::encode() const {
+  const ManifestHeader header{.schema_bytes = static_cast<std::uint32_t>(schema_.size())};
+  std::string lines;
+  for (const auto& [key, value] : properties_) lines += fmt::format("{}\t{}\n", key, value);
+  std::vector<std::byte> bytes(sizeof header + schema_.size() + lines.size());
+  std::memcpy(bytes.data(), &header, sizeof header);
+  std::ranges::copy(std::as_bytes(std::span(lines)), std::ranges::copy(schema_, bytes.data() + sizeof header).out);
+  return bytes;
+}
+
+std::expected<Manifest, std::string> Manifest::decode(std::span<const std::byte> bytes) {
+  ManifestHeader header;
+  if (bytes.size() < sizeof header || std::memcmp(bytes.data(), &header, offsetof(ManifestHeader, schema_bytes)) != 0)
+    return std::unexpected("the manifest is missing or was written by another version of lockstep");
+  std::memcpy(&header, bytes.data(), sizeof header);
+  bytes = bytes.subspan(sizeof header);
+  if (header.schema_bytes > bytes.size() || bytes.size() >= FLATBUFFERS_MAX_BUFFER_SIZE)
+    return std::unexpected("the manifest has an invalid size");
+  Manifest manifest;
+  manifest.schema_.assign(bytes.begin(), bytes.begin() + header.schema_bytes);
+  flatbuffers::Verifier verifier(reinterpret_cast<const std::uint8_t*>(manifest.schema_.data()), header.schema_bytes);
+  if (!reflection::VerifySchemaBuffer(verifier))
+    return std::unexpected("the manifest's schema is not a FlatBuffers binary schema");
+
+  bytes = bytes.subspan(header.schema_bytes);
+  for (std::string_view lines(reinterpret_cast<const char*>(bytes.data()), bytes.size()); !lines.empty();) {
+    const std::size_t tab = lines.find('\t');
+    const std::size_t end = lines.find('\n');
+    if (end == std::string_view::npos || tab > end) return std::unexpected("the manifest has an incomplete line");
+    manifest.properties_.emplace(lines.substr(0, tab), lines.substr(tab + 1, end - tab - 1));
+    lines.remove_prefix(end + 1);
+  }
+  for (const auto& [key, value] : manifest.properties_) {
+    const std::string actor = actor_named_by(key);
+    if (actor.empty()) continue;
+    auto state = StateDescriptor::decode(with_replaced(value, ';', '\n'));
+    if (!state) return std::unexpected(fmt::format("the manifest's {} is invalid: {}", key, state.error()));
+    manifest.states_.emplace(actor, std::move(*state));
+  }
+  return manifest;
+}
+
+Manifest::Properties Manifest::properties() const {
+  Properties all = properties_;
+  all.merge(detail::schema_properties(schema_));
+  return all;
+}
+
+std::vector<std::string> compare(const Manifest& before, const Manifest& after) {
+  const Manifest::Properties old_values = before.properties();
+  const Manifest::Properties new_values = after.properties();
+  std::vector<std::string> changes;
+  for (const auto& [key, value] : old_values) {
+    const auto now = new_values.find(key);
+    if (now == new_values.end() || now->second == value) continue;
+    const std::string actor = actor_named_by(key);
+    const auto fields =
+        actor.empty() ? std::vector<StateChange>() : compare(before.states().at(actor), after.states().at(actor));
+    for (const StateChange& field : fields)
+      changes.push_back(
+          fmt::format("{}: state{} {}", key, field.path.empty() ? "" : " field " + field.path, field.what));
+    if (fields.empty()) changes.push_back(fmt::format("{} changed from '{}' to '{}'", key, value, now->second));
+  }
+  list_missing(old_values, new_values, "removed", changes);
+  list_missing(new_values, old_values, "added", changes);
+  if (changes.empty() && before.encode() != after.encode()) changes.emplace_back("the encoding of the schema changed");
+  return changes;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A Manifest describes how a program reads its data: the actor types with their state layouts, message lists and
+/// limits, and the message schemas. It excludes handler code. Every journal segment and snapshot stores the manifest,
+/// so tools can decode both without the program.
+///
+/// The encoding is canonical. It does not depend on the compiler, on comments, or on the order of actor types, message
+/// lists and schema declarations. A Manifest is immutable and thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <expected>
+#include <map>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "lockstep/state_descriptor.hpp"
+
+namespace lockstep {
+
+struct ActorType;
+
+/// Increases whenever a new version of lockstep computes different state or effects from the same journal.
+inline constexpr std::uint32_t execution_version = 1;
+
+/// An encoded manifest is this header, one binary FlatBuffers schema, and sorted lines of the form `KEY<tab>VALUE`.
+struct ManifestHeader {
+  char magic[8] = {'L', 'K', 'S', 'T', 'M', 'N', 'F', 'T'};
+  std::uint32_t version = 1;
+  std::uint32_t schema_bytes = 0;
+};
+static_assert(sizeof(ManifestHeader) == 16 && offsetof(ManifestHeader, schema_bytes) == 12);
+
+class Manifest {
+ public:
+  /// Maps keys such as "actor bank.Branch: arena_bytes" to values. The text before ": " is the key of the owner.
+  using Properties = std::map<std::string, std::string>;
+
+  /// `schemas` are valid binary FlatBuffers schemas (.bfbs).
+  Manifest(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas);
+
+  [[nodiscard]] std::vector<std::byte> encode() const;
+  /// Parses and validates untrusted bytes.
+  [[nodiscard]] static std::expected<Manifest, std::string> decode(std::span<const std::byte> bytes);
+
+  /// Returns the state layout of each actor type, by name.
+  [[nodiscard]] const std::map<std::string, StateDescriptor>& states() const { return states_; }
+  /// Returns one binary FlatBuffers schema that contains all message types.
+  [[nodiscard]] std::span<const std::byte> schema() const { return schema_; }
+  /// Returns the whole manifest, including the schema, as text.
+  [[nodiscard]] Properties properties() const;
+
+ private:
+  Manifest() = default;
+
+  Properties properties_;
+  std::map<std::string, StateDescriptor> states_;
+  std::vector<std::byte> schema_;
+};
+
+/// Lists the changes from `before` to `after`, such as "type bank.Deposit: field memo was added". The result is empty
+/// only if both have the same encoding.
+[[nodiscard]] std::vector<std::string> compare(const Manifest& before, const Manifest& after);
+
+}  // namespace lockstep

@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/manifest.hpp"
+
+#include <doctest/doctest.h>
+#include <flatbuffers/idl.h>
+
+#include "journal/testing/golden.hpp"
+#include "lockstep/actor.hpp"
+#include "test_messages_generated.h"
+
+namespace lockstep::manifest_test {
+
+using namespace testing;
+using Changes = std::vector<std::string>;
+
+struct Original {
+  std::int64_t balance, debt;
+};
+struct Swapped {
+  std::int64_t debt, balance;
+};
+struct Extended {
+  std::int64_t balance, debt, limit;
+};
+
+template <class State, class Accepted = Accepts<Bump, Count>, class Received = Receives<>, std::uint64_t bytes = 4096>
+struct Wallet {
+  static constexpr auto name = "wallet";
+  static constexpr std::uint64_t arena_bytes = bytes;
+  using Accepts = Accepted;
+  using Receives = Received;
+
+  State money;
+
+  void on(const auto&, Context&) {}
+};
+
+struct Other {
+  static constexpr auto name = "other";
+  using Accepts = lockstep::Accepts<Bump>;
+  void on(const Bump&, Context&) {}
+};
+
+/// Compiles the schema `files`, and returns the manifest after encoding and decoding it.
+template <class... Actors>
+Manifest manifest_of(const std::vector<std::string>& files = {}) {
+  std::vector<flatbuffers::DetachedBuffer> compiled;
+  std::vector<std::span<const std::byte>> schemas;
+  for (const std::string& file : files) {
+    flatbuffers::Parser parser;
+    parser.opts.binary_schema_comments = parser.opts.binary_schema_builtins = true;
+    REQUIRE_MESSAGE(parser.Parse(file.c_str()), parser.error_);
+    parser.Serialize();
+    const auto& bytes = compiled.emplace_back(parser.builder_.Release());
+    schemas.push_back(std::as_bytes(std::span(bytes.data(), bytes.size())));
+  }
+  return Manifest::decode(Manifest(std::vector<ActorType>{actor_type<Actors>...}, schemas).encode()).value();
+}
+
+template <class... Actors>
+Changes changes_to() {
+  return compare(manifest_of<Wallet<Original>>(), manifest_of<Actors...>());
+}
+
+const std::string sample =
+    "enum E:byte { x, y } struct S { a:int; b:int; } table T { s:[S]; } union U { T } "
+    "table Do { what:string; n:long; e:E; u:U; }";
+
+Changes edit_schema(const std::string& from, const std::string& to) {
+  return compare(manifest_of<>({sample}),
+                 manifest_of<>({std::string(sample).replace(sample.find(from), from.size(), to)}));
+}
+
+TEST_CASE("the order of message lists and actor types is not a change") {
+  CHECK(changes_to<Wallet<Original, Accepts<Count, Bump>>>().empty());
+  CHECK(application<Wallet<Original>, Other>().digest() == application<Other, Wallet<Original>>().digest());
+}
+
+TEST_CASE("schema edits that do not affect messages are not changes") {
+  CHECK(edit_schema("table Do", "\n/// A request.\ntable Do").empty());
+  CHECK(edit_schema("u:U; }", "u:U; more:int (deprecated); } root_type Do;").empty());
+  CHECK(edit_schema("what:string; n:long; e:E; u:U;", "n:long (id:1); u:U (id:4); what:string (id:0); e:E (id:2);")
+            .empty());
+  const std::string other = "enum A:int { z } table B { a:A; next:B; }";
+  CHECK(manifest_of<>({sample, other, sample}).encode() == manifest_of<>({other + sample}).encode());
+  CHECK(manifest_of<>({other, sample}).encode() == manifest_of<>({sample + other}).encode());
+}
+
+TEST_CASE("a changed message is reported by field") {
+  const std::string n_became = "type Do: field n changed from 'long, id 1' to ";
+  CHECK(edit_schema("n:long", "n:double") == Changes{n_became + "'double, id 1'"});
+  CHECK(edit_schema("n:long", "n:long = 5") == Changes{n_became + "'long = 5, id 1'"});
+  CHECK(edit_schema("n:long", "n:long = null") == Changes{n_became + "'long = null, id 1'"});
+  CHECK(edit_schema("n:long", "n:long (deprecated)") == Changes{n_became + "'long, id 1, deprecated'"});
+  CHECK(edit_schema("what:string; n:long", "n:long; what:string").at(0) == n_became + "'long, id 0'");
+  CHECK(edit_schema("u:U;", "u:U; more:int;") == Changes{"type Do: field more was added"});
+  CHECK(edit_schema("s:[S]", "s:[S] (deprecated)") == Changes{"type T: field s was removed"});
+  CHECK(edit_schema("x, y", "x, y = 2") == Changes{"type E: value y changed from '1' to '2'"});
+  CHECK(edit_schema("b:int", "b:float") == Changes{"type S: field b changed from 'int, id 1' to 'float, id 1'"});
+  CHECK(edit_schema("{ T }", "{ T: Do }") == Changes{"type U: value T changed from '1, T' to '1, Do'"});
+}
+
+TEST_CASE("a changed actor is reported by field, message or limit") {
+  CHECK(changes_to<Wallet<Swapped>>().at(0).starts_with("actor wallet: state field money.balance "));
+  CHECK(changes_to<Wallet<Extended>>().at(0).starts_with("actor wallet: state field money.limit was added"));
+  CHECK(changes_to<Wallet<Original>, Other>() == Changes{"actor other was added"});
+  CHECK(changes_to<Wallet<Original, Accepts<Bump>>>() ==
+        Changes{"actor wallet: message lockstep.testing.Count was removed"});
+  CHECK(changes_to<Wallet<Original, Accepts<Bump>, Receives<Count>>>().at(0).contains("Count changed from 'Accepts"));
+  CHECK(changes_to<Wallet<Original, Accepts<Bump, Count>, Receives<>, 8192>>() ==
+        Changes{"actor wallet: arena_bytes changed from '4096' to '8192'"});
+}
+
+TEST_CASE("a manifest matches its golden file") {
+  const std::vector<std::byte> bytes = manifest_of<Wallet<Original>>({sample}).encode();
+  CHECK(dump(bytes) == golden("actors/golden/manifest.hex", bytes));
+}
+
+TEST_CASE("a damaged manifest is rejected or reported as different") {
+  const Manifest original = manifest_of<Wallet<Original>>({sample});
+  std::vector<std::byte> bytes = original.encode();
+  for (std::size_t i = 0; i < bytes.size(); ++i) {
+    const auto truncated = Manifest::decode(std::span(bytes).first(i));
+    REQUIRE((!truncated || !compare(original, *truncated).empty()));
+    bytes[i] ^= std::byte{0x40};
+    const auto flipped = Manifest::decode(bytes);
+    REQUIRE((!flipped || !compare(original, *flipped).empty()));
+    bytes[i] ^= std::byte{0x40};
+  }
+}
+
+}  // namespace lockstep::manifest_test

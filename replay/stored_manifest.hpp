@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Reads the manifest that is stored with a program's data, and checks that the running program matches it. Blocking
+/// and read-only.
+
+#include <string>
+
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
+#include "lockstep/application.hpp"
+#include "lockstep/manifest.hpp"
+#include "runtime/core/genesis.hpp"
+
+namespace lockstep {
+
+/// Reads the manifest of a snapshot file or a data directory.
+[[nodiscard]] Result<Manifest> read_manifest(Disk& disk, const std::string& path);
+
+/// Fails with ErrorCode::incompatible, and lists the differences, unless `application` has the manifest that the
+/// directory's `genesis` names.
+[[nodiscard]] Result<void> check_application(const Application& application, const Genesis& genesis, Disk& disk,
+                                             const std::string& directory);
+
+/// Fails if an actor reads a message that is in none of the program's schemas, because a later change to that message
+/// could not be detected.
+[[nodiscard]] Result<void> require_schemas(const Application& application);
+
+}  // namespace lockstep

@@ -1,0 +1,129 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A changed program either serves the values that the old program acknowledged, or fails to start.
+usage: changed_program_test.py POISON [cluster]"""
+
+import glob
+import os
+import re
+import signal
+import sys
+import tempfile
+
+from cluster import Cluster
+from node import Redis, run
+from support import (any_ports, cluster_settings, contents, fails, flip_bit, patched_build, poison_add, poison_total,
+                     run_cases, run_json, serve, with_resp)
+
+poison, *with_cluster = sys.argv[1:]
+host_value, crash_value = 664, 666
+total = 3 * host_value
+
+
+def always_set(variable):
+    """Makes the program test PATH instead of `variable`."""
+    return variable, b"PATH".ljust(len(variable), b"\0")
+
+
+def written(ending):
+    """Returns a new directory in which the old program has acknowledged `total`."""
+    data = tempfile.mkdtemp(dir=work)
+    with serve(poison, data, *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        assert [redis.ask("ADD", host_value) for _ in range(3)][-1] == total
+        if ending == "snapshot":
+            run(poison, "snapshot", "take", node.addresses["admin"])
+        if ending == "crashed":
+            redis.send(Redis.encode("ADD", crash_value))
+            node.finish(status=-signal.SIGSEGV)
+        elif ending != "killed":
+            node.stop()
+    return data
+
+
+def served_total(program, data, *arguments):
+    with serve(program, data, *arguments) as node:
+        result = poison_total(node)
+        node.stop()
+    return result
+
+
+def refuses(program, data, status, phrase, *arguments):
+    for _ in range(2):  # A failed start must not make the next one succeed.
+        fails(status, [phrase], program, "serve", "--data", data, *any_ports, *arguments)
+
+
+def after_a_clean_shutdown():
+    data = written("stopped")
+    refuses(changed, data, 1, "computes different results", "--trust-build", new_build)
+    assert served_total(rebuilt, data) == total
+    assert served_total(changed, written("snapshot")) == total
+
+
+def after_a_kill():
+    data = written("killed")
+    refuses(changed, data, 4, f"--trust-build {new_build}")
+    refuses(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
+    run(poison, "journal", "cut", data, "--range=1..end", "-o", data + "-backup")
+    refuses(changed, data + "-backup", 4, "cannot verify this build")
+    assert served_total(rebuilt, data + "-backup", "--trust-build", new_build) == total
+    assert served_total(poison, data) == total
+    assert served_total(rebuilt, data) == total
+
+
+def hot_fix_after_a_halt():
+    data = written("crashed")
+    run(poison, "serve", "--data", data, *any_ports, status=-signal.SIGSEGV)
+    with serve(poison, data) as node:
+        assert "halted" in node.status()
+    os.unlink(data + "/breadcrumbs")
+    refuses(changed, data, 1, "computes different results")
+    with serve(fixed, data) as node:
+        assert poison_total(node) == total + crash_value
+
+
+def changed_message():
+    data = written("snapshot")
+    before = contents(data)
+    difference = "type poison.Add: field value was removed"
+    refuses(renamed, data, 4, difference)
+    fails(4, [difference], renamed, "replay", "run", "--data", data)
+    assert contents(data) == before
+
+    snapshot, = glob.glob(data + "/*.snp")
+    for path in (data, snapshot):
+        assert run_json(renamed, "manifest", "show", path) == run_json(poison, "manifest", "show")
+        assert difference in run_json(renamed, "manifest", "diff", path, status=4)["changes"]
+        run(changed, "manifest", "diff", path)
+    run(poison, "snapshot", "restore", snapshot, "--data", data + "-restored")
+    refuses(renamed, data + "-restored", 4, difference)
+    flip_bit(snapshot, os.path.getsize(snapshot) - 2 * 4096)
+    fails(3, ["the manifest is corrupt"], poison, "manifest", "show", snapshot)
+
+
+def cluster_member():
+    with Cluster(poison, work, cluster_settings | {"cluster.upgrade": True}, tool=poison, resp=True) as cluster:
+        assert poison_add(cluster, host_value, 3) == total
+        cluster.wait_converged()
+        member = (cluster.leader() + 1) % 3
+        cluster.kill(member)
+        refuses(changed, cluster.data(member), 4, "cannot verify this build", "--config", cluster.config(member))
+        cluster.start(member)
+        cluster.wait_converged()
+        cluster.stop(member)
+        refuses(changed, cluster.data(member), 1, "computes different results", "--config", cluster.config(member))
+        cluster.program = rebuilt
+        cluster.start(member)
+        cluster.wait_converged()
+        assert poison_total(cluster.nodes[member]) == total
+
+
+with tempfile.TemporaryDirectory() as work:
+    old_build = re.search(r"Build ID: (\w{12})", run("readelf", "-n", poison))[1]
+    new_build = bytes(byte ^ 0xFF for byte in bytes.fromhex(old_build)).hex()
+    rebuilt = patched_build(poison, old_build, work + "/rebuilt")
+    changed = patched_build(poison, old_build, work + "/changed", always_set(b"POISON_HOST_DIFFERS"))
+    fixed = patched_build(poison, old_build, work + "/fixed", always_set(b"POISON_FIXED"))
+    renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
+    run_cases(after_a_clean_shutdown, after_a_kill, hot_fix_after_a_halt, changed_message)
+    if with_cluster:
+        run_cases(cluster_member)

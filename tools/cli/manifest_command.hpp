@@ -1,0 +1,12 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include "lockstep/application.hpp"
+#include "tools/cli/parser.hpp"
+
+namespace lockstep {
+
+/// Adds `manifest show` and `manifest diff`. `application` is null in the lockstep tool, which has no actor code.
+void add_manifest(cli::Command parent, const Application* application);
+
+}  // namespace lockstep

@@ -91,7 +91,7 @@ Result<void> StateMachine::open_hash_log(std::uint64_t last_index) {
     log(LogLevel::warning, "node",
         "{}: truncated hashes of unsynced batches up to batch {}; the journal ends at batch {}", path,
         hash_log_->truncated_index(), last_index);
-  const Cursor* const durable = config_.durability == Durability::fsync ? &execution_->pool().written() : nullptr;
+  const SharedCursor* const durable = config_.durability == Durability::fsync ? &execution_->pool().written() : nullptr;
   checkpoints_ = std::make_unique<CheckpointAgent>(execution_->collector(), *hash_log_, durable);
   return {};
 }

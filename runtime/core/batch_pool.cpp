@@ -35,7 +35,7 @@ BatchPool::BatchPool(const Options& options)
   LOCKSTEP_ASSERT(options.max_batch_bytes != 0 && options.max_batch_bytes % slab_alignment == 0,
                   "max_batch_bytes must be a multiple of 4096");
   LOCKSTEP_ASSERT(options.executors != 0, "batch pool requires at least one executor");
-  for (Cursor& cursor : executed_) cursor.publish(options.last_index);
+  for (SharedCursor& cursor : executed_) cursor.publish(options.last_index);
 }
 
 bool BatchPool::can_open(std::uint64_t index) {
@@ -64,7 +64,7 @@ std::span<const std::byte> BatchPool::padded_payload(std::uint64_t index) const 
 
 std::uint64_t BatchPool::executed_by_all() const {
   std::uint64_t slowest = UINT64_MAX;
-  for (const Cursor& cursor : executed_) slowest = std::min(slowest, cursor.read());
+  for (const SharedCursor& cursor : executed_) slowest = std::min(slowest, cursor.read());
   return slowest;
 }
 

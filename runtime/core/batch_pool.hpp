@@ -81,11 +81,11 @@ class BatchPool {
 
   [[nodiscard]] std::uint64_t sealed() const { return sealed_.read(); }
   /// The journal advances this cursor when it no longer needs a batch's buffer.
-  [[nodiscard]] Cursor& written() { return written_; }
+  [[nodiscard]] SharedCursor& written() { return written_; }
   /// The journal advances this cursor when a batch may be executed and its replies sent.
-  [[nodiscard]] Cursor& committed() { return committed_; }
+  [[nodiscard]] SharedCursor& committed() { return committed_; }
   /// Executor `i` advances this cursor when it no longer needs a batch's buffer.
-  [[nodiscard]] Cursor& executed(std::uint32_t i) { return executed_[i]; }
+  [[nodiscard]] SharedCursor& executed(std::uint32_t i) { return executed_[i]; }
   /// Returns the index of the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t executed_by_all() const;
 
@@ -105,10 +105,10 @@ class BatchPool {
   std::vector<BatchHeader> headers_;
   std::vector<Flags> flags_;  // Per-batch metadata that is not journaled.
   std::uint64_t read_index_;  ///< Last batch known to be released by all readers. Used only by the sequencer thread.
-  Cursor sealed_;
-  Cursor written_;
-  Cursor committed_;
-  std::vector<Cursor> executed_;
+  SharedCursor sealed_;
+  SharedCursor written_;
+  SharedCursor committed_;
+  std::vector<SharedCursor> executed_;
 };
 
 }  // namespace lockstep

@@ -38,7 +38,7 @@ void CheckpointCollector::publish(std::uint32_t index) {
 
 std::optional<Checkpoint> CheckpointCollector::poll() {
   const std::uint64_t number = taken_.read();
-  for (const Cursor& filled : filled_) {
+  for (const SharedCursor& filled : filled_) {
     if (filled.read() == number) return std::nullopt;
   }
   const Entry& entry = slots_[number % slot_count];

@@ -78,8 +78,8 @@ class CheckpointCollector {
 
   Digest genesis_;
   std::vector<Entry> slots_;
-  std::vector<Cursor> filled_;  // Number of checkpoints published by each executor.
-  Cursor taken_;                // Number of checkpoints consumed by poll().
+  std::vector<SharedCursor> filled_;  // Number of checkpoints published by each executor.
+  SharedCursor taken_;                // Number of checkpoints consumed by poll().
 };
 
 }  // namespace lockstep

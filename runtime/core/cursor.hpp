@@ -9,9 +9,9 @@
 
 namespace lockstep {
 
-class alignas(128) Cursor {
+class alignas(128) SharedCursor {
  public:
-  explicit Cursor(std::uint64_t start = 0) : value_(start) {}
+  explicit SharedCursor(std::uint64_t start = 0) : value_(start) {}
 
   /// Marks all batches up to `index` as done. Owner thread only. The release pairs with the acquire in read().
   void publish(std::uint64_t index) { value_.store(index, std::memory_order_release); }

@@ -31,8 +31,8 @@ struct SnapshotControl {
   /// The agent advances `published` once the snapshot file is durable and the fields below describe it. The journal
   /// advances `stored` once the hard state references the snapshot; the fields must not change until then.
   /// `keep_from_index` is the first batch that the journal must retain.
-  Cursor published;
-  Cursor stored;
+  SharedCursor published;
+  SharedCursor stored;
   SnapshotMark mark;
   Digest root;  ///< Hash of the state in the snapshot.
   std::uint64_t file_bytes = 0;

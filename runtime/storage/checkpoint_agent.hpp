@@ -32,7 +32,7 @@ class CheckpointAgent final : public Agent {
 
   /// `durable` tracks the last batch synced to the local journal; if it is null, no batch counts as synced. Execution
   /// can be ahead of that batch, because other members can form the commit quorum.
-  CheckpointAgent(CheckpointCollector& collector, HashLog& log, const Cursor* durable)
+  CheckpointAgent(CheckpointCollector& collector, HashLog& log, const SharedCursor* durable)
       : collector_(collector), log_(log), durable_(durable) {}
 
   [[nodiscard]] std::string_view name() const override { return "checkpoints"; }
@@ -54,7 +54,7 @@ class CheckpointAgent final : public Agent {
  private:
   CheckpointCollector& collector_;
   HashLog& log_;
-  const Cursor* durable_;                            // Last batch synced to the local journal; may be null.
+  const SharedCursor* durable_;                      // Last batch synced to the local journal; may be null.
   std::function<void(const Checkpoint&)> listener_;  // Optional callback for each checkpoint.
   bool log_failed_ = false;
   mutable std::mutex mutex_;  // Guards recent_.

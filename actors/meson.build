@@ -7,6 +7,7 @@ actors_sources = files(
   'lockstep/detail/canonical_schema.cpp',
   'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',
+  'lockstep/detail/overflow.cpp',
   'lockstep/detail/state_reader.cpp',
   'lockstep/detail/state_text.cpp',
   'lockstep/detail/timers.cpp',

@@ -49,11 +49,12 @@ Digest TreeDigest::finish() {
 
 void StateDigest::add_pages(std::span<const std::byte> pages) {
   while (!pages.empty()) {
-    LOCKSTEP_ASSERT(left_ > 0, "pages must not exceed the size passed to begin_arena()");
+    LOCKSTEP_ASSERT(left_ > 0 && pages.size() >= std::min<std::uint64_t>(state_page_bytes, left_),
+                    "pages must match the size passed to begin_arena()");
     const std::uint64_t bytes = std::min<std::uint64_t>(state_page_bytes, left_);
     pages_.add(xxh3_128(pages.first(bytes)));
     left_ -= bytes;
-    pages = pages.subspan(state_page_bytes);
+    pages = pages.subspan(bytes);
   }
 }
 

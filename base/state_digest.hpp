@@ -58,7 +58,7 @@ class StateDigest {
  public:
   /// Starts hashing one actor's arena. `image_bytes` is its used size and must be positive.
   void begin_arena(std::uint64_t image_bytes) { left_ = image_bytes; }
-  /// Adds the arena's next whole pages. Bytes beyond the size passed to begin_arena() are ignored.
+  /// Adds the arena's next pages. Only the arena's last page may be short.
   void add_pages(std::span<const std::byte> pages);
   /// Returns the arena's digest. All its pages must have been added.
   [[nodiscard]] Digest end_arena();

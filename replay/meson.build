@@ -19,6 +19,7 @@ replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [re
 replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
 
 replay_tests = files(
+  'actor_lifecycle_test.cpp',
   'hash_compare_test.cpp',
   'hash_response_test.cpp',
   'journal_range_test.cpp',

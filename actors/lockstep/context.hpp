@@ -80,15 +80,17 @@ class Context {
   /// In answered() and failed(), it is the callee.
   [[nodiscard]] Address sender() const { return invocation_.sender; }
 
-  /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, its invocation
-  /// count and the number of earlier draws in this call. Other actors cannot affect them.
+  /// Returns 64 deterministic random bits. They depend only on the cluster seed, the actor's address, the batch that
+  /// created it, its invocation count and the number of earlier draws in this call. Other actors cannot affect them.
   [[nodiscard]] std::uint64_t random() {
     struct Key {
       Address actor;
+      std::uint64_t born;
       std::uint64_t invocation;
       std::uint64_t draw;
     };
-    return xxh3_64(object_bytes(Key{header_.self, header_.invocations, draws_++}), invocation_.cluster_seed);
+    return xxh3_64(object_bytes(Key{header_.self, header_.born, header_.invocations, draws_++}),
+                   invocation_.cluster_seed);
   }
   /// Returns a uniform random number in [0, bound). Traps with TrapKind::misuse if `bound` is 0.
   [[nodiscard]] std::uint64_t random_below(std::uint64_t bound) {
@@ -175,6 +177,11 @@ class Context {
   /// Cancels a timer of this actor. Returns false if the timer is not pending. A periodic timer is pending during its
   /// own handler.
   bool cancel(TimerId id);
+
+  /// Deletes this actor, with its state and timers, if the handler succeeds. The handler continues to run, and its
+  /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
+  /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests.
+  void stop() { header_.stopped = 1; }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's
   /// --log. Without such a file, `args` are evaluated but not formatted. Lines are truncated to max_log_line_bytes.

@@ -25,18 +25,17 @@ constexpr std::array<std::uint64_t, 4> dirty_per_mille{1, 10, 100, 1000};
 /// Actor memory in which every page has been written, split into arenas of at most 16 MiB.
 class State {
  public:
-  explicit State(std::uint64_t mib)
-      : log_(1U << 16U), barrier_(log_), memory_(or_exit(ShardMemory::make((2 * mib + 2) << 20U, barrier_))) {
+  explicit State(std::uint64_t mib) : log_(1U << 16U), barrier_(log_), memory_(0, barrier_) {
     const std::uint64_t arena_mib = std::min<std::uint64_t>(mib, 16);
     for (std::uint64_t i = 0; i < mib / arena_mib; ++i) {
-      Arena& arena = memory_->arena(or_exit(memory_->create_arena((arena_mib << 20U) + (1U << 20U))));
+      Arena& arena = memory_.create_internal((arena_mib + 1) << 20U);
       const auto bytes = static_cast<std::uint32_t>(arena_mib << 20U);
       blocks_.push_back({&arena, arena.allocate(bytes)});
       barrier_.commit();
       for (std::uint32_t at = 0; at < bytes; at += page_bytes) store(blocks_.back(), at);
     }
     pages_ = mib << 20U >> 12U;
-    digest_ = memory_->digest();
+    digest_ = memory_.digest();
   }
 
   /// Dirties `count` evenly spaced pages and returns the nanoseconds needed to rehash the state.
@@ -47,7 +46,7 @@ class State {
       store(blocks_[page / pages_of_block], static_cast<std::uint32_t>(page % pages_of_block * page_bytes));
     }
     const std::int64_t started_ns = clock_.steady_ns();
-    const Digest digest = memory_->digest();
+    const Digest digest = memory_.digest();
     const std::int64_t took_ns = clock_.steady_ns() - started_ns;
     if (digest == digest_) fatal("the state changed but its digest did not");
     digest_ = digest;
@@ -74,7 +73,7 @@ class State {
   SystemClock clock_;
   std::vector<std::byte> log_;
   WriteBarrier barrier_;
-  std::unique_ptr<ShardMemory> memory_;
+  ShardMemory memory_;
   std::vector<Block> blocks_;
   std::uint64_t pages_ = 0;
   std::uint64_t stored_ = 0;

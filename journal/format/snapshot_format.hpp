@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// On-disk snapshot format, version 1. A snapshot holds the whole state after one batch: an image of each arena (an
+/// On-disk snapshot format, version 2. A snapshot holds the whole state after one batch: an image of each arena (an
 /// actor's memory), grouped by shard (a partition of the actors). Replicas produce identical files. The file is named
 /// `snap-<batch, 16 hex digits>.snp`, with a `.tmp` suffix until it has been synced and verified.
 ///
 ///     0          4096                                      table_offset
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///     | header   | images: shard 0's arenas in order,      | table: shards, arenas,    | footer   |
-///     | 4096     | shard 1's, …; each padded to 4096       | padded to 4096            | 4096     |
+///     | 4096     | shard 1's, …; no gaps, padded to 4096   | padded to 4096            | 4096     |
 ///     +----------+-----------------------------------------+---------------------------+----------+
 ///
 /// The program's manifest (lockstep/manifest.hpp) is stored between the table and the footer, padded to 4096.
 ///
 /// The state hash in the header (base/state_digest.hpp) serves as the checksum of the images. The footer holds the
 /// checksums of the header and table, and its own checksum identifies the snapshot. Integers are little-endian and
-/// naturally aligned. Readers reject nonzero padding or reserved bytes, higher versions and unknown flags.
+/// naturally aligned. Readers reject nonzero padding or reserved bytes, other versions and unknown flags.
 
 #include <cstddef>
 #include <cstdint>
@@ -29,7 +29,7 @@ namespace lockstep {
 
 inline constexpr std::uint64_t snapshot_magic = magic("LKSTSNAP");
 inline constexpr std::uint64_t snapshot_end_magic = magic("LKSTSNPE");
-inline constexpr std::uint16_t snapshot_version = 1;
+inline constexpr std::uint16_t snapshot_version = 2;
 inline constexpr std::size_t snapshot_genesis_bytes = 2048;
 inline constexpr std::uint32_t snapshot_shards_limit = 4096;
 
@@ -54,7 +54,7 @@ struct SnapshotHeader {
   Digest chain;                   ///< Chain hash of batch `index`.
   Digest root;                    ///< Root hash of the whole actor state.
   Digest effects;                 ///< Hash of all actor outputs up to `index`.
-  std::uint64_t image_bytes = 0;  ///< Total size of the saved actor memory, with each arena padded to 4096 bytes.
+  std::uint64_t image_bytes = 0;  ///< Total size of the images, rounded up to a multiple of 4096.
   std::uint64_t table_bytes = 0;  ///< Size of the table of contents, without padding.
   std::uint64_t total_bytes = 0;  ///< File size.
   std::uint64_t arena_count = 0;
@@ -87,12 +87,12 @@ struct SnapshotShard {
 static_assert(sizeof(SnapshotShard) == 32 && offsetof(SnapshotShard, arenas) == 16);
 
 struct SnapshotArena {
-  std::uint32_t actor_type = 0;  ///< Type of the owning actor. Type and key are 0 for a shard's first, internal arena.
-  std::uint32_t zero0 = 0;
+  std::uint32_t actor_type = 0;  ///< Type of the owning actor. 0 means the shard's internal arena `actor_key`.
+  std::uint32_t zero = 0;
   std::uint64_t actor_key = 0;
-  std::uint64_t image_bytes = 0;  ///< Size of the arena's saved memory, without padding; never 0.
-  std::uint64_t zero1 = 0;
-  Digest digest;  ///< Hash of the arena's memory pages.
+  std::uint64_t image_bytes = 0;  ///< Size of the arena's image; never 0.
+  std::uint64_t offset = 0;       ///< File offset of the image.
+  Digest digest;                  ///< Hash of the arena's memory pages.
 };
 static_assert(sizeof(SnapshotArena) == 48 && offsetof(SnapshotArena, actor_key) == 8);
 static_assert(offsetof(SnapshotArena, image_bytes) == 16 && offsetof(SnapshotArena, digest) == 32);
@@ -108,7 +108,7 @@ struct SnapshotFooter {
   std::uint16_t flags = 0;
   std::uint32_t endian = endian_marker;
   Digest header_checksum;
-  Digest table_digest;  ///< XXH3-128 of the table of contents, without padding.
+  Digest table_digest;  ///< chain_table_entry() over all entries of the table of contents, starting from zero.
   std::uint64_t total_bytes = 0;
   std::uint8_t zero[disk_block_bytes - 72] = {};
 };
@@ -120,6 +120,16 @@ static_assert(offsetof(SnapshotFooter, total_bytes) == 64 && offsetof(SnapshotFo
 template <class Page>
 [[nodiscard]] Digest page_checksum(const Page& page) {
   return xxh3_128(object_bytes(page).subspan(sizeof(Digest)));
+}
+
+/// Extends the digest of a table of contents by one entry, so that the table can be written and read as a stream.
+template <class Entry>
+[[nodiscard]] Digest chain_table_entry(const Digest& previous, const Entry& entry) {
+  struct Input {
+    Digest previous;
+    Entry entry;
+  };
+  return xxh3_128(object_bytes(Input{previous, entry}));
 }
 
 [[nodiscard]] inline JournalPosition position_of(const SnapshotHeader& header) {

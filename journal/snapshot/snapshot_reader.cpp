@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "journal/format/block.hpp"
+#include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
 namespace {
@@ -33,8 +34,8 @@ Result<SnapshotReader> SnapshotReader::open(Disk& disk, const std::string& path,
   reader.buffer_ = AlignedBuffer(disk_block_bytes);
   LOCKSTEP_TRY(reader.read_ends());
   LOCKSTEP_TRY(reader.read_manifest());
+  reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(read_chunk_bytes, reader.header_.total_bytes));
   LOCKSTEP_TRY(reader.read_table());
-  reader.buffer_ = AlignedBuffer(std::min<std::uint64_t>(read_chunk_bytes, reader.header_.image_bytes));
   return reader;
 }
 
@@ -61,6 +62,12 @@ Result<void> SnapshotReader::read_ends() {
   if (footer_.magic != snapshot_end_magic || footer_.checksum != page_checksum(footer_))
     return corrupt("invalid footer");
   if (header_.magic != snapshot_magic || header_.checksum != page_checksum(header_)) return corrupt("invalid header");
+  if (header_.version < snapshot_version)
+    return fail(
+        ErrorCode::incompatible,
+        fmt::format(
+            "{} has snapshot format {}, but this program reads only format {}; use the lockstep version that wrote it",
+            path_, header_.version, snapshot_version));
   if (is_newer(header_, footer_))
     return fail(ErrorCode::incompatible, fmt::format("{} was written by a newer version of lockstep", path_));
   if (header_.endian != endian_marker || footer_.endian != endian_marker) return corrupt("unknown byte order");
@@ -93,16 +100,32 @@ Result<void> SnapshotReader::read_table() {
     return corrupt("inconsistent counts or lengths in the header");
   if (!all_zero(std::as_bytes(std::span(header_.genesis)).subspan(header_.genesis_bytes)))
     return corrupt("nonzero padding after the genesis record");
-  AlignedBuffer table(header_.table_bytes);
-  LOCKSTEP_TRY(read_at(disk_block_bytes + header_.image_bytes, table.span()));
-  if (xxh3_128(table.span().first(header_.table_bytes)) != footer_.table_digest ||
-      !all_zero(table.span().subspan(header_.table_bytes)))
-    return corrupt("the table of contents is corrupt");
+  std::uint64_t offset = disk_block_bytes + header_.image_bytes;
+  Digest table_digest;
+  const auto read_entry = [&](auto& entry) -> Result<void> {
+    const auto bytes = LOCKSTEP_TRY(view(offset, sizeof entry));
+    std::memcpy(&entry, bytes.data(), sizeof entry);
+    table_digest = chain_table_entry(table_digest, entry);
+    offset += sizeof entry;
+    return {};
+  };
   shards_.resize(header_.shard_count);
   arenas_.resize(header_.arena_count);
-  std::memcpy(shards_.data(), table.data(), shards_.size() * sizeof(SnapshotShard));
-  std::memcpy(arenas_.data(), table.data() + shards_.size() * sizeof(SnapshotShard),
-              arenas_.size() * sizeof(SnapshotArena));
+  for (SnapshotShard& shard : shards_) LOCKSTEP_TRY(read_entry(shard));
+  for (SnapshotArena& arena : arenas_) LOCKSTEP_TRY(read_entry(arena));
+  if (table_digest != footer_.table_digest) return corrupt("the table of contents is corrupt");
+  LOCKSTEP_TRY(check_padding(offset));
+  return check_table();
+}
+
+/// Checks that the bytes from `offset` to the next multiple of 4096 are zero.
+Result<void> SnapshotReader::check_padding(std::uint64_t offset) {
+  const auto padding = LOCKSTEP_TRY(view(offset, round_up_to_block(offset) - offset));
+  if (!all_zero(padding)) return corrupt(fmt::format("nonzero padding after offset {}", offset));
+  return {};
+}
+
+Result<void> SnapshotReader::check_table() {
   std::uint64_t arenas = 0;
   std::uint64_t images = 0;
   for (const SnapshotShard& shard : shards_) {
@@ -111,40 +134,34 @@ Result<void> SnapshotReader::read_table() {
     arenas += shard.arenas;
   }
   for (const SnapshotArena& arena : arenas_) {
-    if (arena.image_bytes == 0 || arena.image_bytes > header_.image_bytes - images || arena.zero0 != 0 ||
-        arena.zero1 != 0)
+    if (arena.image_bytes == 0 || arena.image_bytes > header_.image_bytes - images || arena.zero != 0 ||
+        arena.offset != disk_block_bytes + images)
       return corrupt("invalid arena entry in the table of contents");
-    images += round_up_to_block(arena.image_bytes);
+    images += arena.image_bytes;
   }
-  if (arenas != arenas_.size() || images != header_.image_bytes)
+  if (arenas != arenas_.size() || round_up_to_block(images) != header_.image_bytes)
     return corrupt("the totals in the table of contents do not match the header");
-  return {};
+  return check_padding(disk_block_bytes + images);
 }
 
-Result<std::span<const std::byte>> SnapshotReader::next(std::uint64_t max_bytes) {
-  if (buffered_.empty() && buffered_until_ < header_.image_bytes) {
+Result<std::span<const std::byte>> SnapshotReader::view(std::uint64_t offset, std::size_t bytes) {
+  LOCKSTEP_ASSERT(bytes <= disk_block_bytes && offset <= header_.total_bytes - bytes,
+                  "a view must be inside the snapshot and at most 4096 bytes");
+  if (offset < buffered_offset_ || offset + bytes > buffered_offset_ + buffered_.size()) {
+    buffered_ = {};
+    buffered_offset_ = offset / disk_block_bytes * disk_block_bytes;
     const auto into =
-        buffer_.span().first(std::min<std::uint64_t>(buffer_.size(), header_.image_bytes - buffered_until_));
-    LOCKSTEP_TRY(read_at(disk_block_bytes + buffered_until_, into));
-    buffered_until_ += into.size();
+        buffer_.span().first(std::min<std::uint64_t>(buffer_.size(), header_.total_bytes - buffered_offset_));
+    LOCKSTEP_TRY(read_at(buffered_offset_, into));
     buffered_ = into;
   }
-  const auto chunk = buffered_.first(std::min<std::uint64_t>(max_bytes, buffered_.size()));
-  buffered_ = buffered_.subspan(chunk.size());
-  return chunk;
+  return buffered_.subspan(offset - buffered_offset_, bytes);
 }
 
-Result<void> SnapshotReader::read_image(std::span<std::byte> into) {
-  std::uint64_t left = round_up_to_block(into.size());
-  while (left > 0) {
-    const auto bytes = LOCKSTEP_TRY(next(left));
-    if (bytes.empty()) return corrupt("read past the end of the saved actor memory");
-    for (std::size_t at = 0; at < bytes.size(); at += disk_block_bytes) {
-      const auto page = bytes.subspan(at, std::min(disk_block_bytes, into.size()));
-      if (!all_zero(page)) std::memcpy(into.data(), page.data(), page.size());
-      into = into.subspan(page.size());
-    }
-    left -= bytes.size();
+Result<void> SnapshotReader::read_image(const SnapshotArena& arena, std::span<std::byte> into) {
+  for (std::size_t done = 0; done < into.size(); done += state_page_bytes) {
+    const auto page = LOCKSTEP_TRY(view(arena.offset + done, std::min(state_page_bytes, into.size() - done)));
+    if (!all_zero(page)) std::memcpy(into.data() + done, page.data(), page.size());
   }
   return {};
 }
@@ -155,7 +172,7 @@ std::unexpected<Error> SnapshotVerifier::corrupt(const std::string& what) const 
 
 Result<bool> SnapshotVerifier::step() {
   const auto& arenas = reader_.arenas();
-  for (std::uint64_t left = read_chunk_bytes; left > 0;) {
+  for (const std::uint64_t until = read_ + read_chunk_bytes; read_ < until;) {
     if (state_.left_bytes() == 0) {
       if (std::exchange(started_, true)) LOCKSTEP_TRY(end_arena());
       if (arena_ == arenas.size()) {
@@ -165,20 +182,12 @@ Result<bool> SnapshotVerifier::step() {
       if (arenas_left_ == 0) arenas_left_ = reader_.shards()[shard_].arenas;
       state_.begin_arena(arenas[arena_].image_bytes);
     }
-    const auto pages =
-        LOCKSTEP_TRY(reader_.next(std::min<std::uint64_t>(left, round_up_to_block(state_.left_bytes()))));
-    LOCKSTEP_TRY(take(pages));
-    left -= pages.size();
+    const std::size_t bytes = std::min<std::uint64_t>(state_page_bytes, state_.left_bytes());
+    const auto page = LOCKSTEP_TRY(reader_.view(disk_block_bytes + read_, bytes));
+    state_.add_pages(page);
+    read_ += bytes;
   }
   return false;
-}
-
-Result<void> SnapshotVerifier::take(std::span<const std::byte> pages) {
-  const std::uint64_t in_image = std::min<std::uint64_t>(pages.size(), state_.left_bytes());
-  if (!all_zero(pages.subspan(in_image))) return corrupt(fmt::format("nonzero padding after arena {}", arena_));
-  state_.add_pages(pages);
-  read_ += pages.size();
-  return {};
 }
 
 Result<void> SnapshotVerifier::end_arena() {

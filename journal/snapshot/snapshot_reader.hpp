@@ -4,7 +4,7 @@
 /// Reads snapshots. SnapshotReader::open() validates the size, header, footer and table of contents. SnapshotVerifier
 /// checks the saved actor memory against the header's state hash. Verify first, then restore in a second pass.
 ///
-/// Invalid files fail with ErrorCode::corrupt and newer versions with ErrorCode::incompatible. Read-only and
+/// Invalid files fail with ErrorCode::corrupt and other versions with ErrorCode::incompatible. Read-only and
 /// single-threaded; takes no lock.
 
 #include <span>
@@ -35,12 +35,11 @@ class SnapshotReader {
   [[nodiscard]] const std::vector<SnapshotShard>& shards() const { return shards_; }
   [[nodiscard]] const std::vector<SnapshotArena>& arenas() const { return arenas_; }
 
-  /// Returns up to `max_bytes` of saved arena memory, including padding. The span is empty at the end and valid until
-  /// the next call.
-  [[nodiscard]] Result<std::span<const std::byte>> next(std::uint64_t max_bytes);
-  /// Reads the next arena's memory, of `into.size()` bytes, and skips its padding. `into` must be zeroed: zero pages
-  /// are not copied, so they use no physical memory.
-  [[nodiscard]] Result<void> read_image(std::span<std::byte> into);
+  /// Reads the image of one entry of arenas(), in any order. `into` must have `arena.image_bytes` bytes and be zeroed:
+  /// zero pages are not copied, so they use no physical memory.
+  [[nodiscard]] Result<void> read_image(const SnapshotArena& arena, std::span<std::byte> into);
+  /// Returns `bytes` bytes at a file offset, at most 4096. The result is valid until the next read.
+  [[nodiscard]] Result<std::span<const std::byte>> view(std::uint64_t offset, std::size_t bytes);
 
  private:
   SnapshotReader(Disk& disk, std::string path, FileId file) : disk_(&disk), path_(std::move(path)), file_(disk, file) {}
@@ -48,6 +47,8 @@ class SnapshotReader {
   [[nodiscard]] Result<void> read_ends();
   [[nodiscard]] Result<void> read_manifest();
   [[nodiscard]] Result<void> read_table();
+  [[nodiscard]] Result<void> check_table();
+  [[nodiscard]] Result<void> check_padding(std::uint64_t offset);
   [[nodiscard]] Result<void> read_at(std::uint64_t offset, std::span<std::byte> into);
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;
 
@@ -61,8 +62,8 @@ class SnapshotReader {
   std::vector<SnapshotShard> shards_;
   std::vector<SnapshotArena> arenas_;
   AlignedBuffer buffer_;
-  std::uint64_t buffered_until_ = 0;     // Bytes of arena memory read from the file.
-  std::span<const std::byte> buffered_;  // Bytes read but not yet returned.
+  std::span<const std::byte> buffered_;  // The valid part of buffer_.
+  std::uint64_t buffered_offset_ = 0;    // File offset of buffered_.
 };
 
 class SnapshotVerifier {
@@ -74,7 +75,6 @@ class SnapshotVerifier {
   [[nodiscard]] std::uint64_t read_bytes() const { return read_; }
 
  private:
-  [[nodiscard]] Result<void> take(std::span<const std::byte> pages);
   [[nodiscard]] Result<void> end_arena();
   [[nodiscard]] Result<void> end_shards();
   [[nodiscard]] std::unexpected<Error> corrupt(const std::string& what) const;

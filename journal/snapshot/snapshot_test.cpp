@@ -64,7 +64,7 @@ SnapshotHeader header_of(const std::vector<std::byte>& content) {
   return header;
 }
 
-TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
+TEST_CASE("a snapshot matches the version 2 golden file and can be read back") {
   const ExampleSnapshot expected(somewhere, cluster, {{528, 20}, {512}});
   MemoryDisk written = empty_directory();
   REQUIRE(expected.write(written, directory));
@@ -82,13 +82,15 @@ TEST_CASE("a snapshot matches the version 1 golden file and can be read back") {
   for (const auto& shard : expected.shards) {
     for (const auto& [key, bytes, pages] : shard) {
       CHECK(reader.arenas()[arena].actor_key == key);
-      std::vector<std::byte> image(reader.arenas()[arena++].image_bytes);
-      REQUIRE(reader.read_image(image));
+      std::vector<std::byte> image(reader.arenas()[arena].image_bytes);
+      REQUIRE(reader.read_image(reader.arenas()[arena++], image));
       CHECK(std::equal(image.begin(), image.end(), pages.begin()));
     }
   }
   CHECK(arena == reader.arenas().size());
-  CHECK(reader.next(1)->empty());
+  std::vector<std::byte> earlier(20);
+  REQUIRE(reader.read_image(reader.arenas()[1], earlier));
+  CHECK(earlier == expected.shards[0][1].pages);
 }
 
 TEST_CASE("a snapshot with an actor larger than the write buffer and with many small actors passes verification") {
@@ -146,7 +148,8 @@ TEST_CASE("invalid header fields are rejected even with valid checksums") {
   CHECK(rejected([](SnapshotHeader& h) { h.genesis_bytes = UINT32_MAX; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.root.low += 1; }) == ErrorCode::corrupt);
   CHECK(rejected([](SnapshotHeader& h) { h.effects.low += 1; }) == ErrorCode::corrupt);
-  CHECK(rejected([](SnapshotHeader& h) { h.version = 2; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { h.version = 1; }) == ErrorCode::incompatible);
+  CHECK(rejected([](SnapshotHeader& h) { h.version = 3; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.flags = 1; }) == ErrorCode::incompatible);
   CHECK(rejected([](SnapshotHeader& h) { h.zero[7] = 1; }) == ErrorCode::incompatible);
 }

@@ -47,7 +47,7 @@ void SnapshotWriter::begin_arena(std::uint32_t actor_type, std::uint64_t actor_k
   LOCKSTEP_ASSERT(!shards_.empty() && image_bytes > 0,
                   "an arena in a snapshot must belong to a shard and must not be empty");
   ++shards_.back().arenas;
-  arenas_.push_back({actor_type, 0, actor_key, image_bytes, 0, {}});
+  arenas_.push_back({actor_type, 0, actor_key, image_bytes, offset_ + buffered_, {}});
   state_.begin_arena(image_bytes);
   arena_open_ = true;
 }
@@ -78,6 +78,18 @@ Result<void> SnapshotWriter::put(std::span<const std::byte> bytes) {
   return {};
 }
 
+/// Writes the table of contents, frees its arena entries and returns its digest.
+Result<Digest> SnapshotWriter::put_table() {
+  Digest table_digest;
+  const auto put_entry = [&](const auto& entry) {
+    table_digest = chain_table_entry(table_digest, entry);
+    return put(object_bytes(entry));
+  };
+  for (const SnapshotShard& shard : shards_) LOCKSTEP_TRY(put_entry(shard));
+  for (; !arenas_.empty(); arenas_.pop_front()) LOCKSTEP_TRY(put_entry(arenas_.front()));
+  return table_digest;
+}
+
 Result<void> SnapshotWriter::flush() {
   const std::size_t bytes = round_up_to_block(buffered_);
   std::memset(buffer_.data() + buffered_, 0, bytes - buffered_);
@@ -106,23 +118,17 @@ Result<void> SnapshotWriter::seal(SnapshotHeader header, std::span<const std::by
   header.shard_count = static_cast<std::uint32_t>(shards_.size());
   header.arena_count = arenas_.size();
   header.table_bytes = shards_.size() * sizeof(SnapshotShard) + arenas_.size() * sizeof(SnapshotArena);
-  std::vector<std::byte> table(header.table_bytes);
-  const auto shard_bytes = std::as_bytes(std::span(shards_));
-  const auto arena_bytes = std::as_bytes(std::span(arenas_));
-  std::ranges::copy(shard_bytes, table.begin());
-  std::ranges::copy(arena_bytes, table.begin() + static_cast<std::ptrdiff_t>(shard_bytes.size()));
   header.manifest_bytes = manifest.size();
   header.manifest_digest = manifest.empty() ? 0 : xxh3_64(manifest);
   header.total_bytes =
-      offset_ + round_up_to_block(table.size()) + round_up_to_block(manifest.size()) + disk_block_bytes;
+      offset_ + round_up_to_block(header.table_bytes) + round_up_to_block(manifest.size()) + disk_block_bytes;
   header.checksum = page_checksum(header);
   SnapshotFooter footer;
   footer.header_checksum = header.checksum;
-  footer.table_digest = xxh3_128(table);
+  footer.table_digest = LOCKSTEP_TRY(put_table());
   footer.total_bytes = header.total_bytes;
   footer.checksum = digest_ = page_checksum(footer);
 
-  LOCKSTEP_TRY(put(table));
   LOCKSTEP_TRY(flush());
   LOCKSTEP_TRY(put(manifest));
   LOCKSTEP_TRY(flush());

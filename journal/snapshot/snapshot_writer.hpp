@@ -9,6 +9,7 @@
 /// Each call except seal() does bounded I/O: at most the size of its input plus 1 MiB. The writer is unusable after an
 /// error. Destroying it before publish() removes the file. Blocking; not thread-safe.
 
+#include <deque>
 #include <optional>
 #include <string>
 #include <vector>
@@ -32,7 +33,7 @@ class SnapshotWriter {
   void begin_shard(const Digest& effects);
   /// Starts writing the next arena (an actor's memory). Its size, `image_bytes`, must be positive.
   void begin_arena(std::uint32_t actor_type, std::uint64_t actor_key, std::uint64_t image_bytes);
-  /// Appends whole pages to the current arena. Bytes past the size given to begin_arena() must be zero.
+  /// Appends pages to the current arena. Only the arena's last page may be short.
   [[nodiscard]] Result<void> add_pages(std::span<const std::byte> pages);
 
   /// Writes the table of contents, footer and header, then syncs. In `header`, the caller sets the cluster id, journal
@@ -55,6 +56,7 @@ class SnapshotWriter {
   void end_arena();
   void end_shard();
   [[nodiscard]] Result<void> put(std::span<const std::byte> bytes);
+  [[nodiscard]] Result<Digest> put_table();
   [[nodiscard]] Result<void> flush();
 
   Disk* disk_;
@@ -66,7 +68,7 @@ class SnapshotWriter {
   std::uint64_t offset_ = disk_block_bytes;  // File offset at which the buffered data will be written.
   StateDigest state_;
   std::vector<SnapshotShard> shards_;
-  std::vector<SnapshotArena> arenas_;
+  std::deque<SnapshotArena> arenas_;
   bool arena_open_ = false;
   Digest digest_;
   std::optional<SnapshotVerifier> verifier_;

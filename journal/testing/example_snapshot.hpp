@@ -15,7 +15,7 @@ struct ExampleSnapshot {
   struct Arena {
     std::uint64_t actor_key = 0;
     std::uint64_t image_bytes = 0;
-    std::vector<std::byte> pages;  ///< The arena's contents, zero-padded to whole pages.
+    std::vector<std::byte> pages;  ///< The arena's contents.
   };
   std::vector<std::vector<Arena>> shards;
   SnapshotHeader header;
@@ -30,7 +30,7 @@ struct ExampleSnapshot {
       shards.emplace_back();
       effects.push_back(effects_of(shards.size() - 1));
       for (const std::uint64_t bytes : shard) {
-        Arena arena{shards.back().size(), bytes, std::vector<std::byte>(round_up_to_block(bytes))};
+        Arena arena{shards.back().size(), bytes, std::vector<std::byte>(bytes)};
         for (std::uint64_t i = 0; i < bytes; ++i) arena.pages[i] = static_cast<std::byte>(random());
         state.begin_arena(bytes);
         state.add_pages(arena.pages);

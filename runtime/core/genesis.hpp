@@ -28,7 +28,7 @@ struct Genesis {
   std::uint32_t handler_write_bytes = 4U << 20U;    ///< Undo log size per handler call.
   std::uint64_t shard_effects = 1U << 18U;          ///< Maximum effects (e.g. replies) a shard may emit per batch.
   std::uint64_t shard_effect_bytes = 64U << 20U;    ///< Maximum bytes a shard may emit per batch, including headers.
-  std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Maximum total arena capacity per shard.
+  std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Maximum bytes that a shard's actors use in total.
   std::uint64_t shard_deferred_bytes = 64U << 20U;  ///< Maximum message bytes a shard defers to the next batch.
 
   std::uint32_t reply_window = 1024;                ///< Number of recent requests that a client may retry.

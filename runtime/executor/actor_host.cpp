@@ -18,7 +18,7 @@ EffectLimits limits_of(const Genesis& genesis) {
 }
 
 ActorCalls calls_of(const Actor& actor) {
-  return {*actor.arena, *actor.header};
+  return {*actor.arena, actor.header()};
 }
 
 }  // namespace
@@ -40,6 +40,7 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
 
 std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Home& home, std::uint64_t batch) {
   Shard& shard = *shards_[home.shard];
+  batch_ = batch;
   EffectBudget& budget = shard.budget(batch);
   stage_.begin(budget);
   const Handler* const handler = delivery.is_outcome() ? &calls_.handler_of(delivery)
@@ -62,19 +63,36 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   if (fresh) {
     if (!handler.keys.contains(delivery.target.key)) return TrapKind::invalid_key;
     if (!handler.creates) return TrapKind::no_actor;
+    if (shard.contains(delivery.target, hash)) return TrapKind::no_actor;  // The actor stopped in this batch.
     actor = shard.create(delivery.target, hash, *application_.actor(delivery.target.type));
-    if (actor == nullptr) return TrapKind::arena_exhausted;
+    if (actor == nullptr) {
+      detail::note_trap(TrapKind::shard_full, "shard_memory_bytes", genesis_.shard_memory_bytes);
+      return TrapKind::shard_full;
+    }
   }
   const TrapKind trap = call(*actor, fresh, handler, delivery);
   if (trap != TrapKind::none) {
     barrier_.undo();
-    if (fresh) shard.undo_create(hash);
+    if (fresh) shard.remove(delivery.target, hash);
     return trap;
   }
   barrier_.commit();
   if (delivery.role == MessageRole::retry) calls_.retry_committed();
-  if (!stage_.timers().empty()) index_timers(*actor);
+  if (actor->header().stopped != 0) {
+    stopped_.push_back(delivery.target);
+    shard.deselect();
+  } else if (!stage_.timers().empty()) {
+    index_timers(*actor);
+  }
   return TrapKind::none;
+}
+
+void ActorHost::remove_stopped() {
+  for (const Address& address : stopped_) {
+    const Home home = home_of(address, genesis_.shards);
+    shards_[home.shard]->remove(address, home.hash);
+  }
+  stopped_.clear();
 }
 
 /// Reports a trap. Replaces the handler's output with the failure, which goes to the caller or else to the client.
@@ -98,25 +116,23 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
   LOCKSTEP_ASSERT(caller != nullptr, "an actor must exist until its calls are closed");
   const FinalStep step(*caller->arena);
   if (const auto deadline_ns = calls_.postpone(calls_of(*caller), outcome, trap))
-    timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}});
+    timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}, caller->header().born});
 }
 
 TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
   const CurrentArena current(*actor.arena);
   return traps_.guard([&] {
     if (!fresh) {
-      if (!actor.arena->begin_step(actor.header, sizeof(ActorHeader) + actor.type->root_bytes))
+      if (!actor.arena->begin_step(&actor.header(), first_block_bytes(*actor.type)))
         detail::trap(TrapKind::write_budget, "handler_write_bytes", genesis_.handler_write_bytes);
     } else {
-      const Link block =
-          actor.arena->allocate(static_cast<std::uint32_t>(sizeof(ActorHeader)) + actor.type->root_bytes);
-      actor.header = ::new (static_cast<void*>(actor.arena->at(block))) ActorHeader{.self = actor.address};
-      actor.root = reinterpret_cast<std::byte*>(actor.header + 1);
-      actor.arena->before_write(actor.header, sizeof(ActorHeader) + actor.type->root_bytes);
-      actor.type->construct(actor.root);
+      std::byte* const block = actor.arena->at(actor.arena->allocate(first_block_bytes(*actor.type)));
+      actor.arena->before_write(block, first_block_bytes(*actor.type));
+      ::new (static_cast<void*>(block)) ActorHeader{.self = actor.address, .born = batch_};
+      actor.type->construct(actor.root());
     }
-    actor.header->last_now_ns = std::max(actor.header->last_now_ns, delivery.stamp_ns);
-    actor.header->invocations += 1;
+    actor.header().last_now_ns = std::max(actor.header().last_now_ns, delivery.stamp_ns);
+    actor.header().invocations += 1;
     const Invocation invocation{.effect = header_of(delivery),
                                 .sender = delivery.sender,
                                 .cluster_seed = genesis_.cluster_seed,
@@ -125,12 +141,12 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .actor_name = actor.type->name,
                                 .log = log_sink_,
                                 .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
-    Context cx(invocation, *actor.arena, *actor.header, stage_);
-    if (fresh && actor.type->start != nullptr) actor.type->start(actor.root, cx);
+    Context cx(invocation, *actor.arena, actor.header(), stage_);
+    if (fresh && actor.type->start != nullptr) actor.type->start(actor.root(), cx);
     if (delivery.role == MessageRole::plain) {
-      handler.handle(actor.root, delivery.payload.data(), cx);
+      handler.handle(actor.root(), delivery.payload.data(), cx);
     } else {
-      calls_.run(handler, delivery, calls_of(actor), actor.root, cx);
+      calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
   });
 }
@@ -145,14 +161,13 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
   } else if (actor == nullptr) {
     trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   } else {
-    const CurrentArena current(*actor->arena);
+    const QueryStep step(*actor->arena);
     const auto run_query = [&] {
       Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
-      handler->reply(actor->root, query.payload.data(), context);
+      handler->reply(actor->root(), query.payload.data(), context);
     };
     trap = traps_.guard(run_query, TrapReporter::Code::query);
   }
-  LOCKSTEP_ASSERT(barrier_.used_bytes() == 0, "a query handler must not modify state");
   if (trap != TrapKind::none) {
     // The actor log omits queries, so that a replay produces the same lines.
     traps_.report({query.target, query.message_type, query.cause_seq, query.request}, trap, nullptr);
@@ -189,17 +204,16 @@ std::span<const std::byte> ActorHost::end_own_effects(std::uint32_t shard) {
 }
 
 std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, std::int64_t now_ns) {
-  const Home home = home_of(entry.actor, genesis_.shards);
-  Actor* const actor = shards_[home.shard]->find(entry.actor, home.hash);
+  const Actor* const actor = owner_of(entry);
   if (actor == nullptr) return std::nullopt;
-  ActorTimers timers(*actor->arena, *actor->header);
+  ActorTimers timers(*actor->arena, actor->header());
   const std::optional<DueTimer> due = timers.find(entry.id);
   if (!due) return std::nullopt;
   if (const CallRecord* stuck = calls_of(*actor).find(entry.id)) return calls_.retry_of(entry.actor, entry.id, *stuck);
   // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
-  if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id});
+  if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id, entry.born});
   barrier_.commit();
   return Delivery{
       .target = entry.actor, .message_type = message_type, .payload = timer_payload_, .sender = entry.actor};
@@ -225,8 +239,8 @@ Result<void> ActorHost::restore_arena(std::uint32_t number, std::uint32_t actor_
                 fmt::format("snapshot arena {} of shard {} belongs to an actor of an unknown type or of another shard",
                             index, number));
   const auto actor = LOCKSTEP_TRY(shard.restore_actor(address, *type, image_bytes, fill));
-  ActorTimers(*actor->arena, *actor->header).for_each([&](std::int64_t deadline_ns, TimerId id) {
-    timers_.add({deadline_ns, address, id});
+  ActorTimers(*actor->arena, actor->header()).for_each([&](std::int64_t deadline_ns, TimerId id) {
+    timers_.add({deadline_ns, address, id, actor->header().born});
   });
   calls_.restore(calls_of(*actor));
   return {};
@@ -244,16 +258,21 @@ EffectHeader ActorHost::header_of(const Delivery& delivery) const {
 }
 
 void ActorHost::index_timers(const Actor& actor) {
-  for (const StagedTimer& timer : stage_.timers()) {
-    timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });
-    timers_.add({timer.deadline_ns, actor.address, TimerId{timer.id}});
-  }
+  for (const StagedTimer& timer : stage_.timers())
+    timers_.add({timer.deadline_ns, actor.address, TimerId{timer.id}, actor.header().born});
+  timers_.remove_dead([this](const TimerIndex::Entry& entry) { return has_timer(entry); });  // Invalidates `actor`.
+}
+
+/// Returns the actor that set a timer, or null if that actor has stopped.
+Actor* ActorHost::owner_of(const TimerIndex::Entry& entry) {
+  const Home home = home_of(entry.actor, genesis_.shards);
+  Actor* const actor = shards_[home.shard]->find(entry.actor, home.hash);
+  return actor != nullptr && actor->header().born == entry.born ? actor : nullptr;
 }
 
 bool ActorHost::has_timer(const TimerIndex::Entry& entry) {
-  const Home home = home_of(entry.actor, genesis_.shards);
-  const Actor* const actor = shards_[home.shard]->find(entry.actor, home.hash);
-  return actor != nullptr && ActorTimers(*actor->arena, *actor->header).find(entry.id).has_value();
+  const Actor* const actor = owner_of(entry);
+  return actor != nullptr && ActorTimers(*actor->arena, actor->header()).find(entry.id).has_value();
 }
 
 void ActorHost::hash_effects(Shard& shard, std::span<const std::byte> effects) {

@@ -58,8 +58,8 @@ class ActorHost {
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   [[nodiscard]] TimerIndex& timers() { return timers_; }
 
-  /// Sets the observer to notify before a page changes. May be null.
-  void observe(PageObserver* observer) { barrier_.set_observer(observer); }
+  /// Deletes the actors that called Context::stop(). Call at the end of each batch, before hashing the state.
+  void remove_stopped();
 
   /// Sets the sink for Context::log(). Null disables logging.
   void log_to(LogSink* sink) { log_sink_ = sink; }
@@ -84,6 +84,7 @@ class ActorHost {
   void postpone(const Delivery& outcome, const Home& home, TrapKind trap);
   [[nodiscard]] EffectHeader header_of(const Delivery& delivery) const;
   void index_timers(const Actor& actor);
+  [[nodiscard]] Actor* owner_of(const TimerIndex::Entry& entry);
   [[nodiscard]] bool has_timer(const TimerIndex::Entry& entry);
   static void hash_effects(Shard& shard, std::span<const std::byte> effects);
 
@@ -97,6 +98,8 @@ class ActorHost {
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;
   std::vector<std::byte> timer_payload_;
+  std::uint64_t batch_ = 0;       // Index of the current batch.
+  std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   TrapReporter traps_{application_};
   CallManager calls_{application_};
 };

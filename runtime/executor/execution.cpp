@@ -33,29 +33,6 @@ std::string gib(std::uint64_t bytes) {
   return fmt::format("{:.1f} GiB", static_cast<double>(bytes) / static_cast<double>(1ULL << 30U));
 }
 
-/// Checks that the address space for all shards and mailboxes is available by briefly reserving it. This cannot be
-/// calculated, because it depends on resource limits, overcommit policy and existing mappings.
-Result<void> try_address_space(const Genesis& genesis, std::uint32_t executors) {
-  const std::uint64_t shard_bytes = Shard::reserved_bytes(genesis);
-  const std::uint64_t actor_message_bytes = 2 * Mailbox::reserved_bytes(genesis);
-  std::vector<Region> held;
-  for (std::uint64_t i = 0; i != std::uint64_t{genesis.shards} + executors; ++i) {
-    auto region = Region::reserve(i < genesis.shards ? shard_bytes : actor_message_bytes, "shards and mailboxes");
-    if (!region)
-      return fail(
-          ErrorCode::full,
-          fmt::format(
-              "{} shards ([genesis]) on {} ([threads]) need {} of address space (not physical memory), but "
-              "only {} is available; use fewer shards, raise `ulimit -v`, or set vm.overcommit_memory to 0 or 1",
-              genesis.shards, pluralize(executors, "executor"),
-              gib(genesis.shards * shard_bytes + executors * actor_message_bytes),
-              gib(std::min<std::uint64_t>(i, genesis.shards) * shard_bytes +
-                  (i < genesis.shards ? 0 : i - genesis.shards) * actor_message_bytes)));
-    held.push_back(std::move(*region));
-  }
-  return {};
-}
-
 }  // namespace
 
 std::uint64_t Execution::memory_bytes(const Application& application, const Genesis& genesis, const Options& options) {
@@ -76,7 +53,7 @@ Result<void> Execution::require_capacity(const Application& application, const G
                     "batches and rings, more than half of this host's {}; use fewer executors, perimeters or batches",
                     pluralize(options.executors, "executor"), pluralize(options.perimeters, "perimeter"), options.slabs,
                     options.max_batch_bytes, gib(bytes), gib(physical_memory_bytes())));
-  return try_address_space(genesis, options.executors);
+  return {};
 }
 
 Execution::Execution(const Application& application, const Genesis& genesis, const Options& options)
@@ -139,7 +116,7 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
     executor.restore_effects(number, snapshot.shards()[number].effects);
     for (std::uint64_t i = 0; i < snapshot.shards()[number].arenas; ++i) {
       const SnapshotArena& arena = snapshot.arenas()[next++];
-      const auto fill = [&](std::span<std::byte> image) { return snapshot.read_image(image); };
+      const auto fill = [&](std::span<std::byte> image) { return snapshot.read_image(arena, image); };
       auto restored = executor.restore_arena(number, arena.actor_type, arena.actor_key, arena.image_bytes, fill);
       if (!restored)
         return fail(restored.error().code, fmt::format("{}: {}", snapshot.path(), restored.error().message));

@@ -107,8 +107,8 @@ class Execution {
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
   SnapshotControl snapshots_;
-  std::vector<std::unique_ptr<SnapshotCapture>> captures_;
   std::vector<std::unique_ptr<Executor>> executors_;
+  std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Refer to the executors' shards until destroyed.
   std::vector<std::unique_ptr<ExecutorAgent>> agents_;
 };
 

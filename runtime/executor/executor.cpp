@@ -232,6 +232,7 @@ void Executor::settle() {
 }
 
 bool Executor::checkpoint() {
+  host_.remove_stopped();
   if (options_.collector != nullptr &&
       is_checkpoint(batch_.first_seq, batch_.record_count, options_.genesis.checkpoint_interval)) {
     const std::optional<CheckpointCollector::Slot> slot = options_.collector->open(options_.index);

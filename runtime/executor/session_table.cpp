@@ -41,7 +41,7 @@ SessionTable::SessionTable(Arena& arena) : arena_(arena), slots_(initial_slots) 
   const FinalStep step(arena_);
   if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions)));
   sessions().for_each([this](Handle<Session> handle, const Session& session) {
-    add_slot({session.number, handle, const_cast<Session*>(&session)});
+    add_slot({session.number, handle, arena_.offset_of(&session)});
     for (std::uint32_t i = 0; i < session.requests.size(); ++i) {
       const SessionRequest& entry = session.requests.peek(i);
       if (entry.state == SessionRequest::State::running) waiting_.push_back({session.number, entry.request});
@@ -69,7 +69,7 @@ bool SessionTable::open(std::uint64_t number, std::uint64_t secret, std::uint64_
   session.route = route;
   session.last_activity_ns = stamp_ns;
   const Handle<Session> handle = all.insert(std::move(session));
-  add_slot({number, handle, const_cast<Session*>(std::as_const(all).peek(handle))});
+  add_slot({number, handle, arena_.offset_of(std::as_const(all).peek(handle))});
   return true;
 }
 
@@ -95,7 +95,7 @@ std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
   Slot* const slot = find(number);
   if (slot == nullptr) return std::nullopt;
   const FinalStep step(arena_);
-  Session& session = *slot->session;
+  Session& session = *session_at(*slot);
   const std::uint64_t route = session.route;
   arena_.before_write(&session, sizeof session);
   while (!session.requests.empty()) drop_oldest(session);
@@ -203,9 +203,9 @@ bool SessionTable::keep(SessionRequest& entry, const Reply& reply) {
 
 /// Returns true if a block can be allocated without growing the arena beyond `limit_bytes`.
 bool SessionTable::has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const {
-  const std::uint32_t list = size_class(static_cast<std::uint32_t>(bytes));
-  const ArenaHeader& header = std::as_const(arena_).header();
-  return !header.free_blocks[list].is_null() || header.high_water_bytes + class_bytes(list) <= limit_bytes;
+  const auto block_bytes = static_cast<std::uint32_t>(bytes);
+  return arena_.header().high_water_bytes + class_bytes(size_class(block_bytes)) <= limit_bytes ||
+         arena_.has_free_block(block_bytes);
 }
 
 void SessionTable::wait(std::uint64_t session, std::uint64_t request) {
@@ -247,11 +247,11 @@ SessionTable::Slot* SessionTable::find(std::uint64_t number) {
 }
 
 Session* SessionTable::session_of(std::uint64_t number) {
-  if (number == last_.number) return last_.session;
+  if (number == last_.number) return number == 0 ? nullptr : session_at(last_);
   const Slot* const slot = find(number);
   if (slot == nullptr) return nullptr;
   last_ = *slot;
-  return slot->session;
+  return session_at(*slot);
 }
 
 void SessionTable::add_slot(const Slot& slot) {

@@ -145,12 +145,15 @@ class SessionTable {
   struct Slot {
     std::uint64_t number = 0;  ///< Session id, or 0 if the slot is free.
     Handle<Session> handle;
-    Session* session = nullptr;
+    std::uint64_t offset = 0;  ///< Arena offset of the Session. Its address changes when the arena grows.
   };
 
   [[nodiscard]] const Sessions& sessions() const;
   [[nodiscard]] Sessions& writable_sessions();
   [[nodiscard]] Slot* find(std::uint64_t number);
+  [[nodiscard]] Session* session_at(const Slot& slot) {
+    return reinterpret_cast<Session*>(arena_.at_offset(slot.offset));
+  }
   [[nodiscard]] Session* session_of(std::uint64_t number);
   [[nodiscard]] bool is_running(const Waiting& waiting);
   [[nodiscard]] Admission admit_known(Session& session, std::uint32_t index);

@@ -9,8 +9,6 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <deque>
-#include <memory>
 #include <optional>
 #include <span>
 #include <vector>
@@ -21,44 +19,54 @@
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/effects.hpp"
 #include "runtime/core/genesis.hpp"
+#include "runtime/executor/actor_directory.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/session_table.hpp"
 #include "runtime/memory/shard_memory.hpp"
 
 namespace lockstep {
 
-/// Pointers to an actor's state in this process. The object has a stable address.
+/// A view of one actor. The results of header() and root() are invalid after a commit, which may move the arena.
 struct Actor {
   Address address;
   const ActorType* type = nullptr;
   Arena* arena = nullptr;
-  ActorHeader* header = nullptr;
-  std::byte* root = nullptr;
+
+  [[nodiscard]] ActorHeader& header() const { return *reinterpret_cast<ActorHeader*>(arena->first_block_data()); }
+  [[nodiscard]] std::byte* root() const { return arena->first_block_data() + sizeof(ActorHeader); }
 };
+
+/// Returns the size of the block that holds an actor's ActorHeader and struct.
+[[nodiscard]] inline std::uint32_t first_block_bytes(const ActorType& type) {
+  return static_cast<std::uint32_t>(sizeof(ActorHeader)) + type.root_bytes;
+}
 
 class Shard {
  public:
   /// `barrier` is shared by all shards of the executor.
   Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier);
-  /// Returns the address space reserved per shard.
-  [[nodiscard]] static std::uint64_t reserved_bytes(const Genesis& genesis);
   Shard(const Shard&) = delete;
   Shard& operator=(const Shard&) = delete;
 
   [[nodiscard]] std::uint32_t number() const { return number_; }
 
-  /// Returns null if there is no such actor. `hash` is address_hash(address).
-  [[nodiscard]] Actor* find(const Address& address, std::uint64_t hash) const {
-    const std::size_t mask = directory_.size() - 1;
-    for (std::size_t at = hash >> 32U & mask; directory_[at].actor != nullptr; at = (at + 1) & mask) {
-      if (directory_[at].hash == hash && directory_[at].actor->address == address) return directory_[at].actor;
-    }
-    return nullptr;
+  /// Returns null if the actor does not exist or has stopped. `hash` is address_hash(address). The shard has a single
+  /// Actor object, so the result is valid only until the shard finds, creates or removes another actor.
+  [[nodiscard]] Actor* find(const Address& address, std::uint64_t hash) {
+    return selected_.type != nullptr && selected_.address == address ? &selected_ : look_up(address, hash);
+  }
+  /// Returns true if the actor exists, even if it has stopped.
+  [[nodiscard]] bool contains(const Address& address, std::uint64_t hash) const {
+    return directory_.find(address, hash).has_value();
   }
   /// Creates an actor with an empty arena. Returns null if that would exceed shard_memory_bytes.
   [[nodiscard]] Actor* create(const Address& address, std::uint64_t hash, const ActorType& type);
-  /// Reverts the last create().
-  void undo_create(std::uint64_t hash);
+  /// Invalidates the result of find(). Call when that actor has stopped.
+  void deselect() { selected_ = {}; }
+  /// Deletes an actor and frees its memory.
+  void remove(const Address& address, std::uint64_t hash);
+  /// Returns the actor that owns arena `index` of memory(). `index` must be at least own_arenas.
+  [[nodiscard]] const Address& owner_of(std::uint32_t index) const { return directory_.address(index - own_arenas); }
 
   /// Returns how many more effects and effect bytes the shard may produce in `batch`.
   [[nodiscard]] EffectBudget& budget(std::uint64_t batch) {
@@ -82,7 +90,7 @@ class Shard {
 
   /// Number of arenas for the shard's own data (deferred messages and sessions). The actors' arenas come after them.
   static constexpr std::uint32_t own_arenas = 2;
-  [[nodiscard]] ShardMemory& memory() { return *memory_; }
+  [[nodiscard]] ShardMemory& memory() { return memory_; }
   /// Restores internal arena `index` of a new shard. The shard is unusable after an error.
   [[nodiscard]] Result<void> restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill);
   /// Adds an actor whose memory is read from a snapshot. The shard is unusable after an error.
@@ -90,7 +98,7 @@ class Shard {
                                              const ShardMemory::Fill& fill);
 
   /// Returns the digest of the shard's state. Call only between handlers.
-  [[nodiscard]] Digest state_digest() { return memory_->digest(); }
+  [[nodiscard]] Digest state_digest() { return memory_.digest(); }
 
  private:
   struct ActorMessageHeader {  // Locates the messages deferred to the next batch. Stored first in their arena.
@@ -98,19 +106,14 @@ class Shard {
     std::uint32_t zero = 0;
     std::uint64_t bytes = 0;
   };
-  struct Slot {
-    std::uint64_t hash = 0;
-    Actor* actor = nullptr;
-  };
 
-  /// Indexes of the internal arenas.
-  static constexpr std::uint32_t message_arena = 0;
+  /// Index of the internal arena that holds the session table.
   static constexpr std::uint32_t session_arena = 1;
 
-  [[nodiscard]] Arena& own_arena() const { return memory_->arena(message_arena); }
+  [[nodiscard]] Arena& own_arena() const { return messages_; }
   [[nodiscard]] ActorMessageHeader& deferred_messages() const;
-  void insert(const Slot& slot);
-  void grow();
+  [[nodiscard]] Actor* look_up(const Address& address, std::uint64_t hash);
+  Actor& select(std::uint32_t actor_number);
 
   std::uint32_t number_;
   Genesis genesis_;
@@ -118,10 +121,11 @@ class Shard {
   EffectBudget budget_;
   std::uint64_t budget_batch_ = 0;
 
-  std::unique_ptr<ShardMemory> memory_;
+  ShardMemory memory_;
+  Arena& messages_;
   std::optional<SessionTable> sessions_;
-  std::deque<Actor> actors_;
-  std::vector<Slot> directory_;  // Open-addressing hash table of actors; the size is a power of two.
+  ActorDirectory directory_;  // Actor n owns arena own_arenas + n.
+  Actor selected_;
 };
 
 }  // namespace lockstep

@@ -22,6 +22,7 @@ class TimerIndex {
     std::int64_t deadline_ns = 0;
     Address actor;
     TimerId id = TimerId::none;
+    std::uint64_t born = 0;  ///< ActorHeader::born of the owner. A new actor at the same address reuses timer ids.
     friend auto operator<=>(const Entry&, const Entry&) = default;
   };
 

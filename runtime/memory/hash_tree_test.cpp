@@ -4,10 +4,11 @@
 #include <doctest/doctest.h>
 
 #include <algorithm>
-#include <optional>
 #include <random>
 #include <span>
 #include <vector>
+
+#include "base/state_digest.hpp"
 
 namespace lockstep::hash_tree_test {
 
@@ -27,76 +28,30 @@ Digest root_from_scratch(std::vector<Digest> digests) {
   return digests[0];
 }
 
-struct OwnedTree {
-  explicit OwnedTree(std::uint64_t capacity)
-      : storage(HashTree::storage_digests(capacity)), tree(storage, capacity), changed((capacity + 63) / 64) {}
-  void set(std::uint64_t leaf, std::uint64_t value) {
-    tree.set_leaf(leaf, {value, leaf});
-    changed[leaf / 64] |= std::uint64_t{1} << (leaf % 64);
-  }
-  Digest root() {
-    tree.update(changed);
-    changed.assign(changed.size(), 0);
-    return tree.root();
-  }
-  [[nodiscard]] std::vector<Digest> leaves() const { return {tree.leaves().begin(), tree.leaves().end()}; }
-
-  std::vector<Digest> storage;
-  HashTree tree;
-  std::vector<std::uint64_t> changed;
-};
-
-TEST_CASE("storage_digests counts leaves and inner nodes") {
-  CHECK(HashTree::storage_digests(0) == 0);
-  CHECK(HashTree::storage_digests(1) == 1);
-  CHECK(HashTree::storage_digests(2) == 3);
-  CHECK(HashTree::storage_digests(64) == 65);
-  CHECK(HashTree::storage_digests(65) == 65 + 2 + 1);
-  CHECK(HashTree::storage_digests(4097) == 4097 + 65 + 2 + 1);
-}
-
-TEST_CASE("the incrementally updated root hash matches a full recomputation after leaf changes and resizes") {
+TEST_CASE("an update hashes only changed and added leaves, and its root matches a full recomputation") {
   std::mt19937_64 random(1);
-  constexpr std::uint64_t capacity = 300'000;  // Four levels above the leaves.
-  OwnedTree owned(capacity);
-  CHECK(owned.root() == Digest{});
-  for (int round = 0; round < 150; ++round) {
-    const std::uint64_t magnitude = random() % 18;
-    const std::uint64_t count = std::min(capacity, random() % (std::uint64_t{4} << magnitude));
-    if (round % 3 == 0) owned.tree.resize(count, {7, 7});
-    if (round % 7 == 0) owned.tree.resize(owned.tree.leaf_count() / 64 * 64, {7, 7});
-    for (std::uint64_t changes = random() % 20; changes > 0 && owned.tree.leaf_count() > 0; --changes) {
-      const std::uint64_t leaf = random() % owned.tree.leaf_count();
-      owned.set(leaf, random());
+  HashTree tree;
+  std::vector<Digest> leaves;
+  for (std::uint64_t round = 0; round < 200; ++round) {
+    const std::uint64_t before = leaves.size();
+    const std::uint64_t changes = before == 0 ? 0 : random() % 4;
+    for (std::uint64_t i = 0; i < changes; ++i) {
+      const std::uint64_t leaf = random() % before;
+      leaves[leaf] = {random(), leaf};
+      tree.mark(leaf);
     }
-    REQUIRE(owned.root() == root_from_scratch(owned.leaves()));
+    const std::uint64_t magnitude = random() % (1 + round / 11);
+    if (round % 2 == 0) leaves.resize(random() % (std::uint64_t{2} << magnitude), {round, 7});
+    if (round % 7 == 0) leaves.resize(leaves.size() / 64 * 64);
+    tree.reserve(leaves.size() + random() % 100);
+    std::uint64_t hashed = 0;
+    const Digest root = tree.update(leaves.size(), [&](std::uint64_t leaf) {
+      ++hashed;
+      return leaves.at(leaf);
+    });
+    REQUIRE(root == root_from_scratch(leaves));
+    REQUIRE(hashed <= changes + leaves.size() - std::min(before, leaves.size()));
   }
-}
-
-TEST_CASE("first_difference finds the first differing leaf") {
-  OwnedTree one(70'000);
-  OwnedTree other(70'000);
-  one.tree.resize(70'000, {1, 1});
-  other.tree.resize(70'000, {1, 1});
-  CHECK(one.root() == other.root());
-  CHECK(one.tree.first_difference(other.tree) == std::nullopt);
-  for (const std::uint64_t leaf : {69'999U, 4'096U, 63U, 0U}) {
-    other.set(leaf, 5);
-    CHECK(one.root() != other.root());
-    CHECK(one.tree.first_difference(other.tree) == leaf);
-  }
-}
-
-TEST_CASE("first_difference handles trees of different sizes") {
-  OwnedTree one(200);
-  OwnedTree other(200);
-  one.tree.resize(100, {1, 1});
-  other.tree.resize(90, {1, 1});
-  CHECK(one.root() != other.root());
-  CHECK(one.tree.first_difference(other.tree) == 90);
-  other.set(7, 3);
-  CHECK(other.root() != Digest{});
-  CHECK(one.tree.first_difference(other.tree) == 7);
 }
 
 TEST_CASE("the streaming TreeDigest computes the same root hash as the reference implementation") {

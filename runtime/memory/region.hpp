@@ -2,7 +2,7 @@
 #pragma once
 
 /// Owns a zero-filled anonymous mapping. Use allocate() for memory that will be fully used, such as pools and rings.
-/// Use reserve() for large sparse ranges, such as actor state.
+/// Use reserve() for large sparse ranges.
 
 #include <cstddef>
 #include <cstdint>
@@ -26,7 +26,7 @@ class Region {
   /// Maps at least `bytes`. For 2 MiB or more, tries hugetlbfs, then transparent huge pages, and logs the kind used.
   [[nodiscard]] static Result<Region> allocate(std::size_t bytes, std::string_view purpose);
   /// Reserves address space. Physical memory is allocated on first access. Huge pages are disabled, because they would
-  /// use 2 MiB for a 4 KiB arena.
+  /// use 2 MiB for one written byte.
   [[nodiscard]] static Result<Region> reserve(std::size_t bytes, std::string_view purpose);
 
   Region(Region&& other) noexcept

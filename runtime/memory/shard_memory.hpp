@@ -1,98 +1,124 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Holds the arenas (per-actor heaps) of one shard and their hash trees. Arenas are placed in creation order in one
-/// reserved address range, each taking up its full capacity. Physical memory is allocated on first access.
+/// Holds the arenas of one shard and their hash trees. Each arena has a GrowingBuffer of about the size of its image,
+/// whatever its capacity. Addresses and buffer sizes never affect a digest.
 ///
-///     images:  | arena 0 | arena 1 | ...
-///     tables:  | slots | arena dirty bits | arena digests | page dirty bits and digests of each arena |
+/// Arenas are numbered from 0 without gaps. The shard's internal arenas come first, and each has its own Arena handle.
+/// The arenas of actors follow. They share one handle and one MemoryQuota.
 ///
-/// Both ranges are offset by `colour` cache lines, so that shards with equal layouts use different cache sets. Page
-/// numbers are relative to the start of each arena.
-///
-/// digest() rehashes only dirty pages, up to the arena's high-water mark. A freed page hashes like one never written.
-///
-/// Running out of host memory causes an Error or a signal, never a trap (a deterministic handler failure). The executor
-/// enforces the configured limit on total arena capacity. Use only on the executor's thread.
+/// Running out of host memory aborts the process, because a trap would not be deterministic. Executor thread only.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <deque>
 #include <functional>
 #include <memory>
 #include <span>
+#include <vector>
 
 #include "base/error.hpp"
 #include "lockstep/detail/arena.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "runtime/memory/growing_buffer.hpp"
 #include "runtime/memory/hash_tree.hpp"
-#include "runtime/memory/region.hpp"
 
 namespace lockstep {
 
-class ShardMemory {
+/// Returns the image of the arena whose memory starts at `memory`.
+[[nodiscard]] inline std::span<const std::byte> image_at(const std::byte* memory) {
+  return {memory, reinterpret_cast<const ArenaHeader*>(memory)->high_water_bytes};
+}
+
+[[nodiscard]] constexpr std::uint64_t page_count(std::uint64_t bytes) {
+  return (bytes + page_bytes - 1) / page_bytes;
+}
+
+/// Returns one page of an image. The last page may be short.
+[[nodiscard]] inline std::span<const std::byte> image_page(std::span<const std::byte> image, std::uint64_t page) {
+  return image.subspan(page * page_bytes, std::min(page_bytes, image.size() - page * page_bytes));
+}
+
+/// The copy-on-write hooks of a ShardMemory. They must not write to any arena.
+class MemoryObserver {
  public:
-  /// Reserves `image_bytes` of total arena capacity. `barrier` tracks writes to the arenas. `colour` shifts the memory
-  /// by that many cache lines, modulo the page size. To avoid cache conflicts, vary it among the shards of a thread.
-  [[nodiscard]] static Result<std::unique_ptr<ShardMemory>> make(std::uint64_t image_bytes, WriteBarrier& barrier,
-                                                                 std::uint32_t colour = 0);
-  /// Returns how many bytes of address space make() reserves at most, including metadata.
-  [[nodiscard]] static std::uint64_t reserved_bytes(std::uint64_t image_bytes);
+  /// Called before the first change to a page since the last ShardMemory::digest().
+  virtual void before_change(std::uint32_t index, std::uint64_t page) = 0;
+  /// Called when arena `index` is removed and arena `last` takes its number. `buffer` holds the removed image.
+  virtual void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) = 0;
+
+ protected:
+  ~MemoryObserver() = default;
+};
+
+class ShardMemory final : private ArenaOwner {
+ public:
+  /// `limit_bytes` limits the total image size of the actors' arenas.
+  ShardMemory(std::uint64_t limit_bytes, WriteBarrier& barrier);
   ShardMemory(const ShardMemory&) = delete;
   ShardMemory& operator=(const ShardMemory&) = delete;
 
-  /// Creates an empty arena and returns its index, counting from 0. See Arena for the allowed capacities.
-  [[nodiscard]] Result<std::uint32_t> create_arena(std::uint64_t capacity_bytes);
-  /// Callback that writes an arena's saved contents into `image`.
+  /// Appends an internal arena and returns its handle. Call before the first create().
+  Arena& create_internal(std::uint64_t capacity_bytes);
+  /// Appends an empty arena for an actor, with room for a first block. Returns false if the quota is too small.
+  [[nodiscard]] bool create(std::uint64_t capacity_bytes, std::uint32_t first_block_bytes);
+  /// Removes an actor's arena. The last arena takes its number.
+  void remove(std::uint32_t index);
+
+  /// Callback that writes an arena's saved contents into `image`, which is zero.
   using Fill = std::function<Result<void>(std::span<std::byte> image)>;
-  /// Creates an arena from saved contents. Fails if `fill` fails or the contents are invalid for this capacity.
-  [[nodiscard]] Result<std::uint32_t> restore_arena(std::uint64_t capacity_bytes, std::uint64_t image_bytes,
-                                                    const Fill& fill);
-  /// Replaces an existing arena's contents. The caller must rebuild any state derived from the old contents. This
-  /// object is unusable after an error.
-  [[nodiscard]] Result<void> replace_image(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill);
-  /// Reverts the last create_arena(). Call after rolling back the writes of the message that created the arena.
-  void undo_create();
+  /// Replaces an arena's contents. Fails without a change if `fill` fails or the image is invalid for the arena.
+  [[nodiscard]] Result<void> restore(std::uint32_t index, std::uint64_t image_bytes, const Fill& fill);
 
-  [[nodiscard]] std::uint32_t arena_count() const { return arena_count_; }
-  /// Returns the arena. Its address is stable.
-  [[nodiscard]] Arena& arena(std::uint32_t index) { return slots_[index].arena; }
-  /// Returns the total capacity of all arenas.
-  [[nodiscard]] std::uint64_t declared_bytes() const { return image_bytes_used_; }
+  [[nodiscard]] std::uint32_t arena_count() const { return static_cast<std::uint32_t>(slots_.size()); }
+  /// Returns an arena's handle. An actor's handle is valid until remove() or until this is called for another actor.
+  [[nodiscard]] Arena& arena(std::uint32_t index) {
+    if (index < internal_.size()) return *internal_[index];
+    shared_.attach(memory_of(index));
+    return shared_;
+  }
+  /// Returns an arena's image. Blocks that the running handler has added are not readable through it.
+  [[nodiscard]] std::span<const std::byte> image(std::uint32_t index) const {
+    return image_at(slots_[index].buffer.data());
+  }
+  /// Returns the total image size of the actors' arenas.
+  [[nodiscard]] std::uint64_t used_bytes() const { return quota_.used_bytes; }
 
-  /// Updates and returns the root hash over all arenas. Must not be called while a message is being handled.
-  [[nodiscard]] Digest digest();
-  /// arena_tree() and page_tree() return the hash trees as of the last digest() call.
-  [[nodiscard]] const HashTree& arena_tree() const { return arena_tree_; }
-  [[nodiscard]] const HashTree& page_tree(std::uint32_t index) const { return slots_[index].pages; }
+  /// Updates and returns the root hash over all arenas. Call only between handlers. Appends to `changed`, if given, the
+  /// arenas that were created, written or renumbered since the previous call.
+  [[nodiscard]] Digest digest(std::vector<std::uint32_t>* changed = nullptr);
+  /// Returns the digest of each arena as of the last digest() call.
+  [[nodiscard]] std::span<const Digest> arena_digests() const { return tree_.leaves(); }
+
+  /// Sets the observer, which may be null.
+  void observe(MemoryObserver* observer) { observer_ = observer; }
 
  private:
   struct Slot {
-    Arena arena;
-    HashTree pages;
-    std::span<std::uint64_t> page_marks;
+    GrowingBuffer buffer;
+    std::unique_ptr<HashTree> pages;  ///< Null while the buffer is at most one page.
+    std::uint64_t dirty = 1;          ///< 1 if any page is dirty. Serves as the bitmap while `pages` is null.
   };
-  struct Layout;
 
-  ShardMemory(Region images, Region tables, const Layout& layout, WriteBarrier& barrier);
+  void mark_dirty(std::uint32_t index, std::uint64_t page) override;
+  ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) override;
 
-  [[nodiscard]] Result<void> fill_image(std::byte* at, std::uint64_t capacity_bytes, std::uint64_t image_bytes,
-                                        const Fill& fill) const;
-  [[nodiscard]] Slot& make_slot(std::uint64_t capacity_bytes);
-  [[nodiscard]] Result<void> check_capacity(std::uint64_t capacity_bytes) const;
-  static void prefetch(const Slot& slot);
-  void update_pages(std::uint32_t index);
+  [[nodiscard]] ArenaMemory memory_of(std::uint32_t index) const {
+    const Slot& slot = slots_[index];
+    return {slot.buffer.bytes(), slot.pages ? slot.pages->dirty_bits() : &slot.dirty, index};
+  }
+  ArenaMemory append(std::uint64_t capacity_bytes, std::uint64_t bytes);
+  static void reserve(Slot& slot, std::uint64_t bytes);
+  [[nodiscard]] static Digest hash(Slot& slot);
 
-  Region image_region_;
-  Region tables_;
-  std::span<std::byte> images_;
   WriteBarrier& barrier_;
-  std::uint64_t image_bytes_used_ = 0;
-  std::uint32_t arena_count_ = 0;
-  Slot* slots_;
-  std::uint64_t* arena_marks_;
-  std::byte* page_tables_;  // The dirty-page bitmap and hash tree of each arena, stored contiguously.
-  std::uint64_t page_tables_used_ = 0;
-  HashTree arena_tree_;
+  MemoryQuota quota_;
+  Arena shared_;
+  std::vector<std::unique_ptr<Arena>> internal_;
+  std::deque<Slot> slots_;
+  HashTree tree_;
+  MemoryObserver* observer_ = nullptr;
 };
 
 }  // namespace lockstep

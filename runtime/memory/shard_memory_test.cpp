@@ -8,288 +8,220 @@
 #include <random>
 #include <vector>
 
+#include "base/state_digest.hpp"
 #include "base/testing/results.hpp"
+#include "runtime/memory/frozen_memory.hpp"
 
 namespace lockstep::shard_memory_test {
 
-using lockstep::page_bytes;
-using lockstep::xxh3_128;
-
-constexpr std::uint64_t small_shard_bytes = std::uint64_t{64} << 20;
-constexpr std::uint64_t arena_bytes = 600 * page_bytes;
-
-struct Fixture {
-  explicit Fixture(std::uint64_t image_bytes = small_shard_bytes, std::uint32_t colour = 0)
-      : log(1 << 16), barrier(log), memory(std::move(*ShardMemory::make(image_bytes, barrier, colour))) {}
-
-  Arena& create(std::uint64_t capacity = arena_bytes) {
-    const auto index = must(memory->create_arena(capacity));
-    return memory->arena(index);
-  }
-
-  std::vector<std::byte> log;
-  WriteBarrier barrier;
-  std::unique_ptr<ShardMemory> memory;
-};
+constexpr std::uint64_t arena_bytes = std::uint64_t{4} << 30;
+using Image = std::vector<std::byte>;
 
 void store(Arena& arena, Link block, std::uint32_t at, std::uint64_t value) {
   arena.before_write(arena.at(block) + at, sizeof value);
   std::memcpy(arena.at(block) + at, &value, sizeof value);
 }
 
-/// Reference implementation that hashes every page of every arena.
-Digest digest_from_scratch(ShardMemory& memory) {
-  const auto root_of = [](const std::vector<Digest>& leaves) {
-    std::vector<Digest> storage(HashTree::storage_digests(leaves.size()));
-    HashTree tree(storage, leaves.size());
-    tree.resize(leaves.size(), {});
-    for (std::size_t leaf = 0; leaf < leaves.size(); ++leaf) tree.set_leaf(leaf, leaves[leaf]);
-    tree.update(std::vector<std::uint64_t>((leaves.size() + 63) / 64, UINT64_MAX));
-    return tree.root();
-  };
-  std::vector<Digest> arenas;
-  for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
-    std::vector<Digest> pages;
-    const auto image = memory.arena(index).image();
-    for (std::size_t begin = 0; begin < image.size(); begin += page_bytes) {
-      pages.push_back(xxh3_128(image.subspan(begin, std::min(page_bytes, image.size() - begin))));
-    }
-    arenas.push_back(root_of(pages));
-  }
-  return root_of(arenas);
+std::uint64_t load(const Arena& arena, Link block, std::uint32_t at) {
+  std::uint64_t value = 0;
+  std::memcpy(&value, arena.at(block) + at, sizeof value);
+  return value;
 }
 
-struct Block {
-  std::uint32_t arena;
-  Link link;
-  std::uint32_t bytes;
-};
-
-/// Simulates a handler: may create an arena, then allocates, writes and frees at random, and commits or rolls back.
-void random_step(Fixture& fixture, std::mt19937_64& random, std::vector<Block>& blocks) {
-  ShardMemory& memory = *fixture.memory;
-  const std::vector<Block> before = blocks;
-  const bool creates = memory.arena_count() == 0 || random() % 50 == 0;
-  if (creates) fixture.create(random() % 2 == 0 ? page_bytes : arena_bytes);
-  const auto index = creates ? memory.arena_count() - 1 : static_cast<std::uint32_t>(random() % memory.arena_count());
-  Arena& arena = memory.arena(index);
-  bool trapped = random() % 4 == 0;
-  try {
-    for (std::uint64_t left = random() % 10; left > 0; --left) {
-      const std::uint64_t what = random() % 4;
-      const auto mine = std::ranges::find(blocks, index, &Block::arena);
-      if (what == 0 || mine == blocks.end()) {
-        const auto bytes = static_cast<std::uint32_t>(random() % 20'000 + 8);
-        blocks.push_back({index, arena.allocate(bytes), bytes});
-      } else if (what == 1) {
-        arena.free(mine->link, mine->bytes);
-        blocks.erase(mine);
-      } else {
-        const auto at = static_cast<std::uint32_t>(random() % (mine->bytes - 7));
-        store(arena, mine->link, at, random());
-      }
-    }
-  } catch (const TrapError&) {
-    trapped = true;
-  }
-  if (!trapped) return fixture.barrier.commit();
-  fixture.barrier.undo();
-  if (creates) memory.undo_create();
-  blocks = before;
-}
-
-TEST_CASE("shifting a shard's memory by whole cache lines does not change its digest") {
-  std::vector<Digest> digests;
-  for (const std::uint32_t colour : {0U, 1U, 63U, 64U, 4095U}) {
-    Fixture coloured(arena_bytes, colour);
-    Arena& arena = coloured.create();
-    CHECK(reinterpret_cast<std::uintptr_t>(arena.at(Link{})) % page_bytes == colour % 64 * 64);
-    const Link block = arena.allocate(3 * page_bytes);
-    for (std::uint32_t at = 0; at < 3 * page_bytes; at += 1000) store(arena, block, at, at);
-    coloured.barrier.commit();
-    digests.push_back(coloured.memory->digest());
-    CHECK(digests.back() == digests.front());
-    CHECK(digests.back() == digest_from_scratch(*coloured.memory));
-    CHECK_FALSE(coloured.memory->create_arena(page_bytes).has_value());
-  }
-}
-
-TEST_CASE("the incrementally updated digest matches a full recomputation and does not depend on memory addresses") {
-  for (std::uint64_t seed = 1; seed <= 3; ++seed) {
-    Fixture one;
-    Fixture other;
-    std::mt19937_64 random(seed);
-    std::mt19937_64 same_random(seed);
-    std::vector<Block> blocks;
-    std::vector<Block> other_blocks;
-    for (int checkpoint = 0; checkpoint < 40; ++checkpoint) {
-      for (int step = 0; step < 20; ++step) {
-        random_step(one, random, blocks);
-        random_step(other, same_random, other_blocks);
-      }
-      // `other` is hashed only at the end. Hashing frequency must not affect the result.
-      REQUIRE(one.memory->digest() == digest_from_scratch(*one.memory));
-    }
-    CHECK(one.memory->arena_count() > 5);
-    CHECK(other.memory->digest() == one.memory->digest());
-  }
-}
-
-TEST_CASE("pages that were written and then freed have the same hash as pages that were never written") {
-  Fixture fixture;
-  Arena& arena = fixture.create();
-  const Link block = arena.allocate(100 * page_bytes);
-  fixture.barrier.commit();
-  arena.free(block, 100 * page_bytes);
-  fixture.barrier.commit();
-  const Digest untouched = fixture.memory->digest();
-  CHECK(arena.allocate(100 * page_bytes) == block);
-  for (std::uint32_t at = 0; at < 100 * page_bytes; at += 512) store(arena, block, at, 1 + at);
-  fixture.barrier.commit();
-  CHECK(fixture.memory->digest() != untouched);
-  arena.free(block, 100 * page_bytes);
-  fixture.barrier.commit();
-  CHECK(fixture.memory->digest() == untouched);
-  CHECK(fixture.memory->page_tree(0).leaf(50) == fixture.memory->page_tree(0).leaf(51));
-}
-
-TEST_CASE("undoing the creation of an arena zeroes its memory and restores the previous digest") {
-  Fixture fixture;
-  Fixture never;
-  for (Fixture* each : {&fixture, &never}) {
-    static_cast<void>(each->create().allocate(100));
-    each->barrier.commit();
-  }
-  CHECK(fixture.memory->digest() == never.memory->digest());
-  Arena& doomed = fixture.create();
-  const std::byte* const memory = doomed.at(Link{});
-  store(doomed, doomed.allocate(40'000), 30'000, 7);
-  fixture.barrier.undo();
-  fixture.memory->undo_create();
-  CHECK(fixture.memory->arena_count() == 1);
-  CHECK(fixture.memory->declared_bytes() == arena_bytes);
-  CHECK(std::all_of(memory, memory + arena_bytes, [](std::byte byte) { return byte == std::byte{0}; }));
-  CHECK(fixture.memory->digest() == never.memory->digest());
-  for (Fixture* each : {&fixture, &never}) {
-    static_cast<void>(each->create(2 * arena_bytes).allocate(8));
-    each->barrier.commit();
-  }
-  CHECK(fixture.memory->digest() == never.memory->digest());
-}
-
-TEST_CASE("comparing the hash trees of two shards finds the arena and page that differ") {
-  Fixture one;
-  Fixture other;
-  for (Fixture* fixture : {&one, &other}) {
-    for (int i = 0; i < 100; ++i) static_cast<void>(fixture->create(100 * page_bytes).allocate(90 * page_bytes));
-    fixture->barrier.commit();
-  }
-  store(other.memory->arena(77), Arena::first_block, 50 * page_bytes, 1);
-  other.barrier.commit();
-  CHECK(one.memory->digest() != other.memory->digest());
-  const auto arena = one.memory->arena_tree().first_difference(other.memory->arena_tree());
-  REQUIRE(arena == 77);
-  CHECK(one.memory->page_tree(77).first_difference(other.memory->page_tree(77)) == 50);
+bool same(std::span<const std::byte> one, std::span<const std::byte> other) {
+  return one.size() == other.size() && std::memcmp(one.data(), other.data(), one.size()) == 0;
 }
 
 ShardMemory::Fill copy_of(std::span<const std::byte> image) {
-  return [image](std::span<std::byte> into) -> lockstep::Result<void> {
+  return [image](std::span<std::byte> into) -> Result<void> {
     std::ranges::copy(image, into.begin());
     return {};
   };
 }
 
-TEST_CASE("arenas restored from saved contents have the same digest as the originals") {
-  Fixture fixture;
-  std::mt19937_64 random(9);
-  std::vector<Block> blocks;
-  for (int step = 0; step < 300; ++step) random_step(fixture, random, blocks);
-  Fixture restored;
-  for (std::uint32_t index = 0; index < fixture.memory->arena_count(); ++index) {
-    Arena& arena = fixture.memory->arena(index);
-    REQUIRE(restored.memory->restore_arena(arena.capacity_bytes(), arena.image().size(), copy_of(arena.image())) ==
-            index);
-  }
-  CHECK(restored.memory->digest() == fixture.memory->digest());
-  for (int step = 0; step < 100; ++step) {
-    std::mt19937_64 same_random = random;
-    std::vector<Block> same_blocks = blocks;
-    random_step(fixture, random, blocks);
-    random_step(restored, same_random, same_blocks);
-  }
-  CHECK(restored.memory->digest() == fixture.memory->digest());
-}
+struct Fixture {
+  struct Block {
+    Link link;
+    std::uint32_t bytes = 0;
+    std::uint64_t value = 0;  ///< Expected contents of the last 8 bytes.
+  };
 
-TEST_CASE("restore_arena rejects saved contents that are truncated or come from an arena of another capacity") {
-  Fixture fixture;
-  const Arena& arena = fixture.create();
-  std::vector<std::byte> image(arena.image().begin(), arena.image().end());
-  CHECK(fixture.memory->restore_arena(2 * arena_bytes, image.size(), copy_of(image)).error().code ==
-        lockstep::ErrorCode::corrupt);
-  image.pop_back();
-  CHECK(fixture.memory->restore_arena(arena_bytes, image.size(), copy_of(image)).error().code ==
-        lockstep::ErrorCode::corrupt);
-  CHECK(fixture.memory->arena_count() == 1);
-}
+  explicit Fixture(std::uint64_t seed = 1) : random(seed) {}
 
-TEST_CASE("an arena overwritten by replace_image has the same digest as the arena it was copied from") {
-  Fixture fixture;
-  Arena& arena = fixture.create();
-  static_cast<void>(arena.allocate(5000));
-  fixture.barrier.commit();
-  Fixture other;
-  static_cast<void>(other.create().allocate(64));
-  other.barrier.commit();
-  static_cast<void>(other.memory->digest());
-  REQUIRE(other.memory->replace_image(0, arena.image().size(), copy_of(arena.image())));
-  CHECK(other.memory->digest() == fixture.memory->digest());
-}
-
-/// Records the page number of each write notification.
-struct Seen final : lockstep::PageObserver {
-  void before_change(const std::byte* image, const std::byte* page) override {
-    pages.push_back(static_cast<std::uint64_t>(page - image) / page_bytes);
+  Arena& create() {
+    REQUIRE(memory.create(arena_bytes, 64));
+    blocks.emplace_back();
+    Arena& arena = memory.arena(memory.arena_count() - 1);
+    REQUIRE(arena.allocate(64) == Arena::first_block);
+    barrier.commit();
+    return arena;
   }
-  std::vector<std::uint64_t> pages;
+  Image copy(std::uint32_t index) const { return {memory.image(index).begin(), memory.image(index).end()}; }
+
+  /// Allocates, writes and frees blocks at random.
+  void operate(Arena& arena, std::vector<Block>& live) {
+    for (std::uint64_t left = random() % 12; left > 0; --left) {
+      if (live.empty() || random() % 2 == 0) {
+        const std::uint64_t magnitude = random() % 16;
+        const auto bytes = static_cast<std::uint32_t>(random() % (1U << magnitude) + 8);
+        live.push_back({arena.allocate(bytes), bytes});
+      }
+      std::swap(live[random() % live.size()], live.back());
+      Block& block = live.back();
+      REQUIRE(load(arena, block.link, block.bytes - 8) == block.value);
+      REQUIRE(arena.link_to(arena.at(block.link)) == block.link);
+      block.value = random();
+      store(arena, block.link, block.bytes - 8, block.value);
+      if (random() % 3 != 0) continue;
+      arena.free(block.link, block.bytes);
+      live.pop_back();
+    }
+  }
+
+  /// Simulates a handler that commits, stops its actor or traps, or a query.
+  void step() {
+    if (blocks.size() < 8 || random() % 12 == 0) create();
+    const auto index = static_cast<std::uint32_t>(random() % blocks.size());
+    Arena& arena = memory.arena(index);
+    const std::uint64_t choice = random() % 12;
+    if (choice > 3) {
+      operate(arena, blocks[index]);
+      barrier.commit();
+      if (choice > 4) return;
+      memory.remove(index);
+      blocks[index].swap(blocks.back());
+      return blocks.pop_back();
+    }
+    const Image before = copy(index);
+    std::vector<Block> discarded;
+    if (choice == 0) {
+      const QueryStep query(arena);
+      operate(arena, discarded);
+    } else {
+      discarded = blocks[index];
+      operate(arena, discarded);
+      barrier.undo();
+    }
+    REQUIRE(same(memory.image(index), before));
+  }
+
+  /// Compares the incremental digests and the byte count with a full recomputation.
+  void check_digest() {
+    const Digest root = memory.digest();
+    StateDigest state;
+    std::uint64_t bytes = 0;
+    for (std::uint32_t index = 0; index < memory.arena_count(); ++index) {
+      bytes += memory.image(index).size();
+      state.begin_arena(memory.image(index).size());
+      state.add_pages(memory.image(index));
+      REQUIRE(state.end_arena() == memory.arena_digests()[index]);
+    }
+    state.end_shard();
+    REQUIRE(root == state.shards()[0]);
+    REQUIRE(bytes == memory.used_bytes());
+  }
+
+  std::mt19937_64 random;
+  Image log = Image(1 << 16);
+  WriteBarrier barrier{log};
+  ShardMemory memory{1U << 30U, barrier};
+  std::vector<std::vector<Block>> blocks;
 };
 
-TEST_CASE("a page observer is notified only of the first write to a page since the last digest() call") {
+TEST_CASE("the digest matches a full recomputation while arenas grow, roll back and are removed") {
+  for (std::uint64_t seed = 1; seed <= 5; ++seed) {
+    CAPTURE(seed);
+    Fixture fixture(seed);
+    for (int step = 0; step < 800; ++step) {
+      fixture.step();
+      if (fixture.random() % 10 == 0) fixture.check_digest();
+    }
+  }
+}
+
+TEST_CASE("restored arenas behave like the originals, although their buffers have other sizes") {
+  Fixture original;
+  Fixture restored;
+  for (int step = 0; step < 300; ++step) original.step();
+  for (std::uint32_t index = 0; index < original.memory.arena_count(); ++index) {
+    const Image image = original.copy(index);
+    restored.create();
+    REQUIRE(restored.memory.restore(index, image.size(), copy_of(image)));
+  }
+  restored.random = original.random;
+  restored.blocks = original.blocks;
+  for (int step = 0; step < 300; ++step) {
+    REQUIRE(restored.memory.digest() == original.memory.digest());
+    original.step();
+    restored.step();
+  }
+  restored.check_digest();
+}
+
+TEST_CASE("restore rejects an image that is truncated or has another capacity") {
+  Fixture fixture;
+  fixture.create();
+  Image image = fixture.copy(0);
+  REQUIRE(fixture.memory.create(2 * arena_bytes, 64));
+  CHECK(must_fail(fixture.memory.restore(1, image.size(), copy_of(image))).code == ErrorCode::corrupt);
+  image.pop_back();
+  CHECK(must_fail(fixture.memory.restore(0, image.size(), copy_of(image))).code == ErrorCode::corrupt);
+}
+
+TEST_CASE("an arena keeps its contents when it moves from the heap to a mapping and when the mapping grows") {
+  constexpr std::uint32_t block_bytes = GrowingBuffer::mapped_bytes / 4;
   Fixture fixture;
   Arena& arena = fixture.create();
-  const lockstep::Link link = arena.allocate(3 * page_bytes);
-  fixture.barrier.commit();
-  static_cast<void>(fixture.memory->digest());
-  Seen seen;
-  fixture.barrier.set_observer(&seen);
-  store(arena, link, page_bytes, 7);
-  store(arena, link, page_bytes + 8, 7);
-  fixture.barrier.commit();
-  store(arena, link, page_bytes, 8);
-  fixture.barrier.undo();
-  CHECK(seen.pages == std::vector<std::uint64_t>{1});
-  static_cast<void>(fixture.memory->digest());
-  store(arena, link, page_bytes, 9);
-  fixture.barrier.commit();
-  fixture.barrier.set_observer(nullptr);
-  store(arena, link, 2 * page_bytes, 9);
-  CHECK(seen.pages == std::vector<std::uint64_t>{1, 1});
-}
-
-TEST_CASE("create_arena fails when the shard is full") {
-  Fixture fixture(4 * page_bytes);
-  static_cast<void>(fixture.create(3 * page_bytes));
-  const auto too_much = must_fail(fixture.memory->create_arena(2 * page_bytes));
-  CHECK(too_much.code == lockstep::ErrorCode::full);
-  CHECK(fixture.memory->create_arena(page_bytes) == 1);
-}
-
-TEST_CASE("a shard full of single-page arenas has enough space for their dirty bitmaps and hash trees") {
-  Fixture fixture(2'000 * page_bytes);
-  for (int i = 0; i < 2'000; ++i) {
-    static_cast<void>(fixture.create(page_bytes).allocate(64));
+  std::vector<Link> links;
+  while (links.size() < 20) {
+    links.push_back(arena.allocate(block_bytes));
+    store(arena, links.back(), block_bytes / 2, links.back().units);
     fixture.barrier.commit();
+    if (links.size() % 5 == 0) fixture.check_digest();
   }
-  CHECK(fixture.memory->digest() == digest_from_scratch(*fixture.memory));
+  for (const Link link : links) CHECK(load(arena, link, block_bytes / 2) == link.units);
+}
+
+TEST_CASE("a checkpoint lists the arenas that changed, and a query changes none") {
+  Fixture fixture;
+  for (int i = 0; i < 200; ++i) fixture.create();
+  fixture.check_digest();
+  store(fixture.memory.arena(77), Arena::first_block, 0, 1);
+  fixture.barrier.commit();
+  {
+    Arena& arena = fixture.memory.arena(5);
+    const QueryStep query(arena);
+    store(arena, arena.allocate(100), 0, 1);
+    CHECK_THROWS_AS(store(arena, Arena::first_block, 0, 1), TrapError);
+    detail::clear_trap();
+  }
+  std::vector<std::uint32_t> changed;
+  static_cast<void>(fixture.memory.digest(&changed));
+  CHECK(changed == std::vector<std::uint32_t>{77});
+}
+
+TEST_CASE("FrozenMemory returns the state at its checkpoint while arenas change, move and are removed") {
+  for (std::uint64_t seed = 1; seed <= 20; ++seed) {
+    CAPTURE(seed);
+    Fixture fixture(seed);
+    for (int i = 0; i < 20; ++i) fixture.create();
+    for (int step = 0; step < 100; ++step) fixture.step();
+    fixture.check_digest();
+    std::vector<Image> images;
+    for (std::uint32_t index = 0; index < fixture.memory.arena_count(); ++index) images.push_back(fixture.copy(index));
+    CopyPool pool{.quota = {1U << 30U}};
+    FrozenMemory frozen(fixture.memory, pool);
+    for (const Image& image : images) {
+      for (std::uint64_t page = 0; page < page_count(image.size()); ++page, frozen.pop()) {
+        for (std::uint64_t steps = fixture.random() % 6; steps > 0; --steps) fixture.step();
+        if (fixture.random() % 4 == 0) static_cast<void>(fixture.memory.digest());
+        REQUIRE(frozen.left_bytes() == image.size() - page * page_bytes);
+        REQUIRE(same(frozen.peek(), image_page(image, page)));
+      }
+    }
+    CHECK(frozen.done());
+    CHECK(pool.quota.used_bytes == 0);
+  }
 }
 
 }  // namespace lockstep::shard_memory_test

@@ -221,7 +221,7 @@ TEST_CASE("a snapshot that exceeds its copy-on-write memory quota is abandoned a
     Fixture plain({}, plain_disk);
     run(plain, load.history(), 0, 0);
     MemoryDisk disk = data_directory();
-    Fixture fixture({.executors = executors, .pages_per_poll = 1, .quota_bytes = 4096}, disk);
+    Fixture fixture({.executors = executors, .pages_per_poll = 1, .quota_bytes = 512}, disk);
     run(fixture, load.history(), 0, 12);
     CHECK(fixture.agent().metrics().abandoned_total.value() > 3);
     CHECK(fixture.agent().reply().failure.find("quota_bytes") != std::string::npos);

@@ -34,6 +34,7 @@ enum class Op : std::uint32_t {
   silent,      ///< Neither reply nor send a message.
   whisper,     ///< Send to an actor that does not reply.
   fail_far,    ///< Send to a worker that throws.
+  stop,        ///< Reply and delete the worker.
   count,
 };
 
@@ -169,6 +170,9 @@ inline void Worker::on(const Do& m, Context& cx) {
       return cx.send<Pass>(ref<Sink>(m.a() % 3), 0U, 0U, 0U);
     case Op::fail_far:
       return cx.send<Pass>(ref<Worker>(m.b()), 0U, m.b() + 1, failing_pass);
+    case Op::stop:
+      cx.stop();
+      return cx.reply<Done>(m.op(), handled, digest);
     case Op::silent:
     case Op::count:
       return;

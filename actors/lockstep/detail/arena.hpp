@@ -8,14 +8,19 @@
 /// Containers call before_write() before every write. It saves the old bytes so that a failed handler can be rolled
 /// back, and marks 4 KiB pages dirty for hashing and snapshots. Application code does not call it.
 ///
+/// An arena occupies only the memory that it uses. Blocks that do not fit are placed in an Overflow until the handler
+/// ends. The arena then moves to larger memory, so a pointer into an arena is invalid after commit().
+///
 /// An Arena object is a non-owning handle, used only by the executor that owns the actor's shard. Capacity is 4 KiB to
 /// 64 GiB, in whole pages. A block is at most 4 GiB.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
 #include <span>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/overflow.hpp"
 #include "lockstep/detail/size_class.hpp"
 #include "lockstep/detail/write_barrier.hpp"
 
@@ -30,42 +35,80 @@ struct Link {
   [[nodiscard]] bool is_null() const { return units == 0; }
 };
 
-/// The first 512 bytes of an arena. The block that holds the actor struct follows.
+/// The first 16 bytes of a free block. The rest of the block is zero. The oldest free block of a size class is the
+/// anchor of that class. The other free blocks of the class form a stack that starts at the anchor's `next`.
+struct FreeBlock {
+  Link next = {};
+  Link next_anchor = {};         ///< In an anchor, the anchor of the next larger class in the same chain.
+  std::uint32_t size_class = 0;  ///< Set only in an anchor.
+  std::uint32_t zero = 0;
+};
+static_assert(sizeof(FreeBlock) == 16);
+
+/// The start of an arena. The block that holds the actor struct follows.
 ///
-///       0  layout | zero | capacity_bytes
+///       0  layout | blocks | capacity_bytes
 ///      16  high_water_bytes | allocated_bytes     All bytes above the high-water mark are zero.
-///      32  blocks | zero
-///      64  free_blocks[112]                       One free list per size class. A free block is zero except for
-///                                                 the link to the next block in its first 4 bytes.
+///      32  anchors[16]                            Chain i links the anchors of size classes i, i + 16, i + 32, ...
 struct ArenaHeader {
-  std::uint32_t layout;  ///< Version of the arena format. Must equal current_layout.
-  std::uint32_t zero;
+  std::uint32_t layout;            ///< Version of the arena format. Must equal current_layout.
+  std::uint32_t blocks;            ///< Number of live blocks.
   std::uint64_t capacity_bytes;    ///< Maximum size of the arena; a multiple of 4096.
   std::uint64_t high_water_bytes;  ///< End of the used part of the arena. Decreases only on rollback.
   std::uint64_t allocated_bytes;   ///< Total size of live blocks, each rounded up to its size class.
-  std::uint64_t blocks;            ///< Number of live blocks.
-  std::uint64_t zeros[3];
-  Link free_blocks[size_class_count];
+  Link anchors[16];
 
-  static constexpr std::uint32_t current_layout = 1;
+  static constexpr std::uint32_t current_layout = 2;
 };
-static_assert(sizeof(ArenaHeader) == 512 && offsetof(ArenaHeader, capacity_bytes) == 8);
+static_assert(sizeof(ArenaHeader) == 96 && offsetof(ArenaHeader, capacity_bytes) == 8);
 static_assert(offsetof(ArenaHeader, high_water_bytes) == 16 && offsetof(ArenaHeader, allocated_bytes) == 24);
-static_assert(offsetof(ArenaHeader, blocks) == 32 && offsetof(ArenaHeader, free_blocks) == 64);
+static_assert(offsetof(ArenaHeader, blocks) == 4 && offsetof(ArenaHeader, anchors) == 32);
 
-/// Bitmaps that track changed actor memory for hashing and snapshots: one bit per page, and one summary bit per arena.
-/// The arena only sets bits; the code that reads them clears them.
-struct PageMarks {
-  std::uint64_t* pages;  ///< Dirty bitmap with one bit per 4 KiB page of the arena.
-  std::uint64_t* arenas;
-  std::uint64_t arena_bit;  ///< This arena's bit in *arenas. It is set when any page becomes dirty.
+/// The current location of an arena.
+struct ArenaMemory {
+  std::span<std::byte> bytes;            ///< 16-byte aligned. Holds the image, followed by zeros.
+  const std::uint64_t* dirty = nullptr;  ///< Bitmap with one bit for each page of `bytes`.
+  std::uint32_t index = 0;               ///< Identifies the arena to its ArenaOwner.
+};
+
+/// Provides the memory of arenas and records their dirty pages.
+class ArenaOwner {
+ public:
+  /// Sets the page's dirty bit. Called before a clean page changes. Pages that grow() adds are not reported.
+  virtual void mark_dirty(std::uint32_t index, std::uint64_t page) = 0;
+  /// Moves the arena to memory of at least `bytes`.
+  [[nodiscard]] virtual ArenaMemory grow(std::uint32_t index, std::uint64_t bytes) = 0;
+
+ protected:
+  ~ArenaOwner() = default;
+};
+
+/// A limit on the total image size of several arenas.
+struct MemoryQuota {
+  std::uint64_t limit_bytes = 0;
+  std::uint64_t used_bytes = 0;
+  [[nodiscard]] bool fits(std::uint64_t bytes) const { return used_bytes + bytes <= limit_bytes; }
 };
 
 class Arena {
  public:
-  /// Attaches to `memory`, which holds either zeros or the contents of an arena with this capacity, and marks the used
-  /// pages dirty. `memory` must be 64-byte aligned, and its unused part must be zero.
-  Arena(std::byte* memory, std::uint64_t capacity_bytes, WriteBarrier& barrier, PageMarks marks);
+  static constexpr std::uint64_t max_capacity_bytes = std::uint64_t{1} << 36;
+
+  /// Creates a handle that is usable after attach(). Growth is charged to `quota`, which may be null.
+  Arena(WriteBarrier& barrier, ArenaOwner& owner, MemoryQuota* quota = nullptr)
+      : barrier_(&barrier), owner_(&owner), quota_(quota) {}
+
+  /// Writes the image of an empty arena, which is only a header, to `memory`.
+  static void format(std::byte* memory, std::uint64_t capacity_bytes);
+  /// Points this handle at an arena. Call only between handlers.
+  void attach(const ArenaMemory& memory) {
+    LOCKSTEP_ASSERT(undo_limit_ == not_joined, "an arena handle must not be reattached while a handler runs");
+    base_ = memory.bytes.data();
+    header_ = reinterpret_cast<ArenaHeader*>(base_);
+    contiguous_bytes_ = memory_bytes_ = memory.bytes.size();
+    dirty_ = memory.dirty;
+    index_ = memory.index;
+  }
 
   /// Returns true if `image`, a copy of an arena's used bytes, has a header that matches its size and `capacity_bytes`.
   [[nodiscard]] static bool is_image(std::span<const std::byte> image, std::uint64_t capacity_bytes);
@@ -82,25 +125,37 @@ class Arena {
     return before;
   }
 
-  /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Throws TrapError{arena_exhausted} if full.
+  /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Traps with arena_exhausted or shard_full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
   /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). To keep the undo log
   /// small, freeing a block over 4096 bytes from an earlier handler call is deferred until this handler succeeds. If
   /// the undo log is full, WriteBarrier::raised() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
 
-  [[nodiscard]] std::byte* at(Link link) { return base_ + offset_of(link); }
-  [[nodiscard]] const std::byte* at(Link link) const { return base_ + offset_of(link); }
+  /// Returns true if allocate(bytes) would reuse a free block.
+  [[nodiscard]] bool has_free_block(std::uint32_t bytes) const { return !top_free_block(size_class(bytes)).is_null(); }
+
+  [[nodiscard]] std::byte* at(Link link) { return at_offset(offset_of(link)); }
+  [[nodiscard]] const std::byte* at(Link link) const { return at_offset(offset_of(link)); }
+  [[nodiscard]] std::byte* at_offset(std::uint64_t offset) const {
+    if (offset >= contiguous_bytes_) [[unlikely]]
+      return overflow_.at(offset);
+    return base_ + offset;
+  }
+  /// Returns the byte offset of `address`, or UINT64_MAX if the address is outside the arena.
+  [[nodiscard]] std::uint64_t offset_of(const void* address) const {
+    return distance_to(address) < contiguous_bytes_ ? distance_to(address) : overflow_.offset_of(address);
+  }
   /// Converts a 16-byte aligned address inside the arena to an offset.
   [[nodiscard]] Link link_to(const void* address) const { return link_at(offset_of(address)); }
-  [[nodiscard]] bool contains(const void* address) const { return offset_of(address) < capacity_; }
+  [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
 
   /// Saves a range in the undo log and marks its pages dirty. Call it before every write. Ignores addresses outside the
   /// arena. Throws TrapError if the undo log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes) {
-    const std::uint64_t offset = offset_of(address);
+    const std::uint64_t offset = distance_to(address);
     if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
-      if (offset < capacity_) mark(offset, bytes);
+      mark(offset, bytes);
       return;
     }
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
@@ -110,38 +165,43 @@ class Arena {
   /// write there without calling before_write(). Returns false if the range does not fit in the undo log.
   [[nodiscard]] bool begin_step(void* address, std::size_t bytes);
 
-  /// Returns the used part of the arena. These bytes are hashed and snapshotted.
-  [[nodiscard]] std::span<const std::byte> image() const { return {base_, header().high_water_bytes}; }
-  [[nodiscard]] const ArenaHeader& header() const { return *reinterpret_cast<const ArenaHeader*>(base_); }
-  [[nodiscard]] std::uint64_t capacity_bytes() const { return capacity_; }
+  /// Returns the used part of the arena. These bytes are hashed and snapshotted. While a handler runs, the result
+  /// excludes the blocks in the overflow.
+  [[nodiscard]] std::span<const std::byte> image() const {
+    return {base_, std::min(header().high_water_bytes, contiguous_bytes_)};
+  }
+  [[nodiscard]] const ArenaHeader& header() const { return *header_; }
+  [[nodiscard]] std::uint64_t capacity_bytes() const { return header().capacity_bytes; }
   /// The block that holds the actor struct.
   static constexpr Link first_block{sizeof(ArenaHeader) / 16};
+  /// Equals at(first_block), provided that the owner created the arena with room for that block.
+  [[nodiscard]] std::byte* first_block_data() const { return base_ + sizeof(ArenaHeader); }
 
  private:
   friend class WriteBarrier;
   friend class FinalStep;
+  friend class QueryStep;
 
   static constexpr std::uint64_t not_joined = UINT64_MAX;
   static constexpr std::uint64_t large_block_bytes = 4096;
 
-  [[nodiscard]] std::uint64_t offset_of(const void* address) const {
+  [[nodiscard]] std::uint64_t distance_to(const void* address) const {
     return reinterpret_cast<std::uintptr_t>(address) - reinterpret_cast<std::uintptr_t>(base_);
   }
   [[nodiscard]] static std::uint64_t offset_of(Link link) { return std::uint64_t{link.units} << 4; }
   [[nodiscard]] static Link link_at(std::uint64_t offset) { return {static_cast<std::uint32_t>(offset >> 4)}; }
-  [[nodiscard]] ArenaHeader& mutable_header() { return *reinterpret_cast<ArenaHeader*>(base_); }
-  [[nodiscard]] Link& next_of(Link block) { return *reinterpret_cast<Link*>(at(block)); }
+  [[nodiscard]] ArenaHeader& mutable_header() { return *header_; }
 
+  [[nodiscard]] bool is_dirty(std::uint64_t page) const { return (dirty_[page >> 6] >> (page & 63) & 1) != 0; }
   void mark_page(std::uint64_t page) {
-    std::uint64_t& word = marks_.pages[page >> 6];
-    const std::uint64_t bit = std::uint64_t{1} << (page & 63);
-    if ((word & bit) != 0) return;
-    word |= bit;
-    *marks_.arenas |= marks_.arena_bit;
-    if (barrier_->observer_ != nullptr) [[unlikely]]
-      barrier_->observer_->before_change(base_, base_ + page * page_bytes);
+    if (!is_dirty(page)) [[unlikely]]
+      owner_->mark_dirty(index_, page);
+  }
+  void mark_page_of(const void* address) {
+    if (distance_to(address) < contiguous_bytes_) mark_page(distance_to(address) / page_bytes);
   }
   void mark(std::uint64_t offset, std::uint64_t bytes) {
+    if (offset >= contiguous_bytes_) return;
     const std::uint64_t end = (offset + bytes + page_bytes - 1) / page_bytes;
     for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
   }
@@ -150,9 +210,25 @@ class Arena {
   void save_for_undo_slow(std::uint64_t offset, std::size_t bytes);
   [[nodiscard]] bool save_units(std::uint64_t offset, std::size_t bytes);
   [[nodiscard]] bool join();
-  [[nodiscard]] bool is_final() const { return undo_limit_ == 0; }
-  Link take_free_block(std::uint32_t size_class, std::uint32_t bytes);
+  [[nodiscard]] bool is_final() const { return undo_limit_ == 0 || in_query_; }
+  void leave_step() {
+    undo_limit_ = not_joined;
+    if (!overflow_.empty()) [[unlikely]]
+      absorb_overflow();
+  }
+  void absorb_overflow();
+
+  [[nodiscard]] FreeBlock& free_block(Link link) const {
+    return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(link)));
+  }
+  [[nodiscard]] Link& anchor_position(std::uint32_t list) const;
+  [[nodiscard]] Link top_free_block(std::uint32_t list) const;
+  void link_free_block(std::uint32_t list, Link link);
+  void unlink_free_block(std::uint32_t list, Link link);
+
+  Link take_free_block(Link link, std::uint32_t size_class, std::uint32_t bytes);
   Link take_fresh_block(std::uint64_t bytes);
+  void record_growth(std::uint64_t offset, std::uint64_t bytes);
   void push_free_block(const WriteBarrier::Trailer& block);
   void undo_pop(const WriteBarrier::Trailer& block);
   void undo_push(const WriteBarrier::Trailer& block, const std::byte* old);
@@ -160,11 +236,18 @@ class Arena {
 
   inline static constinit thread_local Arena* current_ = nullptr;
 
-  std::byte* base_;
-  std::uint64_t capacity_;
+  std::byte* base_ = nullptr;
+  std::uint64_t contiguous_bytes_ = 0;     // Lower offsets are relative to base_. Higher offsets are in overflow_.
   std::uint64_t undo_limit_ = not_joined;  // Only writes below this offset are saved for undo, so 0 disables undo.
   WriteBarrier* barrier_;
-  PageMarks marks_;
+  ArenaHeader* header_ = nullptr;  // Equals base_, except in a query.
+  const std::uint64_t* dirty_ = nullptr;
+  std::uint32_t index_ = 0;
+  bool in_query_ = false;
+  Overflow overflow_;
+  std::uint64_t memory_bytes_ = 0;
+  ArenaOwner* owner_;
+  MemoryQuota* quota_;
 };
 
 inline bool WriteBarrier::enter(Arena& arena) {
@@ -202,7 +285,7 @@ class FinalStep {
   }
   ~FinalStep() {
     arena_.barrier_->arena_ = nullptr;
-    arena_.undo_limit_ = Arena::not_joined;
+    arena_.leave_step();
   }
   FinalStep(const FinalStep&) = delete;
   FinalStep& operator=(const FinalStep&) = delete;
@@ -210,6 +293,36 @@ class FinalStep {
  private:
   Arena& arena_;
   CurrentArena current_;
+};
+
+/// Makes `arena` read-only and current for the scope of a query. New blocks are temporary: they are not part of the
+/// image, and the end of the scope discards them. Writing or freeing an older block traps with `misuse`.
+class QueryStep {
+ public:
+  /// Temporary blocks may total the arena's capacity or this size, whichever is larger.
+  static constexpr std::uint64_t min_temporary_bytes = 64U << 20U;
+
+  explicit QueryStep(Arena& arena) : arena_(arena), current_(arena) {
+    const std::uint64_t end = arena.header().high_water_bytes;
+    header_.high_water_bytes = arena.contiguous_bytes_ = arena.undo_limit_ = end;
+    header_.capacity_bytes =
+        std::min(end + std::max(arena.capacity_bytes(), min_temporary_bytes), Arena::max_capacity_bytes);
+    arena.header_ = &header_;
+    arena.in_query_ = true;
+  }
+  ~QueryStep() {
+    arena_.header_ = reinterpret_cast<ArenaHeader*>(arena_.base_);
+    arena_.in_query_ = false;
+    arena_.leave_step();
+    arena_.contiguous_bytes_ = arena_.memory_bytes_;
+  }
+  QueryStep(const QueryStep&) = delete;
+  QueryStep& operator=(const QueryStep&) = delete;
+
+ private:
+  Arena& arena_;
+  CurrentArena current_;
+  ArenaHeader header_{};  // Allocator state of the temporary blocks.
 };
 
 }  // namespace lockstep

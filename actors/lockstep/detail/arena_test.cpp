@@ -187,7 +187,7 @@ TEST_CASE("undo after random operations restores the arena's contents and leaves
   }
 }
 
-TEST_CASE("writes mark every changed page and its arena dirty") {
+TEST_CASE("writes mark every changed page dirty") {
   for (std::uint64_t seed = 200; seed < 204; ++seed) {
     StandaloneArena fixture(workload_capacity, workload_budget);
     RandomWorkload workload(fixture, seed);
@@ -202,7 +202,6 @@ TEST_CASE("writes mark every changed page and its arena dirty") {
         const bool reserved_only = was.empty() && is.size() == page_bytes && equal(is, zero_page);
         if (!equal(was, is) && !reserved_only) REQUIRE(fixture.is_marked(page));
       }
-      if (!equal(before, after)) REQUIRE(fixture.is_arena_marked());
     }
   }
 }
@@ -214,7 +213,6 @@ TEST_CASE("an arena remains usable after its bytes are copied to another address
   RandomWorkload second(other, 7);
   for (int step = 0; step < 100; ++step) first.step(), second.step();
   StandaloneArena moved(one.copy_image(), workload_capacity, workload_budget);
-  CHECK(moved.is_marked(0));
   first.move_to(moved);
   for (int step = 0; step < 100; ++step) CHECK(first.step() == second.step());
   CHECK(moved.has_image(other.copy_image()));
@@ -244,6 +242,7 @@ TEST_CASE("an arena is exhausted exactly at its capacity") {
   StandaloneArena fixture(page_bytes);
   Arena& arena = fixture.arena();
   CHECK(arena.allocate(3'584) == Arena::first_block);
+  for (const std::uint32_t bytes : {256U, 160U}) static_cast<void>(arena.allocate(bytes));
   CHECK(arena.image().size() == page_bytes);
   CHECK_THROWS_AS(static_cast<void>(arena.allocate(1)), TrapError);
   CHECK(fixture.barrier().raised() == TrapKind::arena_exhausted);
@@ -326,7 +325,6 @@ TEST_CASE("writes with undo logging disabled (FinalStep) produce the same bytes 
   }
   const std::vector<std::byte> image = fixture.copy_image();
   CHECK(final_fixture.has_image(image));
-  CHECK(final_fixture.is_arena_marked());
   for (std::uint64_t page = 0; page * page_bytes < image.size(); ++page) {
     CAPTURE(page);
     CHECK(final_fixture.is_marked(page) == fixture.is_marked(page));
@@ -352,10 +350,13 @@ TEST_CASE("before_write ignores addresses outside the arena") {
 TEST_CASE("undo reverts interleaved writes to several arenas") {
   StandaloneArena fixture;
   StandaloneArena second;
-  std::vector<std::uint64_t> marks(4);
-  std::uint64_t mark = 0;
-  Arena guest(second.arena().at({}), StandaloneArena::default_capacity_bytes, fixture.barrier(),
-              {marks.data(), &mark, 1});
+  struct AlwaysDirty final : ArenaOwner {
+    void mark_dirty(std::uint32_t, std::uint64_t) override {}
+    ArenaMemory grow(std::uint32_t, std::uint64_t) override { return {}; }
+    std::uint64_t marks = UINT64_MAX;
+  } owner;
+  Arena guest(fixture.barrier(), owner);
+  guest.attach({{second.arena().at({}), page_bytes}, &owner.marks});
   Arena& host = fixture.arena();
   const Link in_host = host.allocate(32);
   const Link in_guest = guest.allocate(32);
@@ -384,7 +385,7 @@ TEST_CASE("validation rejects a copy of an arena whose size or capacity does not
   auto image = fixture.copy_image();
   CHECK(Arena::is_image(image, StandaloneArena::default_capacity_bytes));
   CHECK_FALSE(Arena::is_image(image, 2 * StandaloneArena::default_capacity_bytes));
-  CHECK_FALSE(Arena::is_image(std::span(image).first(500), StandaloneArena::default_capacity_bytes));
+  CHECK_FALSE(Arena::is_image(std::span(image).first(50), StandaloneArena::default_capacity_bytes));
   image.resize(image.size() + 16);
   CHECK_FALSE(Arena::is_image(image, StandaloneArena::default_capacity_bytes));
 }
@@ -394,7 +395,7 @@ TEST_CASE("a fixed workload produces arena contents with a known hash") {
   RandomWorkload workload(fixture, 42);
   for (int step = 0; step < 300; ++step) workload.step();
   // If this hash changes, so do the state hashes of existing journals: increment ArenaHeader::current_layout.
-  CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "ab465ea05177ce0862bb619a078a5f57");
+  CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "7fba8260e017aae069fd1f77f18aeefa");
 }
 
 }  // namespace lockstep::arena_test

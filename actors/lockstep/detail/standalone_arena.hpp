@@ -2,8 +2,10 @@
 #pragma once
 
 /// StandaloneArena lets tests use lockstep containers without an executor. It owns an arena's memory, dirty bitmap and
-/// undo log. Containers on this thread allocate from the newest live instance. Not thread-safe.
+/// undo log. Containers on this thread allocate from the newest live instance. The arena never moves.
+/// Not thread-safe.
 
+#include <cstdlib>
 #include <cstring>
 #include <memory>
 #include <new>
@@ -15,7 +17,7 @@
 
 namespace lockstep {
 
-class StandaloneArena {
+class StandaloneArena final : private ArenaOwner {
  public:
   static constexpr std::uint64_t default_capacity_bytes = std::uint64_t{1} << 20;
   static constexpr std::size_t default_budget_bytes = std::size_t{1} << 22;
@@ -31,8 +33,12 @@ class StandaloneArena {
         log_(write_budget_bytes / sizeof(Unit)),
         page_marks_((capacity_bytes / page_bytes + 63) / 64),
         barrier_(std::as_writable_bytes(std::span(log_))),
-        arena_(memory_.get(), capacity_bytes, barrier_, {page_marks_.data(), &arena_mark_, 1}),
-        before_(Arena::set_current(&arena_)) {}
+        arena_(barrier_, *this),
+        before_(Arena::set_current(&arena_)) {
+    detail::clear_trap();
+    if (image.empty()) Arena::format(memory_.get(), capacity_bytes);
+    arena_.attach({{memory_.get(), capacity_bytes}, page_marks_.data()});
+  }
   ~StandaloneArena() { Arena::set_current(before_); }
   StandaloneArena(const StandaloneArena&) = delete;
   StandaloneArena& operator=(const StandaloneArena&) = delete;
@@ -40,7 +46,10 @@ class StandaloneArena {
   [[nodiscard]] Arena& arena() { return arena_; }
   [[nodiscard]] WriteBarrier& barrier() { return barrier_; }
   void commit() { barrier_.commit(); }
-  void undo() { barrier_.undo(); }
+  void undo() {
+    barrier_.undo();
+    detail::clear_trap();
+  }
   /// Makes containers on this thread use this arena, even if another StandaloneArena was created later.
   void use() { Arena::set_current(&arena_); }
 
@@ -56,13 +65,14 @@ class StandaloneArena {
   }
 
   [[nodiscard]] bool is_marked(std::uint64_t page) const { return (page_marks_[page / 64] >> (page % 64) & 1) != 0; }
-  void clear_marks() {
-    page_marks_.assign(page_marks_.size(), 0);
-    arena_mark_ = 0;
-  }
-  [[nodiscard]] bool is_arena_marked() const { return arena_mark_ != 0; }
+  void clear_marks() { page_marks_.assign(page_marks_.size(), 0); }
 
  private:
+  void mark_dirty(std::uint32_t, std::uint64_t page) override {
+    page_marks_[page / 64] |= std::uint64_t{1} << (page % 64);
+  }
+  ArenaMemory grow(std::uint32_t, std::uint64_t) override { std::abort(); }  // The memory covers the whole capacity.
+
   struct alignas(16) Unit {
     std::byte bytes[16];
   };
@@ -80,7 +90,6 @@ class StandaloneArena {
   Pages memory_;
   std::vector<Unit> log_;
   std::vector<std::uint64_t> page_marks_;
-  std::uint64_t arena_mark_ = 0;
   WriteBarrier barrier_;
   Arena arena_;
   Arena* before_;

@@ -29,17 +29,14 @@ bool WriteBarrier::defer_free(Arena& arena, Trailer block) {
 }
 
 void WriteBarrier::raise(TrapKind kind) {
-  record_trap(kind);
-  throw TrapError{kind};
+  detail::trap(kind, "handler_write_bytes", budget_bytes());
 }
 
 void WriteBarrier::record_trap(TrapKind kind) {
-  if (raised_ == TrapKind::none) raised_ = kind;
-  detail::note_trap(kind, kind == TrapKind::write_budget ? "handler_write_bytes" : "arena_bytes");
+  detail::note_trap(kind, "handler_write_bytes", budget_bytes());
 }
 
 void WriteBarrier::commit() {
-  LOCKSTEP_ASSERT(raised_ == TrapKind::none, "a failed handler's writes must not be committed");
   for (const DeferredFree* deferred = last_deferred_; deferred != nullptr; deferred = deferred->previous_deferred) {
     static_assert(sizeof(DeferredFree) == 16, "DeferredFree must be 16 bytes so that its Trailer directly follows it");
     const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(deferred + 1));
@@ -82,14 +79,13 @@ void WriteBarrier::undo() {
 
 void WriteBarrier::end_step() {
   for (const Enter* enter = last_enter_; enter != nullptr; enter = enter->previous_enter) {
-    arena_->undo_limit_ = Arena::not_joined;
+    arena_->leave_step();
     arena_ = enter->previous;
   }
   top_ = begin_;
   last_enter_ = nullptr;
   last_deferred_ = nullptr;
   first_ = last_ = {};
-  raised_ = TrapKind::none;
 }
 
 }  // namespace lockstep

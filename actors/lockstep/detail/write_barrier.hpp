@@ -23,16 +23,6 @@ namespace lockstep {
 
 class Arena;
 
-/// A copy-on-write hook, called before a clean page becomes dirty.
-class PageObserver {
- public:
-  /// Called before `page` changes in the arena that starts at address `image`. Must not write to any arena.
-  virtual void before_change(const std::byte* image, const std::byte* page) = 0;
-
- protected:
-  ~PageObserver() = default;
-};
-
 class WriteBarrier {
  public:
   /// `log` must outlive the barrier and be 16-byte aligned. Its size must be in [min_log_bytes, 4 GiB).
@@ -50,10 +40,8 @@ class WriteBarrier {
 
   /// Returns the first memory limit that the handler exceeded, or `none`. The executor must check this after every
   /// handler, because Arena::free() runs in destructors and cannot throw.
-  [[nodiscard]] TrapKind raised() const { return raised_; }
+  [[nodiscard]] TrapKind raised() const { return detail::pending_trap(); }
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
-  /// Sets the page observer, which may be null. Call only between handler calls.
-  void set_observer(PageObserver* observer) { observer_ = observer; }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
 
  private:
@@ -80,7 +68,7 @@ class WriteBarrier {
     Enter* previous_enter;
     std::uint64_t high_water_bytes;
     std::uint64_t allocated_bytes;
-    std::uint64_t blocks;
+    std::uint32_t blocks;
   };
   struct DeferredFree;
   struct Range {
@@ -122,8 +110,6 @@ class WriteBarrier {
   Range last_;
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   DeferredFree* last_deferred_ = nullptr;
-  TrapKind raised_ = TrapKind::none;
-  PageObserver* observer_ = nullptr;
   std::byte* begin_;
   std::byte* end_;
 };

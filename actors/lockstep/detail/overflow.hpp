@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Overflow holds the blocks that do not fit in an arena's memory while a handler runs. The arena cannot move at that
+/// time, because the handler holds references into it. Overflow also holds the temporary containers of a query.
+///
+/// The blocks have consecutive arena offsets and are stored in extents of doubling size. A block never spans extents.
+/// Not thread-safe. Running out of host memory aborts the process.
+
+#include <cstddef>
+#include <cstdint>
+#include <cstdlib>
+#include <memory>
+#include <vector>
+
+namespace lockstep {
+
+class Overflow {
+ public:
+  [[nodiscard]] bool empty() const { return used_bytes_ == 0; }
+  /// Adds a zeroed block. `offset` must be the end of the previous block, if there is one.
+  void append(std::uint64_t offset, std::uint64_t bytes);
+
+  /// Returns the address of an arena offset, which must be inside a block.
+  [[nodiscard, gnu::pure]] std::byte* at(std::uint64_t offset) const noexcept;
+  /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
+  [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
+
+  /// Copies each block to its offset in `image`. The destination must be zero, because zero pages are skipped.
+  void copy_to(std::byte* image) const;
+  /// Discards all blocks. Keeps the first extent, so that a small overflow needs no allocation.
+  void clear();
+
+ private:
+  struct Free {
+    void operator()(std::byte* memory) const { std::free(memory); }
+  };
+  struct Extent {
+    std::unique_ptr<std::byte, Free> memory;
+    std::uint64_t size = 0;
+    std::uint64_t offset = 0;  ///< Arena offset of the first byte.
+    std::uint64_t used = 0;
+  };
+  void add_extent(std::uint64_t bytes);
+
+  std::uint64_t used_bytes_ = 0;
+  std::vector<Extent> extents_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// FrozenMemory reads the arenas of a ShardMemory as they were at a checkpoint, while handlers continue to run. It
+/// returns each page once, in order of arena and page.
+///
+/// An unread page is copied before its first change. Only the used bytes are copied, and they count against a quota.
+/// An unread arena that is removed is kept without a copy. Unchanged arenas need no bookkeeping.
+///
+/// Removal renumbers arenas. In this class, `index` is an arena's current number and `rank` is its number at the
+/// checkpoint. Executor thread only.
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <memory_resource>
+#include <span>
+#include <utility>
+#include <vector>
+
+#include "runtime/memory/shard_memory.hpp"
+
+namespace lockstep {
+
+/// The memory for page copies. The shards of an executor share one pool.
+struct CopyPool {
+  MemoryQuota quota;
+  bool exhausted = false;  ///< A copy did not fit in the quota. No FrozenMemory of this pool may be read any more.
+  std::pmr::unsynchronized_pool_resource memory{{.max_blocks_per_chunk = 0, .largest_required_pool_block = page_bytes}};
+};
+
+class FrozenMemory final : private MemoryObserver {
+ public:
+  /// Call directly after memory.digest(). Both arguments must outlive this object.
+  FrozenMemory(ShardMemory& memory, CopyPool& pool);
+  ~FrozenMemory() { memory_.observe(nullptr); }
+  FrozenMemory(const FrozenMemory&) = delete;
+  FrozenMemory& operator=(const FrozenMemory&) = delete;
+
+  [[nodiscard]] bool done() const { return rank() == arena_count_; }
+  /// Returns the rank of the arena that is being read.
+  [[nodiscard]] std::uint32_t rank() const { return next_.first; }
+  /// Returns the number of unread bytes in that arena.
+  [[nodiscard]] std::uint64_t left_bytes() const { return image_of(rank()).size() - next_.second * page_bytes; }
+  /// Returns the next page, which is valid until pop() or the next handler. The last page of an arena may be short.
+  [[nodiscard]] std::span<const std::byte> peek() const;
+  void pop();
+
+ private:
+  using PageId = std::pair<std::uint32_t, std::uint64_t>;  // Rank and page number.
+  static constexpr std::uint32_t no_rank = UINT32_MAX;
+  static constexpr std::uint64_t copy_overhead_bytes = 80;  // One node of copies_.
+
+  void before_change(std::uint32_t index, std::uint64_t page) override;
+  void on_remove(std::uint32_t index, std::uint32_t last, GrowingBuffer buffer) override;
+
+  [[nodiscard]] std::uint32_t unread_rank(std::uint32_t index) const;
+  [[nodiscard]] const std::byte* memory_of(std::uint32_t arena_rank) const;
+  [[nodiscard]] std::span<const std::byte> image_of(std::uint32_t arena_rank) const;
+
+  ShardMemory& memory_;
+  CopyPool& pool_;
+  std::uint32_t arena_count_;
+  PageId next_;
+  std::uint64_t image_bytes_ = 0;  // Size of the arena that is being read. Valid once its first page has been read.
+  std::pmr::map<PageId, std::pmr::vector<std::byte>> copies_{&pool_.memory};
+  std::pmr::map<std::uint32_t, GrowingBuffer> removed_{&pool_.memory};  // By rank.
+  // An arena that is absent from these two maps has an index equal to its rank.
+  std::pmr::map<std::uint32_t, std::uint32_t> rank_by_index_{&pool_.memory};
+  std::pmr::map<std::uint32_t, std::uint32_t> index_by_rank_{&pool_.memory};
+};
+
+}  // namespace lockstep

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/memory/growing_buffer.hpp"
+
+#include <malloc.h>
+#include <sys/mman.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <cstring>
+
+#include "base/aligned_buffer.hpp"
+#include "base/log.hpp"
+
+namespace lockstep {
+
+namespace {
+
+/// Bytes that this thread has passed to free() and has not allocated again.
+constinit thread_local std::size_t idle_heap_bytes = 0;
+
+std::byte* require_memory(void* memory, std::size_t size) {
+  if (memory != nullptr && memory != MAP_FAILED) return static_cast<std::byte*>(memory);
+  log(LogLevel::error, "memory",
+      "cannot allocate {} bytes for actor state; give the node more memory or raise `ulimit -v`", size);
+  std::abort();
+}
+
+void free_to_heap(std::span<std::byte> bytes) {
+  constexpr std::size_t trim_bytes = std::size_t{64} << 20;
+  std::free(bytes.data());
+  idle_heap_bytes += bytes.size();
+  if (idle_heap_bytes < trim_bytes) return;
+  idle_heap_bytes = 0;
+  ::malloc_trim(0);  // free() returns only the end of the heap to the kernel.
+}
+
+std::byte* grow_on_heap(std::span<std::byte> old, std::size_t size) {
+  std::byte* const memory = require_memory(std::realloc(old.data(), size), size);
+  std::memset(memory + old.size(), 0, size - old.size());
+  idle_heap_bytes -= std::min(idle_heap_bytes, size - old.size());
+  return memory;
+}
+
+std::byte* move_to_mapping(std::span<std::byte> old, std::size_t size) {
+  std::byte* const memory = require_memory(
+      ::mmap(nullptr, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0), size);
+  ::madvise(memory, size, MADV_NOHUGEPAGE);  // A huge page would use 2 MiB for one written byte.
+  std::ranges::copy(old, memory);
+  free_to_heap(old);
+  return memory;
+}
+
+}  // namespace
+
+GrowingBuffer::~GrowingBuffer() {
+  if (bytes_.size() >= mapped_bytes) {
+    ::munmap(data(), bytes_.size());
+  } else if (!bytes_.empty()) {
+    free_to_heap(bytes_);
+  }
+}
+
+void GrowingBuffer::grow(std::size_t size) {
+  size = round_up(std::max(size, bytes_.size() + bytes_.size() / 8), 16);
+  if (size < mapped_bytes) {
+    bytes_ = {grow_on_heap(bytes_, size), size};
+  } else if (bytes_.size() < mapped_bytes) {
+    bytes_ = {move_to_mapping(bytes_, size), size};
+  } else {
+    bytes_ = {require_memory(::mremap(data(), bytes_.size(), size, MREMAP_MAYMOVE), size), size};
+  }
+}
+
+}  // namespace lockstep

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// GrowingBuffer owns zero-initialised, 16-byte aligned memory that may move when it grows.
+///
+/// Small buffers come from malloc, so they share pages and reuse freed memory of any size. A large buffer is a mapping
+/// of its own and grows with mremap(2), so growth never copies more than `mapped_bytes`.
+///
+/// Not thread-safe. Running out of host memory aborts the process.
+
+#include <cstddef>
+#include <span>
+#include <type_traits>
+#include <utility>
+
+namespace lockstep {
+
+class GrowingBuffer {
+ public:
+  static constexpr std::size_t mapped_bytes = std::size_t{4} << 20;
+
+  GrowingBuffer() = default;
+  GrowingBuffer(GrowingBuffer&& other) noexcept : bytes_(std::exchange(other.bytes_, {})) {}
+  GrowingBuffer& operator=(GrowingBuffer&& other) noexcept {
+    std::swap(bytes_, other.bytes_);
+    return *this;
+  }
+  ~GrowingBuffer();
+
+  /// Makes the size at least `size`. The buffer grows by an eighth or more, so the cost per byte is constant.
+  void reserve(std::size_t size) {
+    if (size > bytes_.size()) grow(size);
+  }
+  [[nodiscard]] std::byte* data() const { return bytes_.data(); }
+  [[nodiscard]] std::span<std::byte> bytes() const { return bytes_; }
+
+ private:
+  void grow(std::size_t size);
+
+  std::span<std::byte> bytes_;
+};
+
+/// An array in a GrowingBuffer. New elements are zero.
+template <class T>
+class GrowingArray {
+ public:
+  void reserve(std::size_t count) {
+    static_assert(std::is_trivially_copyable_v<T>);
+    buffer_.reserve(count * sizeof(T));
+  }
+  [[nodiscard]] T* data() const { return reinterpret_cast<T*>(buffer_.data()); }
+  [[nodiscard]] T& operator[](std::size_t index) const { return data()[index]; }
+
+ private:
+  GrowingBuffer buffer_;
+};
+
+}  // namespace lockstep

@@ -7,6 +7,10 @@
 ///   This is the fingerprint of FPTree (Oukid et al., SIGMOD 2016).
 /// * An inner node links to children. A label is a lower bound of the child's keys. Searches ignore the first label.
 
+#ifdef __SSE2__
+#include <emmintrin.h>
+#endif
+
 #include "lockstep/detail/key.hpp"
 
 namespace lockstep::detail {
@@ -56,6 +60,22 @@ struct MapNode {
 
 using MapLeaf = MapNode<std::uint8_t, 48>;
 static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offsetof(MapLeaf, links) == 64);
+
+/// Returns a mask with bit i set if entry i of the leaf has the given label.
+[[nodiscard]] inline std::uint64_t match_labels(const MapLeaf& leaf, std::uint8_t label) {
+  std::uint64_t matches = 0;
+#ifdef __SSE2__
+  for (std::uint32_t i = 0; i < MapLeaf::capacity; i += 16) {
+    __builtin_prefetch(leaf.links + i + 8);
+    const __m128i labels = _mm_loadu_si128(reinterpret_cast<const __m128i*>(leaf.labels + i));
+    const __m128i equal = _mm_cmpeq_epi8(labels, _mm_set1_epi8(static_cast<char>(label)));
+    matches |= static_cast<std::uint64_t>(_mm_movemask_epi8(equal)) << i;
+  }
+#else
+  for (std::uint32_t i = 0; i < MapLeaf::capacity; ++i) matches |= std::uint64_t{leaf.labels[i] == label} << i;
+#endif
+  return matches & ((std::uint64_t{1} << leaf.count) - 1);
+}
 
 /// Returns the number of children for which an inner node takes about 512 bytes.
 [[nodiscard]] constexpr std::uint32_t map_inner_capacity(std::size_t key_bytes) {

@@ -6,6 +6,8 @@
 /// No node is empty. A node that is less than a quarter full is merged with a sibling if both fit in one node. Slots
 /// are not redistributed, so erasing never allocates.
 
+#include <bit>
+
 #include "lockstep/detail/map_node.hpp"
 
 namespace lockstep::detail {
@@ -38,10 +40,9 @@ class MapTree {
   [[nodiscard]] Position find(Key key) const {
     if (size_ == 0) return {};
     const MapLeaf& leaf = leaf_at(descend(key));
-    const std::string_view labels(reinterpret_cast<const char*>(leaf.labels), leaf.count);
-    const auto label = static_cast<char>(label_of(key));
-    for (std::size_t i = labels.find(label); i != labels.npos; i = labels.find(label, i + 1)) {
-      if (has_key(leaf.links[i], key)) return position(leaf, static_cast<std::uint32_t>(i));
+    for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
+      const auto index = static_cast<std::uint32_t>(std::countr_zero(matches));
+      if (has_key(leaf.links[index], key)) return position(leaf, index);
     }
     if constexpr (!has_bytewise_equality) {
       const std::uint32_t index = rank(leaf, key);
@@ -134,7 +135,12 @@ class MapTree {
     return block_at<std::uint32_t>(node)[offsetof(MapLeaf, level) / sizeof(std::uint32_t)];
   }
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
-  [[nodiscard]] static std::uint8_t label_of(Key key) { return static_cast<std::uint8_t>(Traits::hash(key) >> 56); }
+  [[nodiscard]] static std::uint8_t label_of(Key key) {
+    if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys distinct labels.
+      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15ULL >> 56);
+    }
+    return static_cast<std::uint8_t>(Traits::hash(key) >> 56);
+  }
   [[nodiscard]] static bool has_key(Link link, Key key) {
     if constexpr (has_bytewise_equality) return key_of(link) == key;
     return !Traits::less(key_of(link), key) && !Traits::less(key, key_of(link));

@@ -27,6 +27,7 @@ actors_tests = files(
   'lockstep/detail/arena_test.cpp',
   'lockstep/detail/encode_test.cpp',
   'lockstep/detail/persistent_test.cpp',
+  'lockstep/detail/write_barrier_test.cpp',
   'lockstep/fixed_test.cpp',
   'lockstep/hash_map_test.cpp',
   'lockstep/manifest_test.cpp',

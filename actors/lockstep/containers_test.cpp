@@ -165,7 +165,7 @@ void change_ordered_map(auto& map, Script& script) {
 
 template <class Container, class Model>
 void compare_with_std(auto change) {
-  TwinState<Container> twins;
+  TwinState<Container> twins(1 << 20, 1 << 17);  // With this undo log, the longer steps save chunks.
   Model model;
   for (Number seed = 0; seed < 300; ++seed) {
     CAPTURE(seed);

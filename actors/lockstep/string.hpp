@@ -43,6 +43,7 @@ class alignas(8) String {
   void assign(std::string_view text) {
     if (text.size() > capacity()) return replace(text, {});
     if (size_ > inline_bytes && text.size() <= inline_bytes) return shrink_to_inline(text);
+    if (size_ > inline_bytes && Arena::current().should_replace(size_)) return replace(text, {});
     write(0, text);
     set_size(text.size());
   }

@@ -106,6 +106,10 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   iterator erase(std::size_t index, std::size_t count = 1) {
     detail::require(count <= size_ && index <= size_ - count, "Vector cannot remove an element that is out of range");
     if (count == 0) return {*this, index};
+    if (count == size_ && Arena::current().should_replace(count * sizeof(T))) {
+      clear();
+      return this->end();
+    }
     T* const first = elements() + index;
     detail::record_write(first, size_ - index);
     detail::destroy(first, count);

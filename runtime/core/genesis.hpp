@@ -25,7 +25,7 @@ struct Genesis {
   std::uint32_t handler_effects = 1024;             ///< Maximum replies, sends and timers per handler call.
   std::uint32_t handler_effect_bytes = 1U << 20U;   ///< Maximum bytes a handler call may emit, including headers.
   std::uint32_t message_bytes = 256U << 10U;        ///< Maximum size of a payload built by an actor.
-  std::uint32_t handler_write_bytes = 4U << 20U;    ///< Undo log size per handler call.
+  std::uint32_t handler_write_bytes = 32U << 20U;   ///< Undo log size per handler call.
   std::uint64_t shard_effects = 1U << 18U;          ///< Maximum effects (e.g. replies) a shard may emit per batch.
   std::uint64_t shard_effect_bytes = 64U << 20U;    ///< Maximum bytes a shard may emit per batch, including headers.
   std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Maximum bytes that a shard's actors use in total.

@@ -27,8 +27,8 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
                      std::uint32_t executors)
     : application_(application),
       genesis_(genesis),
-      log_(genesis.handler_write_bytes),
-      barrier_(log_),
+      log_(std::make_unique_for_overwrite<std::byte[]>(genesis.handler_write_bytes)),
+      barrier_({log_.get(), genesis.handler_write_bytes}),
       stage_(limits_of(genesis)),
       shards_(genesis.shards) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {

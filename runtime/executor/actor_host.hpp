@@ -91,7 +91,7 @@ class ActorHost {
   const Application& application_;
   Genesis genesis_;
   LogSink* log_sink_ = nullptr;
-  std::vector<std::byte> log_;
+  std::unique_ptr<std::byte[]> log_;  // Uninitialised, so that only the used part takes physical memory.
   WriteBarrier barrier_;
   EffectStage stage_;
   TimerIndex timers_;

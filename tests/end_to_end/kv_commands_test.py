@@ -79,10 +79,18 @@ def keys_expire(redis):
     expect(redis, -2, "PTTL", "brief")
 
 
+def flushdb_empties_a_database_larger_than_the_undo_log(redis):
+    for first in range(0, 70_000, 100):
+        expect(redis, "OK", "MSET", *(word for i in range(first, first + 100) for word in (f"key:{i:012}", "v" * 500)))
+    expect(redis, "OK", "FLUSHDB")
+    expect(redis, 0, "DBSIZE")
+
+
 def serve_and_check(work, *arguments):
     data = work + "/data"
     with serve(kv, data, *with_resp, *arguments) as node:
         redis = Redis(node.port("resp"))
+        flushdb_empties_a_database_larger_than_the_undo_log(redis)
         commands(redis)
         pipelines_keep_their_order(redis)
         keys_expire(redis)

@@ -23,6 +23,16 @@ void copy_units(std::byte* to, const std::byte* from, std::uint32_t count) {
   }
 }
 
+struct SizedBlock {
+  Link link;
+  std::uint32_t bytes;
+};
+
+void free_sized_block(const void* copy) {
+  const auto [link, bytes] = *static_cast<const SizedBlock*>(copy);
+  Arena::current().free(link, bytes);
+}
+
 }  // namespace
 
 void Arena::format(std::byte* memory, std::uint64_t capacity_bytes) {
@@ -54,26 +64,6 @@ Link Arena::top_free_block(std::uint32_t list) const {
   return free_block(anchor).next.is_null() ? anchor : free_block(anchor).next;
 }
 
-/// Adds a zeroed block to its free list. The block's own page must already be dirty.
-inline void Arena::link_free_block(std::uint32_t list, Link link) {
-  Link& anchor = anchor_position(list);
-  const bool is_anchor = anchor.is_null() || free_block(anchor).size_class != list;
-  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  free_block(link) = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
-  mark_page_of(&referrer);
-  referrer = link;
-}
-
-/// Reverts link_free_block(). `link` must be the result of top_free_block().
-inline void Arena::unlink_free_block(std::uint32_t list, Link link) {
-  Link& anchor = anchor_position(list);
-  const bool is_anchor = anchor == link;
-  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
-  mark_page_of(&referrer);
-  referrer = is_anchor ? free_block(link).next_anchor : free_block(link).next;
-  free_block(link) = {};
-}
-
 Link Arena::allocate(std::uint32_t bytes) {
   if (!join()) barrier_->raise(TrapKind::write_budget);
   const std::uint32_t list = size_class(bytes);
@@ -85,16 +75,25 @@ Link Arena::allocate(std::uint32_t bytes) {
   return link;
 }
 
-Link Arena::take_free_block(Link link, std::uint32_t size_class, std::uint32_t bytes) {
-  const std::uint32_t dirty = units(bytes);
-  if (!is_final() && barrier_->append({link.units, 0, dirty, WriteBarrier::Kind::pop,
-                                       static_cast<std::uint16_t>(size_class)}) == nullptr) {
+/// Removes a block from its free list. `link` must be the result of top_free_block().
+Link Arena::take_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
+  Link& anchor = anchor_position(list);
+  const bool is_anchor = anchor == link;
+  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
+  // A large block is zero after its FreeBlock, so the log needs no copy of those bytes.
+  const bool is_large = bytes > large_block_bytes && offset_of(link) < undo_limit_;
+  const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
+  if (!save(&referrer, sizeof referrer) || !save(at(link), is_large ? sizeof(FreeBlock) : used_bytes) ||
+      (is_large && barrier_->append({link.units + 1, 0, units(bytes) - 1, WriteBarrier::Kind::zero}) == nullptr)) {
     barrier_->raise(TrapKind::write_budget);
   }
-  mark(offset_of(link), std::uint64_t{dirty} << 4);
+  if (is_large) barrier_->reused_ = {reinterpret_cast<std::uintptr_t>(at(link)), used_bytes};
+  if (offset_of(link) < undo_limit_) barrier_->remember(at(link), used_bytes);
+  mark(offset_of(link), used_bytes);
   mark_page_of(header_);
-  unlink_free_block(size_class, link);
-  if (offset_of(link) < undo_limit_) barrier_->remember(at(link), std::size_t{dirty} << 4);
+  mark_page_of(&referrer);
+  referrer = is_anchor ? free_block(link).next_anchor : free_block(link).next;
+  free_block(link) = {};
   return link;
 }
 
@@ -143,43 +142,37 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
   LOCKSTEP_ASSERT(
       offset_of(link) >= sizeof(ArenaHeader) && offset_of(link) + class_bytes(list) <= header().high_water_bytes,
       "a freed block must belong to the current arena");
-  WriteBarrier::Trailer block{link.units, 0, units(bytes), WriteBarrier::Kind::push, static_cast<std::uint16_t>(list)};
   const bool fresh = offset_of(link) >= undo_limit_;
   if (!fresh && in_query_) return detail::note_trap(TrapKind::misuse, query_wrote);
-  if (!fresh && class_bytes(list) > large_block_bytes) {
-    if (!barrier_->defer_free(*this, block)) barrier_->record_trap(TrapKind::write_budget);
-    return;
+  // Deferring avoids copying a large block to the log. In a half-full arena, immediate reuse matters more.
+  const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
+  if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
+    const SizedBlock block{link, bytes};
+    return dispose_at_commit(std::as_bytes(std::span(&block, 1)), free_sized_block);
   }
-  if (!is_final()) {
-    if (!fresh) block.payload = block.dirty;
-    std::byte* const old = barrier_->append(block);
-    if (old == nullptr) return barrier_->record_trap(TrapKind::write_budget);
-    copy_units(old, at(link), block.payload);
-  }
-  push_free_block(block);
+  if (!push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
 }
 
-void Arena::push_free_block(const WriteBarrier::Trailer& block) {
-  const Link link{block.at};
-  const std::size_t dirty_bytes = std::size_t{block.dirty} << 4;
+void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void*)) noexcept {
+  if (!join() || !barrier_->add_disposal(*this, object, dispose)) barrier_->record_trap(TrapKind::write_budget);
+}
+
+/// Zeroes a block and adds it to its free list. Returns false if the undo log is full.
+bool Arena::push_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
+  Link& anchor = anchor_position(list);
+  const bool is_anchor = anchor.is_null() || free_block(anchor).size_class != list;
+  Link& referrer = is_anchor ? anchor : free_block(anchor).next;
+  const std::size_t used_bytes = std::size_t{units(bytes)} << 4;
+  if (!save(at(link), used_bytes) || !save(&referrer, sizeof referrer)) return false;
+  mark(offset_of(link), used_bytes);
   mark_page_of(header_);
-  mark(offset_of(link), dirty_bytes);
-  std::memset(at(link), 0, dirty_bytes);
-  link_free_block(block.size_class, link);
-  mutable_header().allocated_bytes -= class_bytes(block.size_class);
+  mark_page_of(&referrer);
+  std::memset(at(link), 0, used_bytes);
+  free_block(link) = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
+  referrer = link;
+  mutable_header().allocated_bytes -= class_bytes(list);
   mutable_header().blocks -= 1;
-}
-
-void Arena::undo_pop(const WriteBarrier::Trailer& block) {
-  const Link link{block.at};
-  std::memset(at(link), 0, std::size_t{block.dirty} << 4);
-  link_free_block(block.size_class, link);
-}
-
-void Arena::undo_push(const WriteBarrier::Trailer& block, const std::byte* old) {
-  const Link link{block.at};
-  unlink_free_block(block.size_class, link);
-  copy_units(at(link), old, block.payload);
+  return true;
 }
 
 void Arena::undo_growth(std::uint64_t high_water_bytes) {
@@ -194,18 +187,41 @@ void Arena::undo_growth(std::uint64_t high_water_bytes) {
   }
 }
 
-/// Saves a range to the undo log. join() must have succeeded first. Returns false if the log is full.
+/// Appends the old contents of a range to the undo log. Returns false if the log is full.
 inline bool Arena::save_units(std::uint64_t offset, std::size_t bytes) {
   const std::uint64_t begin = offset >> 4;
   const std::uint64_t end = (offset + bytes + 15) >> 4;
   const auto payload = static_cast<std::uint32_t>(end - begin);
-  std::byte* const old =
-      barrier_->append({static_cast<std::uint32_t>(begin), payload, 0, WriteBarrier::Kind::write, 0});
+  std::byte* const old = barrier_->append({static_cast<std::uint32_t>(begin), payload, 0, WriteBarrier::Kind::write});
   if (old == nullptr) return false;
   std::byte* const image = base_ + (begin << 4);
   copy_units(old, image, payload);
-  barrier_->remember(image, std::size_t{payload} << 4);
   return true;
+}
+
+/// Saves the chunks of a range that are not yet in the undo log. Returns false if the log is full.
+bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
+  constexpr std::uint64_t size = WriteBarrier::chunk_bytes;
+  for (std::uint64_t chunk = offset / size * size; chunk < offset + bytes; chunk += size) {
+    const std::byte** const slot = barrier_->chunk_slot(base_ + chunk);
+    if (slot == nullptr) return false;
+    if (*slot != nullptr) continue;
+    // The `enter` entry restores the counters at the start of the header.
+    const std::uint64_t begin = std::max<std::uint64_t>(chunk, offsetof(ArenaHeader, anchors));
+    if (!save_units(begin, std::min(chunk + size, undo_limit_) - begin)) return false;
+    *slot = base_ + chunk;
+  }
+  return true;
+}
+
+/// Saves the part of a range that existed before the handler. join() must have succeeded first, and the caller must
+/// mark the range dirty. Returns false if the log is full.
+bool Arena::save(const void* address, std::size_t bytes) {
+  const std::uint64_t offset = distance_to(address);
+  if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))
+    return true;
+  bytes = std::min(bytes, undo_limit_ - offset);
+  return barrier_->fits_exactly(bytes) ? save_units(offset, bytes) : save_chunks(offset, bytes);
 }
 
 bool Arena::begin_step(void* address, std::size_t bytes) {
@@ -223,11 +239,12 @@ bool Arena::join() {
 
 /// Saves the old bytes to the undo log. This is the fast path, for a write within one aligned 16-byte unit.
 void Arena::save_for_undo(std::uint64_t offset, std::size_t bytes) {
-  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U))
+  if (barrier_->arena_ != this || bytes > undo_limit_ - offset || bytes - 1 > 15 - (offset & 15U) ||
+      !barrier_->fits_exactly(16))
     return save_for_undo_slow(offset, bytes);
   const std::uint64_t unit = offset >> 4;
-  std::byte* const old = barrier_->append({static_cast<std::uint32_t>(unit), 1, 0, WriteBarrier::Kind::write, 0});
-  if (old == nullptr) barrier_->raise(TrapKind::write_budget);
+  std::byte* const old =
+      barrier_->append_unchecked({static_cast<std::uint32_t>(unit), 1, 0, WriteBarrier::Kind::write});
   std::byte* const image = base_ + (unit << 4);
   std::memcpy(old, image, 16);
   barrier_->remember(image, 16);
@@ -240,7 +257,8 @@ void Arena::save_for_undo_slow(std::uint64_t offset, std::size_t bytes) {
   if (in_query_) detail::trap(TrapKind::misuse, query_wrote);
   if (!join()) barrier_->raise(TrapKind::write_budget);
   if (offset < undo_limit_) {
-    if (!save_units(offset, std::min(bytes, undo_limit_ - offset))) barrier_->raise(TrapKind::write_budget);
+    if (!save(base_ + offset, bytes)) barrier_->raise(TrapKind::write_budget);
+    barrier_->remember(base_ + offset, bytes);
     if (barrier_->first_.size == 0) barrier_->first_ = barrier_->last_;
   }
   mark(offset, bytes);

@@ -128,9 +128,21 @@ class Arena {
   /// Allocates at least `bytes` of zeroed, 16-byte aligned memory. Traps with arena_exhausted or shard_full.
   [[nodiscard]] Link allocate(std::uint32_t bytes);
   /// Zeroes and frees a block; ignores a null link. `bytes` must be the size passed to allocate(). To keep the undo log
-  /// small, freeing a block over 4096 bytes from an earlier handler call is deferred until this handler succeeds. If
-  /// the undo log is full, WriteBarrier::raised() reports the failure.
+  /// small, freeing a block over 4096 bytes from an earlier handler call may be deferred until this handler succeeds.
+  /// If the undo log is full, WriteBarrier::raised() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
+
+  /// Returns true if freeing a container whose elements take `bytes` should wait for commit, to spare the undo log.
+  [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
+    return (bytes > 1024 || !barrier_->fits_exactly(bytes)) && can_fill_log();
+  }
+  /// Returns true if `bytes` of old contents should be freed instead of overwritten, to spare the undo log.
+  [[nodiscard]] bool should_replace(std::uint64_t bytes) const {
+    return bytes > large_block_bytes && !barrier_->fits_exactly(bytes) && can_fill_log();
+  }
+  /// Makes commit call `dispose` on a copy of `object`, with this arena current and undo logging disabled. Reports a
+  /// full undo log as free() does.
+  void dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void* copy)) noexcept;
 
   /// Returns true if allocate(bytes) would reuse a free block.
   [[nodiscard]] bool has_free_block(std::uint32_t bytes) const { return !top_free_block(size_class(bytes)).is_null(); }
@@ -208,7 +220,13 @@ class Arena {
 
   void save_for_undo(std::uint64_t offset, std::size_t bytes);
   void save_for_undo_slow(std::uint64_t offset, std::size_t bytes);
+  [[nodiscard]] bool save(const void* address, std::size_t bytes);
   [[nodiscard]] bool save_units(std::uint64_t offset, std::size_t bytes);
+  [[nodiscard]] bool save_chunks(std::uint64_t offset, std::size_t bytes);
+  /// Returns false if the undo log has room for every chunk that the handler could overwrite.
+  [[nodiscard]] bool can_fill_log() const {
+    return !is_final() && std::min(undo_limit_, header().high_water_bytes) > barrier_->budget_bytes() / 4 * 3;
+  }
   [[nodiscard]] bool join();
   [[nodiscard]] bool is_final() const { return undo_limit_ == 0 || in_query_; }
   void leave_step() {
@@ -223,15 +241,11 @@ class Arena {
   }
   [[nodiscard]] Link& anchor_position(std::uint32_t list) const;
   [[nodiscard]] Link top_free_block(std::uint32_t list) const;
-  void link_free_block(std::uint32_t list, Link link);
-  void unlink_free_block(std::uint32_t list, Link link);
 
-  Link take_free_block(Link link, std::uint32_t size_class, std::uint32_t bytes);
+  Link take_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
   Link take_fresh_block(std::uint64_t bytes);
   void record_growth(std::uint64_t offset, std::uint64_t bytes);
-  void push_free_block(const WriteBarrier::Trailer& block);
-  void undo_pop(const WriteBarrier::Trailer& block);
-  void undo_push(const WriteBarrier::Trailer& block, const std::byte* old);
+  [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
   void undo_growth(std::uint64_t high_water_bytes);
 
   inline static constinit thread_local Arena* current_ = nullptr;
@@ -252,7 +266,7 @@ class Arena {
 
 inline bool WriteBarrier::enter(Arena& arena) {
   constexpr std::uint32_t units = (sizeof(Enter) + 15) / 16;
-  std::byte* const payload = append({.at = 0, .payload = units, .dirty = 0, .kind = Kind::enter, .size_class = 0});
+  std::byte* const payload = append({.at = 0, .payload = units, .zeros = 0, .kind = Kind::enter});
   if (payload == nullptr) return false;
   const ArenaHeader& header = arena.header();
   last_enter_ =

@@ -66,10 +66,13 @@ template <class T>
   return result;
 }
 
-/// Frees the contents of a container by calling `Free{}(container)`.
+/// Frees the contents of a container by calling `Free{}(container)`. If that could fill the undo log, the call is made
+/// at commit instead, on a bytewise copy of `container`. `element_bytes` is the size of the elements to destroy.
 template <class T, class Free>
-void dispose(const T& container, std::uint64_t, Free) noexcept {
-  Free{}(container);
+void dispose(const T& container, std::uint64_t element_bytes, Free) noexcept {
+  if (element_bytes == 0 || !Arena::current().should_defer_disposal(element_bytes)) return Free{}(container);
+  Arena::current().dispose_at_commit(std::as_bytes(std::span(&container, 1)),
+                                     [](const void* copy) { Free{}(*static_cast<const T*>(copy)); });
 }
 
 /// Rounds an element count up so that it fills the allocator's block size. Throws TrapError at 4 GiB or more.

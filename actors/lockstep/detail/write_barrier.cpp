@@ -1,31 +1,62 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/write_barrier.hpp"
 
+#include <bit>
 #include <cstring>
 
 #include "lockstep/detail/arena.hpp"
 
 namespace lockstep {
 
-struct WriteBarrier::DeferredFree {
-  DeferredFree* previous_deferred;
+/// A call that commit() makes. Its argument follows this struct in the log.
+struct alignas(16) WriteBarrier::Disposal {
+  Disposal* previous;
   Arena* arena;
+  void (*dispose)(const void*);
 };
 
 WriteBarrier::WriteBarrier(std::span<std::byte> log)
-    : top_(log.data()), begin_(log.data()), end_(log.data() + log.size()) {
+    : top_(log.data()), begin_(log.data()), end_(log.data() + log.size()), exact_end_(begin_ + budget_bytes() / 8) {
   LOCKSTEP_ASSERT(log.size() >= min_log_bytes && log.size() < std::size_t{1} << 32 &&
                       reinterpret_cast<std::uintptr_t>(log.data()) % 16 == 0,
                   "undo log must be 16-byte aligned, at least 4 KiB and smaller than 4 GiB");
 }
 
-bool WriteBarrier::defer_free(Arena& arena, Trailer block) {
-  block.kind = Kind::deferred;
-  block.payload = sizeof(DeferredFree) / 16;
-  std::byte* const payload = append(block);
+const std::byte** WriteBarrier::chunk_slot(const std::byte* chunk) {
+  if (saved_chunks_.empty()) {
+    const std::size_t slots = std::bit_ceil(2 * budget_bytes() / chunk_bytes);
+    std::byte* const memory = append({0, static_cast<std::uint32_t>(slots * sizeof chunk / 16), 0, Kind::scratch});
+    if (memory == nullptr) return nullptr;
+    saved_chunks_ = {new (memory) const std::byte*[slots](), slots};
+    exact_end_ = begin_;
+  }
+  const std::size_t hash = reinterpret_cast<std::uintptr_t>(chunk) / chunk_bytes * 0x9E3779B97F4A7C15ULL >> 32;
+  for (std::size_t probe = 0; probe < saved_chunks_.size(); ++probe) {
+    const std::byte*& slot = saved_chunks_[(hash + probe) & (saved_chunks_.size() - 1)];
+    if (slot == chunk || slot == nullptr) return &slot;
+  }
+  return nullptr;
+}
+
+bool WriteBarrier::add_disposal(Arena& arena, std::span<const std::byte> object, void (*dispose)(const void*)) {
+  const auto size = static_cast<std::uint32_t>((sizeof(Disposal) + object.size() + 15) / 16);
+  std::byte* const payload = append({0, size, 0, Kind::scratch});
   if (payload == nullptr) return false;
-  last_deferred_ = new (payload) DeferredFree{last_deferred_, &arena};
+  last_disposal_ = new (payload) Disposal{last_disposal_, &arena, dispose};
+  std::memcpy(payload + sizeof(Disposal), object.data(), object.size());
   return true;
+}
+
+/// Makes the deferred calls with undo logging disabled.
+void WriteBarrier::run_disposals() {
+  Arena* const newest = arena_;
+  for (const Disposal* disposal = last_disposal_; disposal != nullptr; disposal = disposal->previous) {
+    arena_ = disposal->arena;
+    arena_->undo_limit_ = 0;
+    const CurrentArena current(*arena_);
+    disposal->dispose(disposal + 1);
+  }
+  arena_ = newest;
 }
 
 void WriteBarrier::raise(TrapKind kind) {
@@ -37,11 +68,7 @@ void WriteBarrier::record_trap(TrapKind kind) {
 }
 
 void WriteBarrier::commit() {
-  for (const DeferredFree* deferred = last_deferred_; deferred != nullptr; deferred = deferred->previous_deferred) {
-    static_assert(sizeof(DeferredFree) == 16, "DeferredFree must be 16 bytes so that its Trailer directly follows it");
-    const Trailer& block = *std::launder(reinterpret_cast<const Trailer*>(deferred + 1));
-    deferred->arena->push_free_block(block);
-  }
+  if (last_disposal_ != nullptr) run_disposals();
   end_step();
 }
 
@@ -55,13 +82,10 @@ void WriteBarrier::undo() {
       case Kind::write:
         std::memcpy(arena->at({entry.at}), payload, std::size_t{entry.payload} << 4);
         break;
-      case Kind::pop:
-        arena->undo_pop(entry);
+      case Kind::zero:
+        std::memset(arena->at({entry.at}), 0, std::size_t{entry.zeros} << 4);
         break;
-      case Kind::push:
-        arena->undo_push(entry, payload);
-        break;
-      case Kind::deferred:
+      case Kind::scratch:
         break;
       case Kind::enter: {
         const Enter& joined = *std::launder(reinterpret_cast<const Enter*>(payload));
@@ -84,8 +108,10 @@ void WriteBarrier::end_step() {
   }
   top_ = begin_;
   last_enter_ = nullptr;
-  last_deferred_ = nullptr;
-  first_ = last_ = {};
+  last_disposal_ = nullptr;
+  exact_end_ = begin_ + budget_bytes() / 8;
+  saved_chunks_ = {};
+  first_ = last_ = reused_ = {};
 }
 
 }  // namespace lockstep

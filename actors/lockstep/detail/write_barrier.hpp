@@ -7,6 +7,9 @@
 ///
 ///     | enter A | old bytes, trailer | trailer | old bytes, trailer | ...
 ///
+/// The first eighth of the log holds the exact ranges that were written, which is fastest for a short handler. The rest
+/// holds aligned chunks, each saved at most once. The log therefore cannot grow much larger than the arena.
+///
 /// Overflowing the log throws TrapError{write_budget}. Its usage depends only on the handler's writes, and its size
 /// must be the same on every replica.
 ///
@@ -32,7 +35,7 @@ class WriteBarrier {
 
   static constexpr std::size_t min_log_bytes = 4096;
 
-  /// Keeps the handler's writes, frees the large blocks that it released, and clears the undo log. Must not be called
+  /// Keeps the handler's writes, runs the deferred disposals, and clears the undo log. Must not be called
   /// if raised() reports a failure, even if the handler caught the exception.
   void commit();
   /// Rolls back the handler's writes and clears the undo log.
@@ -48,19 +51,19 @@ class WriteBarrier {
   friend class Arena;
   friend class FinalStep;
 
-  enum class Kind : std::uint16_t {
-    enter,     ///< The following entries apply to another arena. Saves that arena's allocation counters.
-    write,     ///< Old contents of a range.
-    pop,       ///< A free block was allocated. Undo zeroes and frees it.
-    push,      ///< A block was freed. Undo reallocates and restores it.
-    deferred,  ///< A block will be freed at commit(). Undo ignores it.
+  static constexpr std::uint64_t chunk_bytes = 512;
+
+  enum class Kind : std::uint32_t {
+    enter,    ///< The following entries apply to another arena. Saves that arena's allocation counters.
+    write,    ///< Old contents of a range.
+    zero,     ///< A range whose old contents are zero.
+    scratch,  ///< A Disposal, or the set of saved chunks. Undo ignores it.
   };
   struct Trailer {          // Ends each undo log entry. Offsets and sizes are in 16-byte units.
     std::uint32_t at;       ///< Offset in the arena.
     std::uint32_t payload;  ///< Size of this entry's saved data, which precedes the trailer.
-    std::uint32_t dirty;    ///< Used size of the allocated or freed block. The rest of the block is zero.
+    std::uint32_t zeros;    ///< Size of the range of a `zero` entry.
     Kind kind;
-    std::uint16_t size_class;
   };
   static_assert(sizeof(Trailer) == 16);
   struct Enter {
@@ -70,7 +73,7 @@ class WriteBarrier {
     std::uint64_t allocated_bytes;
     std::uint32_t blocks;
   };
-  struct DeferredFree;
+  struct Disposal;
   struct Range {
     std::uintptr_t begin = 0;
     std::size_t size = 0;
@@ -92,6 +95,10 @@ class WriteBarrier {
   [[nodiscard]] std::byte* append(const Trailer& trailer) {
     const std::size_t payload_bytes = std::size_t{trailer.payload} << 4;
     if (static_cast<std::size_t>(end_ - top_) < payload_bytes + sizeof trailer) return nullptr;
+    return append_unchecked(trailer);
+  }
+  [[nodiscard]] std::byte* append_unchecked(const Trailer& trailer) {
+    const std::size_t payload_bytes = std::size_t{trailer.payload} << 4;
     std::byte* const payload = top_;
     new (payload + payload_bytes) Trailer(trailer);
     top_ = payload + payload_bytes + sizeof trailer;
@@ -99,7 +106,14 @@ class WriteBarrier {
   }
   /// Makes subsequent undo log entries apply to `arena`. Returns false if the log is full.
   [[nodiscard]] bool enter(Arena& arena);
-  [[nodiscard]] bool defer_free(Arena& arena, Trailer block);
+  /// Returns true if a range of `bytes` fits in the part of the log that holds exact ranges.
+  [[nodiscard]] bool fits_exactly(std::size_t bytes) const {
+    return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
+  }
+  /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
+  [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);
+  [[nodiscard]] bool add_disposal(Arena& arena, std::span<const std::byte> object, void (*dispose)(const void*));
+  void run_disposals();
   [[noreturn]] void raise(TrapKind kind);
   void record_trap(TrapKind kind);
   void end_step();
@@ -108,10 +122,13 @@ class WriteBarrier {
   Arena* arena_ = nullptr;  // The arena that the newest undo log entries apply to.
   Range first_;
   Range last_;
+  Range reused_;                 // The large block most recently taken from a free list. A `zero` entry covers it.
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
-  DeferredFree* last_deferred_ = nullptr;
+  Disposal* last_disposal_ = nullptr;
   std::byte* begin_;
   std::byte* end_;
+  std::byte* exact_end_;  // End of the part for exact ranges. Equals begin_ once a chunk has been saved.
+  std::span<const std::byte*> saved_chunks_;  // A hash set of addresses, stored in the log. Empty until needed.
 };
 
 }  // namespace lockstep

@@ -41,9 +41,10 @@ struct Op {
 template <class State>
 class TwinState {
  public:
-  explicit TwinState(std::uint64_t capacity_bytes = std::uint64_t{1} << 22) : capacity_bytes_(capacity_bytes) {
+  explicit TwinState(std::uint64_t capacity_bytes = std::uint64_t{1} << 22, std::size_t log_bytes = 1U << 22U)
+      : capacity_bytes_(capacity_bytes), log_bytes_(log_bytes) {
     for (auto& twin : twins_) {
-      twin = std::make_unique<StandaloneArena>(capacity_bytes_, budget_bytes);
+      twin = std::make_unique<StandaloneArena>(capacity_bytes_, log_bytes_);
       twin->use();
       REQUIRE(twin->arena().allocate(sizeof(State)) == Arena::first_block);
       ::new (static_cast<void*>(twin->arena().at(Arena::first_block))) State{};
@@ -77,7 +78,7 @@ class TwinState {
 
   /// Moves the first of the two copies of the state to a new memory address.
   void relocate() {
-    auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, budget_bytes);
+    auto moved = std::make_unique<StandaloneArena>(twins_[0]->arena().image(), capacity_bytes_, log_bytes_);
     std::swap(twins_[0], moved);
   }
 
@@ -85,8 +86,6 @@ class TwinState {
   [[nodiscard]] bool owns_nothing() const { return allocated_bytes(*twins_[0]) == start_bytes_; }
 
  private:
-  static constexpr std::size_t budget_bytes = std::size_t{1} << 22;
-
   void require_changes_marked(StandaloneArena& twin) {
     const std::span<const std::byte> image = twin.arena().image();
     before_.resize(image.size());
@@ -101,6 +100,7 @@ class TwinState {
   }
 
   std::uint64_t capacity_bytes_;
+  std::size_t log_bytes_;
   std::unique_ptr<StandaloneArena> twins_[2];
   std::vector<std::byte> before_;
   std::uint64_t start_bytes_ = 0;

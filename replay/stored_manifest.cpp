@@ -2,7 +2,6 @@
 #include "replay/stored_manifest.hpp"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include "journal/read/reader.hpp"
 #include "journal/snapshot/snapshots.hpp"
@@ -28,15 +27,6 @@ Result<Manifest> manifest_of_journal(Disk& disk, const std::string& directory) {
   return decode_manifest(reader.schema(batch->header->schema_id), directory);
 }
 
-std::string summarize_changes(std::vector<std::string> changes, const std::string& directory) {
-  constexpr std::size_t max_listed = 12;
-  if (const std::size_t all = changes.size(); all > max_listed) {
-    changes.resize(max_listed);
-    changes.push_back(fmt::format("`manifest diff {}` lists all {} differences", directory, all));
-  }
-  return fmt::format("In this program, {}", fmt::join(changes, "; "));
-}
-
 }  // namespace
 
 Result<Manifest> read_manifest(Disk& disk, const std::string& path) {
@@ -54,7 +44,7 @@ Result<void> check_application(const Application& application, const Genesis& ge
                                const std::string& directory) {
   if (genesis.application == application.digest()) return {};
   const auto stored = read_manifest(disk, directory);
-  const std::string differences = stored ? summarize_changes(compare(*stored, application.manifest()), directory)
+  const std::string differences = stored ? "In this program, " + summarize_changes(*stored, application.manifest())
                                          : "The differences are unknown: " + stored.error().message;
   return fail(
       ErrorCode::incompatible,

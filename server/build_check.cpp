@@ -79,6 +79,10 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
       previous);
   const auto trial = trial_replay(env, genesis, plan, tail_index);
   if (!trial && trial.error().code != ErrorCode::diverged) return std::unexpected(trial.error());
+  if (!trial && env.is_member() && config.trusted_build == own) {
+    log(LogLevel::warning, "node", "{}: starting the trusted build although {}", config.data, trial.error().message);
+    return {};  // The member is fenced if it differs at a checkpoint, and the operator can then unfence it.
+  }
   if (!trial)
     return fail(ErrorCode::diverged,
                 fmt::format("{0}: this build computes different results than build {1}, which last ran the journal: "

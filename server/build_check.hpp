@@ -9,7 +9,8 @@
 ///
 /// The second rule does not apply if the last build halted, so that a fixed build can execute the fatal batch. It also
 /// does not apply to the build that the operator names in `trusted_build`. During a rolling upgrade it covers only
-/// committed batches, and the members compare their hashes for the later ones. Blocking; for startup only.
+/// committed batches, and the members compare their hashes for the later ones.
+/// A trusted build on a member is also exempt from the first rule. Blocking; for startup only.
 
 #include "journal/format/hard_state.hpp"
 #include "server/node_environment.hpp"

@@ -76,7 +76,7 @@ ClusterId cluster_id_of(const std::string& name) {
   return xxh3_128(std::as_bytes(std::span(name)), 1);
 }
 
-Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config) {
+Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig& config, const Manifest* manifest) {
   auto members = LOCKSTEP_TRY(parse_members(config.cluster_members));
   const consensus::Member* const self = consensus::find_member(members, config.cluster_node);
   if (self == nullptr)
@@ -99,6 +99,7 @@ Result<std::unique_ptr<ClusterServices>> ClusterServices::make(const NodeConfig&
   std::unique_ptr<ClusterServices> member(new ClusterServices(config.cluster_node, std::move(members)));
   member->bootstrap_ = config.cluster_bootstrap;
   member->join_ = config.cluster_join;
+  member->manifest_ = manifest;
   member->cluster_id_ = cluster_id_of(config.cluster_name);
   member->key_ = std::move(key);
   member->credentials_ = std::move(credentials);
@@ -165,6 +166,7 @@ Result<void> ClusterServices::join(const NodeConfig& config, const Parts& parts)
 Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& network, const PeerHello& hello,
                                         std::vector<PeerAddress> peers, const consensus::Membership& newest) {
   PeerMesh::Options options;
+  options.manifest = manifest_;
   options.hello = hello;
   options.hello.cluster_id = cluster_id_;
   options.hello.node = config.cluster_node;

@@ -33,7 +33,8 @@ namespace lockstep::cluster {
 class ClusterServices {
  public:
   /// Loads the members and credentials and creates the engine. Fails with `unsupported` in a build without libraft.
-  [[nodiscard]] static Result<std::unique_ptr<ClusterServices>> make(const NodeConfig& config);
+  [[nodiscard]] static Result<std::unique_ptr<ClusterServices>> make(const NodeConfig& config,
+                                                                     const Manifest* manifest = nullptr);
 
   [[nodiscard]] RecoveryOptions recovery_options(const NodeConfig& config) const;
   [[nodiscard]] const consensus::Membership& initial_members() const { return members_; }
@@ -88,6 +89,7 @@ class ClusterServices {
   MembershipChanger changer_;
   bool bootstrap_ = false;
   bool join_ = false;
+  const Manifest* manifest_ = nullptr;  // Compared with that of a peer that runs another program.
   ClusterId cluster_id_;
   ClusterKey key_;
   StoredLog stored_;

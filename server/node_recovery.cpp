@@ -132,7 +132,7 @@ Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& di
   std::unique_ptr<cluster::ClusterServices> member;
   RecoveryOptions options{.directory = config.data};
   if (env.is_member()) {
-    member = LOCKSTEP_TRY(cluster::ClusterServices::make(config));
+    member = LOCKSTEP_TRY(cluster::ClusterServices::make(config, &env.application.manifest()));
     options = member->recovery_options(config);
     const bool installed = LOCKSTEP_TRY(apply_pending_install(env.disk(), config.data));
     if (installed)

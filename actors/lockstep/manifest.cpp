@@ -3,6 +3,7 @@
 
 #include <flatbuffers/reflection.h>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cstring>
@@ -145,6 +146,16 @@ std::vector<std::string> compare(const Manifest& before, const Manifest& after) 
   list_missing(new_values, old_values, "added", changes);
   if (changes.empty() && before.encode() != after.encode()) changes.emplace_back("the encoding of the schema changed");
   return changes;
+}
+
+std::string summarize_changes(const Manifest& before, const Manifest& after) {
+  constexpr std::size_t max_listed = 12;
+  std::vector<std::string> changes = compare(before, after);
+  if (const std::size_t all = changes.size(); all > max_listed) {
+    changes.resize(max_listed);
+    changes.push_back(fmt::format("`manifest diff` lists all {} differences", all));
+  }
+  return fmt::format("{}", fmt::join(changes, "; "));
 }
 
 }  // namespace lockstep

@@ -117,6 +117,15 @@ def cluster_member():
         assert poison_total(cluster.nodes[member]) == total
 
 
+def peer_with_a_changed_message():
+    with Cluster(poison, tempfile.mkdtemp(dir=work), cluster_settings, start=False) as cluster:
+        cluster.start(0, 2)
+        cluster.program = renamed
+        cluster.start(1)
+        cluster.wait_log("runs another program, in which type poison.Add: field worth was removed", 1)
+        assert cluster.leader() != 1
+
+
 with tempfile.TemporaryDirectory() as work:
     old_build = re.search(r"Build ID: (\w{12})", run("readelf", "-n", poison))[1]
     new_build = bytes(byte ^ 0xFF for byte in bytes.fromhex(old_build)).hex()
@@ -126,4 +135,4 @@ with tempfile.TemporaryDirectory() as work:
     renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
     run_cases(after_a_clean_shutdown, after_a_kill, hot_fix_after_a_halt, changed_message)
     if with_cluster:
-        run_cases(cluster_member)
+        run_cases(cluster_member, peer_with_a_changed_message)

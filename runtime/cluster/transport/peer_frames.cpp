@@ -214,6 +214,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     }
     case PeerFrameKind::hello:
     case PeerFrameKind::proof:
+    case PeerFrameKind::manifest:
     case PeerFrameKind::alive:
     case PeerFrameKind::checkpoint:
     case PeerFrameKind::clock:

@@ -12,6 +12,7 @@
 ///     kind             body
 ///     hello            PeerHello            starts the handshake (peer_link.hpp)
 ///     proof            PeerProof
+///     manifest         an encoded Manifest; ends the handshake between different programs
 ///     vote_request     VoteRequestBody
 ///     vote_reply       VoteReplyBody
 ///     append_request   AppendRequestBody, then an EntryHead and payload per entry, zero-padded to 16 bytes:
@@ -73,6 +74,7 @@ enum class PeerFrameKind : std::uint8_t {
   checkpoint = 9,
   clock = 10,
   removed = 12,
+  manifest = 13,
   install_request = 16,
   snapshot_fetch = 17,
   snapshot_piece = 18,

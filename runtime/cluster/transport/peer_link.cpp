@@ -29,7 +29,11 @@ PeerLink::PeerLink(const Self& self, PeerSide side, const std::uint8_t (&nonce)[
 }
 
 std::size_t PeerLink::max_body() const {
-  return stage_ == Stage::open ? self_.max_body : max_handshake_bytes;
+  return stage_ > Stage::proof ? self_.max_body : max_handshake_bytes;
+}
+
+bool PeerLink::runs_same_program(const PeerHello& peer) const {
+  return peer.application == hello_.application && peer.schema_id == hello_.schema_id;
 }
 
 void PeerLink::fail_with(std::string why) {
@@ -70,6 +74,7 @@ void PeerLink::finish_frame() {
   if (!is_valid(header_, body)) return fail_with("frame checksum mismatch");
   if (stage_ == Stage::hello && header_.kind == PeerFrameKind::hello) return take_hello(body);
   if (stage_ == Stage::proof && header_.kind == PeerFrameKind::proof) return take_proof(body);
+  if (stage_ == Stage::manifest && header_.kind == PeerFrameKind::manifest) return take_manifest(body);
   if (stage_ != Stage::open || header_.kind == PeerFrameKind::hello || header_.kind == PeerFrameKind::proof)
     return fail_with("unexpected frame kind");
   frame_ = Frame{header_.kind, body};
@@ -96,15 +101,13 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} is a voter with an empty directory, so its votes are lost; remove it with 'lockstep "
                     "cluster remove', start it with [cluster] join = true and add it again",
                     hello.node));
-  if (hello.application != own.application || hello.schema_id != own.schema_id)
-    return fail_with(
-        fmt::format("node {} runs another program: its manifest is {:016x}, but this node has {:016x}; compare the "
-                    "output of `manifest show` of both executables",
-                    hello.node, hello.application, own.application));
-  if (hello.genesis != own.genesis)
+  const bool same_program = runs_same_program(hello);
+  if (!same_program && self_.manifest == nullptr)
+    return fail_with(fmt::format("node {} runs another program", hello.node));
+  if (same_program && hello.genesis != own.genesis)
     return fail_with(fmt::format("node {} has another genesis (first log entry): {}, expected {}", hello.node,
                                  hello.genesis.short_hex(), own.genesis.short_hex()));
-  if (hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
+  if (same_program && hello.build != own.build && hello.upgrades == 0 && own.upgrades == 0)
     return fail_with(
         fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "
                     "[cluster] upgrade = true on the new build for a rolling upgrade",
@@ -129,8 +132,16 @@ void PeerLink::take_proof(std::span<const std::byte> body) {
   if (!is_equal(proof, prove(self_.key, other, peer_, hello_)))
     return fail_with(fmt::format("authentication failed: node {} has another cluster key", peer_.node));
   if (side_ == PeerSide::acceptor) send_proof();
-  stage_ = Stage::open;
+  stage_ = runs_same_program(peer_) ? Stage::open : Stage::manifest;
   body_ = AlignedBuffer(self_.max_body);
+  if (stage_ == Stage::manifest && side_ == PeerSide::dialer)
+    write_frame(PeerFrameKind::manifest, self_.manifest->encode(), output_);
+}
+
+void PeerLink::take_manifest(std::span<const std::byte> body) {
+  const auto other = Manifest::decode(body);
+  fail_with(fmt::format("node {} runs another program, in which {}. Use the same executable on all members", peer_.node,
+                        other ? summarize_changes(*self_.manifest, *other) : other.error()));
 }
 
 }  // namespace lockstep::cluster

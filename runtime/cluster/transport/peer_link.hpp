@@ -13,6 +13,8 @@
 /// The handshake also rejects a voter with an empty log, which has lost its votes. It rejects a different build unless
 /// either side enables upgrades. Frame and buffer sizes stay small until the peer is authenticated.
 ///
+/// If the programs differ, the dialer sends its manifest after the proofs, and the acceptor reports the differences.
+///
 /// After a protocol error, fault() returns the reason and the caller must close the connection. Single-threaded.
 
 #include <cstddef>
@@ -23,6 +25,7 @@
 
 #include "base/aligned_buffer.hpp"
 #include "consensus/entry.hpp"
+#include "lockstep/manifest.hpp"
 #include "runtime/cluster/transport/peer_auth.hpp"
 #include "runtime/cluster/transport/peer_frames.hpp"
 
@@ -32,7 +35,8 @@ class PeerLink {
  public:
   /// The local identity and admission rules. Must outlive the link.
   struct Self {
-    PeerHello hello;  ///< The handshake message to send. Each link adds its own nonce.
+    PeerHello hello;                     ///< The handshake message to send. Each link adds its own nonce.
+    const Manifest* manifest = nullptr;  ///< If null, another program is rejected without listing the differences.
     ClusterKey key;
     std::vector<consensus::NodeId> members;  ///< Nodes allowed to connect.
     std::vector<consensus::NodeId> voters;   ///< The voting subset of `members`.
@@ -68,12 +72,14 @@ class PeerLink {
   [[nodiscard]] std::string& output() { return output_; }
 
  private:
-  enum class Stage { hello, proof, open };
+  enum class Stage { hello, proof, manifest, open };
 
   [[nodiscard]] std::size_t max_body() const;
+  [[nodiscard]] bool runs_same_program(const PeerHello& peer) const;
   void finish_frame();
   void take_hello(std::span<const std::byte> body);
   void take_proof(std::span<const std::byte> body);
+  void take_manifest(std::span<const std::byte> body);
   void send_proof();
   void fail_with(std::string why);
 

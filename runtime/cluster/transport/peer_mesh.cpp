@@ -22,6 +22,7 @@ Result<bool> dispatch(const Result<Body>& body, Handler* handler, Take take) {
 
 PeerMesh::PeerMesh(io::Network& network, Options options) : network_(network), options_(std::move(options)) {
   self_.hello = options_.hello;
+  self_.manifest = options_.manifest;
   self_.key = std::move(options_.key);
   self_.max_body = max_body_bytes(options_.max_batch_bytes);
   set_peers(std::move(options_.peers), {});

@@ -53,7 +53,8 @@ class PeerMesh {
   static constexpr std::uint32_t max_peer_connections = 192;
 
   struct Options {
-    PeerHello hello;  ///< This node's handshake message. Each connection adds a nonce.
+    PeerHello hello;                     ///< This node's handshake message. Each connection adds a nonce.
+    const Manifest* manifest = nullptr;  ///< See PeerLink::Self.
     ClusterKey key;
     std::vector<PeerAddress> peers;  ///< The other members.
     std::size_t max_batch_bytes = 1 << 20;

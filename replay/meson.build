@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 replay_sources = files(
-  'flatbuffers_json.cpp',
   'hash_compare.cpp',
   'hash_response.cpp',
   'replay.cpp',
@@ -8,13 +7,15 @@ replay_sources = files(
   'journal_range.cpp',
   'memory_journal.cpp',
   'message_decoder.cpp',
+  'message_from_json.cpp',
+  'message_to_json.cpp',
   'record_printer.cpp',
   'recorded_roots.cpp',
   'inline_replayer.cpp',
   'stored_manifest.cpp',
   'test_kit.cpp',
 )
-replay_deps = [runtime_dep, json_dep]
+replay_deps = [runtime_dep, json_dep, openssl_dep]
 replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep])
 replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
 
@@ -24,9 +25,16 @@ replay_tests = files(
   'hash_response_test.cpp',
   'journal_range_test.cpp',
   'message_decoder_test.cpp',
+  'message_json_test.cpp',
   'periodic_timer_test.cpp',
   'recorded_roots_test.cpp',
   'stored_manifest_test.cpp',
   'test_kit_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')
+
+# The code generated for a key calls std::stable_sort, for which clang 19 warns inside libstdc++ 12.
+drawing_dep = declare_dependency(compile_args: '-Wno-deprecated-declarations', sources: [
+  custom_target(input: 'testing/shapes.fbs', kwargs: compile_schema),
+  custom_target(input: 'testing/drawing.fbs', depend_files: 'testing/shapes.fbs', kwargs: compile_schema),
+])

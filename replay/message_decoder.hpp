@@ -6,12 +6,12 @@
 
 #include <cstddef>
 #include <cstdint>
-#include <memory>
 #include <span>
 #include <string>
 #include <vector>
 
 #include "base/error.hpp"
+#include "lockstep/detail/message_types.hpp"
 
 namespace lockstep {
 
@@ -19,27 +19,24 @@ class MessageDecoder {
  public:
   /// Verifies and loads a SCHEMA block (Application::schema()), which holds an encoded Manifest.
   [[nodiscard]] static Result<MessageDecoder> from_schema(std::span<const std::byte> schema);
-  MessageDecoder(MessageDecoder&&) noexcept;
-  MessageDecoder& operator=(MessageDecoder&&) noexcept;
-  ~MessageDecoder();
 
   /// Returns the fully qualified name of a message type, or "" if unknown.
   [[nodiscard]] std::string name(std::uint32_t message_type) const;
 
   /// Returns all type names, sorted.
-  [[nodiscard]] std::vector<std::string> names() const;
+  [[nodiscard]] std::vector<std::string> names() const { return types_.names(); }
 
-  /// Returns the message as single-line JSON. Fails with `incompatible` for an unknown type, `corrupt` for an invalid
-  /// payload and `unsupported` for an unprintable one. The payload must be 16-byte aligned.
+  /// Returns the message as single-line JSON. Fails with `incompatible` for an unknown type and `corrupt` for an
+  /// invalid payload.
   [[nodiscard]] Result<std::string> json(std::uint32_t message_type, std::span<const std::byte> payload) const;
 
-  /// Encodes a JSON object as a message. Invalid input yields a `usage` error that lists the fields.
+  /// Encodes a JSON object as a message. Invalid input yields a `usage` error that names the field.
   [[nodiscard]] Result<std::vector<std::byte>> encode(std::uint32_t message_type, const std::string& text) const;
 
  private:
-  struct State;
-  explicit MessageDecoder(std::unique_ptr<State> state);
-  std::unique_ptr<State> state_;
+  [[nodiscard]] Result<const fbs::Object*> find(std::uint32_t message_type) const;
+
+  fbs::MessageTypes types_;
 };
 
 }  // namespace lockstep

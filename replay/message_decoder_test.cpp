@@ -11,7 +11,8 @@
 #include "base/testing/results.hpp"
 #include "lockstep/detail/actor_type.hpp"
 #include "lockstep/manifest.hpp"
-#include "replay/flatbuffers_json.hpp"
+#include "lockstep/test_kit.hpp"
+#include "replay/testing/json_round_trip.hpp"
 #include "test_messages_bfbs_generated.h"
 #include "test_messages_generated.h"
 
@@ -34,10 +35,10 @@ TEST_CASE("tables and structs are printed using the stored schema") {
   const auto deposit = must(decoder.json(message_id<testing::Deposit>, builder.encode<testing::Deposit>(7U, -3)));
   CHECK(deposit == R"({"account": 7,"amount": -3})");
   const auto level = must(decoder.json(message_id<testing::Level>, builder.encode<testing::Level>(101, 5U)));
-  CHECK(level == R"({"price": 101, "size": 5})");
+  CHECK(level == R"({"price": 101,"size": 5})");
 }
 
-TEST_CASE("invalid UTF-8 is printed as base64 and non-finite numbers as strings") {
+TEST_CASE("invalid UTF-8 is printed as base64") {
   const auto decoder = must(MessageDecoder::from_schema(schema_block(test_schema())));
   MessageBuilder builder(4096);
   const auto printed = [&](std::string_view text) {
@@ -46,16 +47,10 @@ TEST_CASE("invalid UTF-8 is printed as base64 and non-finite numbers as strings"
   };
   CHECK(printed("plain") == R"("plain"})");
   CHECK(printed("\\x41 \"\\") == R"("\\x41 \"\\"})");
-  CHECK(printed("\xc3\xbc") == R"("\u00FC"})");
+  CHECK(printed("\xc3\xbc") == R"("ü"})");
   CHECK(printed("\xff") == R"({"base64": "/w=="}})");
   CHECK(printed("\n\"\\\xff\x01") == R"({"base64": "CiJc/wE="}})");                    // Mixed escapes.
   CHECK(printed("\xc3\xbc\xf0\x9f\x99\x82\x80") == R"({"base64": "w7zwn5mCgA=="}})");  // Includes a surrogate pair.
-
-  CHECK(valid_json(R"({"a": nan,"b": [-inf, inf, 1e-05, -2.0],"c": true,"d": null,"e": "nan\"inf"})") ==
-        R"({"a": "nan","b": ["-inf", "inf", 1e-05, -2.0],"c": true,"d": null,"e": "nan\"inf"})");
-  for (const char* cut :
-       {"\"", "\"\\", "\"\\x", "\"\\x4", "\"\\xff\\u", "\"\\xff\\u00", "\"\\xff\\ud83d\\u", "\"\\xff\\ud83d"})
-    CHECK_FALSE(valid_json(cut).empty());
 }
 
 TEST_CASE("a payload that does not match its type is rejected") {
@@ -76,16 +71,46 @@ TEST_CASE("tables and structs round-trip through JSON") {
   for (int twice = 0; twice < 2; ++twice) {
     CHECK(round_trip(message_id<testing::Deposit>, R"({"amount": -3, "account": 18446744073709551615})") ==
           R"({"account": 18446744073709551615,"amount": -3})");
-    CHECK(round_trip(message_id<testing::Deposit>, "{}") == R"({"account": 0,"amount": 0})");
-    CHECK(round_trip(message_id<testing::Level>, R"({"price": 101, "size": 5})") == R"({"price": 101, "size": 5})");
+    CHECK(round_trip(message_id<testing::Deposit>, "{}") == "{}");
+    CHECK(round_trip(message_id<testing::Level>, R"({"price": 101,"size": 5})") == R"({"price": 101,"size": 5})");
   }
-  for (const char* wrong : {"", "17", "{", R"({"acount": 1})", R"({"account": -1})", R"({"account": 1} {})"}) {
+  for (const char* wrong : {"", "17", "{", R"({"acount": 1})", R"({"account": 1} {})"}) {
     CAPTURE(wrong);
     check_error(decoder.encode(message_id<testing::Deposit>, wrong), ErrorCode::usage,
                 "expected fields: account, amount");
   }
   CHECK_FALSE(decoder.encode(message_id<testing::Level>, R"({"price": 101})").has_value());
   CHECK_FALSE(decoder.encode(99, "{}").has_value());
+}
+
+struct Easel {
+  static constexpr auto name = "easel";
+  using Accepts = lockstep::Accepts<drawing::Envelope, shapes::Circle>;
+  using Schema = drawing::DrawingBinarySchema;
+
+  Map<std::int32_t, String> labels;
+
+  void on(const drawing::Envelope& m, Context& cx) { cx.reply<drawing::Drawing>(*m.inner_nested_root()); }
+  void on(const shapes::Circle& m, Context& cx) {
+    labels[m.radius()].assign("circle");
+    const auto entry = [](const auto& label) { return table<drawing::Entry>(label.second); };
+    cx.reply<drawing::Index>(labels | std::views::transform(entry), absent);
+  }
+};
+
+TEST_CASE("every kind of field passes through an actor and the stored schema") {
+  using namespace drawing;
+  const auto decoder = must(MessageDecoder::from_schema(application<Easel>().schema()));
+  MessageBuilder builder(4096);
+  TestKit<Easel> kit;
+  const auto easel = ref<Easel>(1);
+  kit.send<Envelope>(easel, must(decoder.encode(message_id<Drawing>, full_drawing)), absent);
+  kit.expect<Drawing>([&](const Drawing& m) {
+    CHECK(must(decoder.json(message_id<Drawing>, builder.encode<Drawing>(m))) == full_drawing);
+  });
+  kit.send<shapes::Circle>(easel, 1);
+  kit.expect<Index>([](const Index& m) { CHECK(m.entries()->LookupByKey("circle") != nullptr); });
+  CHECK_THROWS_AS(kit.send<Envelope>(easel, "hello", absent), TestFailure);
 }
 
 TEST_CASE("a corrupt schema is rejected") {

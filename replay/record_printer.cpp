@@ -133,7 +133,7 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   } else if (header.kind == RecordKind::message && decoder_) {
     type = decoder_->name(header.message_type);
     const auto decoded = decoder_->json(header.message_type, record.payload);
-    good = decoded || decoded.error().code == ErrorCode::unsupported;
+    good = decoded.has_value();
     body = decoded ? *decoded : json_text(nlohmann::json(decoded.error().message));
   }
   if (type.empty()) type = fmt::format("{:08x}", header.message_type);

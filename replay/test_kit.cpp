@@ -132,6 +132,13 @@ struct TestKitCore::Core {
     if (!handler) throw TestFailure(text);
     handler(text);
   }
+  /// Fails the test if a node would reject the message as malformed.
+  bool verified(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) const {
+    const Handler* const target = application.find(to.type, message_type);
+    if (target == nullptr || application.verify(*target, payload)) return true;
+    fail(fmt::format("lockstep test kit: a node would reject this {} as malformed", target->message_name));
+    return false;
+  }
   /// Pops the oldest reply and fails the test unless it matches.
   template <class Matches>
   bool take(const std::string& expected, Matches&& matches) {
@@ -185,6 +192,7 @@ TestKitCore::~TestKitCore() {
 }
 
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
+  if (!core_->verified(to, message_type, payload)) return;
   core_->journal.add(
       {.target = to, .message_type = message_type, .session = client_session, .request = ++core_->requests}, payload,
       core_->clock.real_ns());
@@ -192,6 +200,7 @@ void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std:
 }
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
+  if (!core_->verified(to, message_type, payload)) return;
   const QueryFrame query{.route = client_session,
                          .request = ++core_->requests,
                          .key = to.key,

@@ -4,11 +4,16 @@
 #include <bit>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/message_verifier.hpp"
 
 namespace lockstep {
 
 Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas)
     : actors_(actors), manifest_(actors, schemas), schema_(manifest_.encode()), digest_(xxh3_64(schema_)) {
+  for (const auto& bfbs : schemas) {
+    const bool supported = types_.add(bfbs);
+    LOCKSTEP_ASSERT(supported, "an actor's Schema must be a binary schema without 64-bit offsets");
+  }
   std::size_t handlers = 0;
   for (const ActorType& actor : actors) handlers += actor.handlers.size();
   table_.resize(std::bit_ceil(2 * handlers + 2));
@@ -21,6 +26,11 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
       table_[at] = {actor.id, &handler};
     }
   }
+}
+
+bool Application::verify(const Handler& handler, std::span<const std::byte> payload) const {
+  const fbs::Object* const type = types_.find(handler.message_type);
+  return type != nullptr ? fbs::verify_message(*type, payload) : handler.verify(payload);
 }
 
 const ActorType* Application::actor(std::uint32_t actor_type) const {

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "lockstep/detail/actor_type.hpp"
+#include "lockstep/detail/message_types.hpp"
 #include "lockstep/manifest.hpp"
 
 namespace lockstep {
@@ -34,6 +35,8 @@ class Application {
   }
   /// Returns the name of a message type that some actor handles, or a placeholder. Takes linear time.
   [[nodiscard]] const char* message_name(std::uint32_t message_type) const;
+  /// Returns true if `handler` can safely read the untrusted, 16-byte aligned `payload`.
+  [[nodiscard]] bool verify(const Handler& handler, std::span<const std::byte> payload) const;
 
   [[nodiscard]] std::span<const ActorType> actors() const { return actors_; }
   /// Returns true if any actor can send actor-to-actor messages. If not, executor threads need not wait for each other.
@@ -59,6 +62,7 @@ class Application {
   std::vector<Entry> table_;
   std::uint32_t mask_ = 0;
   bool has_sends_ = false;
+  fbs::MessageTypes types_;
   Manifest manifest_;
   std::vector<std::byte> schema_;
   std::uint64_t digest_ = 0;

@@ -44,7 +44,7 @@ struct MessageList {
 
   static_assert((Message<Ms> && ...),
                 "lockstep: a type in a message list is not a message; list tables or structs that flatc generated "
-                "with lockstep's options (--cpp-std c++17 --gen-name-strings)");
+                "with lockstep's options (pkg-config --variable=flatc_options lockstep)");
   static_assert(distinct<Ms...>(),
                 "lockstep: a message is listed twice, or the names of two messages have the same hash; list each once, "
                 "or rename one of them in its schema");

@@ -57,7 +57,7 @@ Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns)
   if (at == nullptr) return Admission::no_capacity;
   copy(at, message.payload);
   const std::span<const std::byte> payload{at, message.payload.size()};
-  if (!handler->verify(payload)) return Admission::verification_failed;
+  if (!application_.verify(*handler, payload)) return Admission::verification_failed;
   header.check = record_check(header, payload);
   routes_.sequencer->commit(header, arrival_ns);
   return Admission::accepted;
@@ -72,7 +72,7 @@ Admission Intake::submit_to_ring(const RecordHeader& header, std::span<const std
   }
   copy(frame.data() + sizeof(RecordHeader), payload);
   const std::span<const std::byte> aligned = frame.subspan(sizeof(RecordHeader));
-  const bool valid = handler.verify(aligned);
+  const bool valid = application_.verify(handler, aligned);
   RecordHeader stamped = header;
   if (valid)
     stamped.check = record_check(stamped, aligned);
@@ -119,7 +119,7 @@ Admission Intake::query(const InboundMessage& message, bool stale) {
   if (message.payload.size() > max_payload_bytes_) return Admission::too_large;
   auto* const aligned = reinterpret_cast<std::byte*>(scratch_.get());
   copy(aligned, message.payload);
-  if (!handler->verify({aligned, message.payload.size()})) return Admission::verification_failed;
+  if (!application_.verify(*handler, {aligned, message.payload.size()})) return Admission::verification_failed;
 
   ByteRing& ring = waits ? *waiting_ : ring_to(message.actor_type, message.key);
   const std::span<std::byte> frame = ring.claim(sizeof(QueryFrame) + message.payload.size());

@@ -69,9 +69,10 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
   resp::Command command(uppercase_name(arguments[0]), arguments, connection.resp->database, builder_, reply_);
   try {
     application_.translate(command);
-  } catch (const TrapError&) {  // The message would exceed the size limit.
+  } catch (const TrapError& trap) {  // The message would be invalid or too large.
     detail::clear_trap();
-    reply_ = rejection_reply(wire::WireError::too_large);
+    reply_ = rejection_reply(trap.kind == TrapKind::misuse ? wire::WireError::verification_failed
+                                                           : wire::WireError::too_large);
     reply_now(connection, reply_);
     return Then::more;
   }

@@ -17,6 +17,7 @@ if get_option('fuzz')
     'verify': hostile_dep,
     'state': actors_dep,
     'peer': hostile_peer_dep,
+    'json': [replay_dep, drawing_dep],
     'journal': [replay_dep, fakes_dep],
   }
     fuzzers += executable('fuzz_' + name, 'fuzz_' + name + '.cpp', dependencies: [subject, pch_dep],

@@ -146,7 +146,7 @@ class EffectStage {
     count_one();
     if constexpr (!detail::check_fields<M, Args...>()) {
       std::unreachable();
-    } else if constexpr (has_fixed_size<M>) {
+    } else if constexpr (has_fixed_size<M, Args...>) {
       const auto& layout = builder_.layout_of<M>();
       EffectHeader& staged = open(header, layout.bytes());
       layout.write(payload_of(staged), args...);

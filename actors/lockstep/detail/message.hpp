@@ -4,7 +4,7 @@
 /// A message is a FlatBuffers table or struct, generated with `flatc_args` from the root meson.build. Tables support
 /// schema evolution. Structs have a fixed layout and are faster. Messages are read in place, at 16-byte alignment.
 ///
-/// verify() is called once, when a message arrives from a client. decode() performs no checks.
+/// A message is verified once, when it arrives from a client. decode() performs no checks.
 
 #include <flatbuffers/flatbuffers.h>
 
@@ -27,7 +27,10 @@ concept Named = requires {
 
 /// A FlatBuffers `table`.
 template <class M>
-concept TableMessage = std::is_base_of_v<flatbuffers::Table, M> && detail::Named<M> && requires { M::Traits::Create; };
+concept TableMessage = std::is_base_of_v<flatbuffers::Table, M> && detail::Named<M> && requires {
+  M::Traits::Create;
+  M::MiniReflectTypeTable();
+};
 
 /// A FlatBuffers `struct`.
 template <class M>
@@ -41,23 +44,30 @@ concept Message = TableMessage<M> || StructMessage<M>;
 template <Message M>
 inline constexpr std::uint32_t message_id = name_id(M::GetFullyQualifiedName());
 
-/// Maximum table nesting depth. Together with the table count limit, it keeps verification linear even if tables share
-/// children.
-inline constexpr flatbuffers::uoffset_t max_message_depth = 16;
+/// Maximum nesting depth of tables, counted across nested buffers.
+inline constexpr flatbuffers::uoffset_t max_message_depth = 64;
+/// Maximum factor by which a message may grow when each shared table, vector or string is counted once per reference.
+inline constexpr std::size_t max_message_expansion = 64;
 
-/// Returns true if the 16-byte aligned `payload` is safe to read as an `M`. Does not verify `nested_flatbuffer` fields.
+namespace detail {
+[[nodiscard]] inline flatbuffers::Verifier::Options verifier_options(std::size_t message_bytes) {
+  flatbuffers::Verifier::Options options;
+  options.max_depth = max_message_depth;
+  options.max_tables = static_cast<flatbuffers::uoffset_t>(message_bytes);
+  return options;
+}
+}  // namespace detail
+
+/// Returns true if the generated verifier accepts the 16-byte aligned `payload` as an `M`. For a client's message, use
+/// Application::verify(), which is stricter.
 template <Message M>
 [[nodiscard]] bool verify(std::span<const std::byte> payload) {
   if constexpr (StructMessage<M>) {
     return payload.size() == sizeof(M);
   } else {
-    constexpr std::size_t min_table_bytes = 8;
-    flatbuffers::Verifier::Options limits;
-    limits.max_depth = max_message_depth;
-    limits.max_tables = static_cast<flatbuffers::uoffset_t>(payload.size() / min_table_bytes);
-    limits.check_nested_flatbuffers = false;
     if (payload.size() >= FLATBUFFERS_MAX_BUFFER_SIZE) return false;
-    flatbuffers::Verifier verifier(reinterpret_cast<const std::uint8_t*>(payload.data()), payload.size(), limits);
+    flatbuffers::Verifier verifier(reinterpret_cast<const std::uint8_t*>(payload.data()), payload.size(),
+                                   detail::verifier_options(payload.size()));
     return verifier.VerifyBuffer<M>(nullptr);
   }
 }

@@ -67,7 +67,7 @@ struct ClientError {
     incomplete,   ///< The request's own handler took effect, but a handler that ran because of it failed.
     reply_lost,   ///< The request executed, but its reply was too large to cache.
     unknown,      ///< Outcome unknown: the session expired or the node halted.
-    misuse,       ///< The message is too large or the request is not in flight.
+    misuse,       ///< The message is invalid or too large, or the request is not in flight.
   };
   Kind kind = Kind::closed;
   wire::WireError code{};          ///< The node's error code, if `kind` is `rejected`, `trapped` or `incomplete`.
@@ -176,7 +176,10 @@ class Client {
     try {
       return send_encoded(is_query<M, Actor> ? wire::FrameKind::query : wire::FrameKind::request, to.address(),
                           message_id<M>, builder().template encode<M>(fields...), flags);
-    } catch (const TrapError&) {
+    } catch (const TrapError& trap) {
+      detail::clear_trap();
+      if (trap.kind == TrapKind::misuse)
+        return std::unexpected(ClientError{.kind = ClientError::Kind::misuse, .message = trap.what});
       return std::unexpected(too_large());
     }
   }

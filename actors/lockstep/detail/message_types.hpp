@@ -1,0 +1,101 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// MessageTypes holds the tables and structs of FlatBuffers binary schemas (.bfbs), validated and with all references
+/// resolved. Verification and JSON conversion both use it, so they agree on which messages are valid. Const methods are
+/// thread-safe.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+namespace lockstep::fbs {
+
+struct Object;
+struct Enum;
+
+enum class Kind : std::uint8_t {
+  // Stored inline.
+  boolean,
+  signed_integer,
+  unsigned_integer,
+  real,
+  structure,
+  // Stored as an offset.
+  string,
+  table,
+  union_value,
+  nested_buffer,
+  flexbuffer,
+};
+
+struct Type {
+  Kind kind = Kind::string;
+  std::uint32_t bytes = 4;  ///< Size within a table, struct or vector.
+  std::uint32_t alignment = 4;
+  const Object* object = nullptr;     ///< Set for a struct, a table and a nested buffer.
+  const Enum* enumeration = nullptr;  ///< Set for an enum, a union and a union's tag.
+
+  [[nodiscard]] bool is_inline() const { return kind <= Kind::structure; }
+};
+
+struct Field {
+  std::string name;
+  Type type;                       ///< For a vector or an array, the type of an element.
+  std::uint32_t offset = 0;        ///< Position within a struct, in bytes.
+  std::uint32_t array_length = 0;  ///< 0 unless the field is a fixed-length array.
+  bool is_vector = false;
+  bool required = false;
+  bool deprecated = false;
+  bool key = false;
+  double default_value = 0;
+};
+
+/// A table or a struct.
+struct Object {
+  std::string name;  ///< Fully qualified.
+  Type type;
+  std::vector<Field> fields;  ///< Indexed by field id.
+};
+
+/// An enum or a union.
+struct Enum {
+  struct Value {
+    std::string name;
+    std::uint64_t bits = 0;  ///< Sign-extended if the enum is signed.
+    Type member;             ///< Used only by unions.
+  };
+  std::vector<Value> values;
+  bool bit_flags = false;
+
+  /// Returns null if no value has these bits.
+  [[nodiscard]] const Value* find(std::uint64_t bits) const;
+  /// Returns the union member that `tag` selects, or null if the tag is NONE or unknown.
+  [[nodiscard]] const Type* member(std::uint64_t tag) const;
+};
+
+class MessageTypes {
+ public:
+  MessageTypes() = default;
+  MessageTypes(MessageTypes&&) = default;
+  MessageTypes& operator=(MessageTypes&&) = default;
+
+  /// Adds the types of a binary schema, which may be untrusted. Returns false if it is invalid or uses 64-bit offsets.
+  [[nodiscard]] bool add(std::span<const std::byte> bfbs);
+
+  /// Returns null if the message type is unknown.
+  [[nodiscard]] const Object* find(std::uint32_t message_type) const;
+  /// Returns all type names, sorted.
+  [[nodiscard]] std::vector<std::string> names() const;
+
+ private:
+  // One inner vector per schema. Types point to the elements, so inner vectors are never resized or copied.
+  std::vector<std::vector<Object>> objects_;
+  std::vector<std::vector<Enum>> enums_;
+  std::unordered_map<std::uint32_t, const Object*> by_id_;
+};
+
+}  // namespace lockstep::fbs

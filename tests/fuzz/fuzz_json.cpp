@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+// libFuzzer target for the verification, JSON conversion and forwarding of messages.
+#include "replay/testing/json_round_trip.hpp"
+
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t* bytes, std::size_t size) {
+  using namespace lockstep;
+  using namespace lockstep::drawing;
+  const auto input = std::as_bytes(std::span(bytes, size));
+  check_round_trip({input.begin(), input.end()});
+  if (const auto parsed = fbs::message_from_json(type_of<Drawing>(), {reinterpret_cast<const char*>(bytes), size}))
+    check_round_trip(*parsed);
+
+  // Also apply the input to a valid message as (16-bit position, byte) edits. This reaches every field without a
+  // corpus.
+  static const auto valid = fbs::message_from_json(type_of<Drawing>(), full_drawing).value();
+  auto edited = valid;
+  for (std::size_t i = 0; i + 3 <= size; i += 3)
+    edited[fbs::load<std::uint16_t>(&input[i]) % edited.size()] = input[i + 2];
+  check_round_trip(edited);
+  return 0;
+}
+
+/// Disables leak detection while fuzzing. The regular test suite checks for leaks.
+extern "C" const char* __asan_default_options() {
+  return "detect_leaks=0";
+}

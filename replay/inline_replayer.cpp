@@ -11,11 +11,8 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
       collector_(genesis.shards, options.executors, genesis_),
       due_(options.executors),
       done_(options.executors) {
-  if (options.executors > 1 && application.has_sends()) {
-    const std::size_t least = 4 * effect_bytes(genesis.message_bytes);
-    message_rings_.emplace(options.executors,
-                           std::max(options.message_ring_bytes, options.message_ring_bytes == 0 ? least : 0));
-  }
+  if (options.executors > 1 && application.has_sends())
+    message_rings_.emplace(options.executors, options.message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t index = 0; index < options.executors; ++index) {
     Executor::Options executor{.application = &application,
                                .genesis = genesis,

@@ -21,11 +21,11 @@ class InlineReplayer {
  public:
   struct Options {
     std::uint32_t executors = 1;
-    std::size_t message_ring_bytes = 0;  ///< Size of each ring between executors; 0 fits four maximum-size messages.
-    ByteRing* replies = nullptr;         ///< Receives ReplyFrames; null drops them.
-    ByteRing* queries = nullptr;         ///< Supplies QueryFrames; requires a single executor.
-    LogSink* log = nullptr;              ///< Receives Context::log() output; may be null.
-    TrapSink* traps = nullptr;           ///< Receives every trap; may be null.
+    std::size_t message_ring_bytes = 64U << 10U;  ///< Capacity of each ring between two executors.
+    ByteRing* replies = nullptr;                  ///< Receives ReplyFrames; null drops them.
+    ByteRing* queries = nullptr;                  ///< Supplies QueryFrames; requires a single executor.
+    LogSink* log = nullptr;                       ///< Receives Context::log() output; may be null.
+    TrapSink* traps = nullptr;                    ///< Receives every trap; may be null.
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);

@@ -21,6 +21,7 @@ replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps
 
 replay_tests = files(
   'actor_lifecycle_test.cpp',
+  'backpressure_test.cpp',
   'hash_compare_test.cpp',
   'hash_response_test.cpp',
   'journal_range_test.cpp',

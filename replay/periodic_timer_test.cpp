@@ -86,7 +86,7 @@ TEST_CASE_FIXTURE(Fixture, "setting a timer traps if its period or its message i
 
 TEST_CASE("a periodic timer keeps its phase after a late firing and after downtime") {
   const Application& app = application<Ticker>();
-  MemoryJournal journal({.application = app.digest()}, app.schema_id(), 1000);
+  MemoryJournal journal(Genesis({}, app.digest()), app.schema_id(), 1000);
   InlineReplayer node(app, journal.genesis(), {});
   node.run(journal.batch(0));
   const auto next_deadline_at = [&](std::int64_t now_ns) {

@@ -21,14 +21,13 @@ namespace {
 constexpr std::size_t ring_bytes = std::size_t{2} << 20U;
 constexpr std::uint32_t replay_executors = 3;
 constexpr std::uint64_t client_session = session_number(0, 0, 1);
-constexpr std::uint64_t shard_memory_bytes = 1ULL
-                                             << 30U;  // Small, since each run reserves address space for 64 shards.
 
 Genesis genesis_of(const Application& application, const TestKitOptions& options) {
-  return {.application = application.digest(),
-          .cluster_seed = options.seed,
-          .checkpoint_interval = 16,
-          .shard_memory_bytes = shard_memory_bytes};
+  Genesis genesis(options.limits, application.digest(), options.seed);
+  if (const auto valid = validate(genesis); !valid) throw TestFailure("lockstep test kit: " + valid.error().message);
+  // Tests are short, so they need more frequent checkpoints than a node to compare intermediate states.
+  if (genesis.checkpoint_interval == Limits{}.checkpoint_interval) genesis.checkpoint_interval = 16;
+  return genesis;
 }
 
 std::int64_t ns_of(Time time) {
@@ -111,8 +110,8 @@ struct TestKitCore::Core {
   Core(const Application& app, const TestKitOptions& options)
       : application(app),
         clock(ns_of(options.start)),
-        replies(ring_bytes),
-        queries(ring_bytes),
+        replies(ring_bytes, effect_bytes(options.limits.message_bytes)),
+        queries(ring_bytes, effect_bytes(options.limits.message_bytes)),
         journal(genesis_of(app, options), app.schema_id(), ns_of(options.start)),
         live(app, journal.genesis(), {.replies = &replies, .queries = &queries, .log = &log, .traps = &traps}) {
     run(journal.batch(0));
@@ -184,7 +183,7 @@ struct TestKitCore::Core {
 };
 
 TestKitCore::TestKitCore(const Application& application, const TestKitOptions& options)
-    : builder_(Genesis{}.message_bytes), core_(std::make_unique<Core>(application, options)) {}
+    : builder_(genesis_of(application, options).message_bytes), core_(std::make_unique<Core>(application, options)) {}
 
 TestKitCore::~TestKitCore() {
   // Skip the replay during unwinding, so that it does not hide the original failure.

@@ -44,6 +44,7 @@ runtime_sources = files(
   'executor/executor.cpp',
   'executor/executor_agent.cpp',
   'executor/actor_messages.cpp',
+  'executor/backlog.cpp',
   'executor/session_manager.cpp',
   'executor/shard.cpp',
   'executor/snapshot_capture.cpp',

@@ -175,6 +175,7 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.key = key_;
   options.peers = std::move(peers);
   options.max_batch_bytes = config.max_batch_bytes;
+  options.max_output_bytes = std::max(options.max_output_bytes, config.batch_slabs * options.max_batch_bytes);
   options.draw_nonce = fill_random;
   if (credentials_) tls_ = std::make_unique<io::TlsNetwork>(network, *credentials_);
   mesh_ = std::make_unique<PeerMesh>(tls_ != nullptr ? *tls_ : network, std::move(options));

@@ -19,7 +19,7 @@ std::unique_ptr<Sequencer> make_sequencer(const NodeEnvironment& env, StateMachi
   const Sequencer::Options options{.seal_depth = env.config.seal_depth,
                                    .spare_slabs = env.is_member() ? env.config.batch_slabs / 4 : 0,
                                    .schema_id = env.application.schema_id(),
-                                   .session_expiry_ns = state.genesis().session_expiry_ns,
+                                   .session_expiry_ns = std::int64_t{state.genesis().session_expiry_ms} * 1'000'000,
                                    .snapshots = snapshots,
                                    .checkpoint_interval = state.genesis().checkpoint_interval};
   auto sequencer = std::make_unique<Sequencer>(pool, after, options);
@@ -35,6 +35,7 @@ Result<std::unique_ptr<JournalWriter>> open_writer(const NodeEnvironment& env, R
   options.segment_bytes = env.config.segment_bytes;
   options.max_inflight = env.config.journal_inflight;
   options.max_batch_bytes = env.config.max_batch_bytes;
+  options.max_record_bytes = env.config.max_frame_bytes;
   return JournalWriter::open(env.disk(), std::move(journal), options, env.application.schema());
 }
 

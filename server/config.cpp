@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <toml++/toml.h>
 
+#include <algorithm>
 #include <bit>
 #include <cerrno>
 #include <cstdio>
@@ -15,6 +16,8 @@
 
 #include "base/decimal.hpp"
 #include "base/system_error.hpp"
+#include "journal/format/format.hpp"
+#include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/endpoint.hpp"
 
@@ -92,9 +95,22 @@ Key flag(const char* section, const char* name, bool NodeConfig::* field, const 
           [=](const NodeConfig& config) { return std::string(config.*field ? "true" : "false"); }};
 }
 
-const std::vector<Key>& config_keys() {
+Key limit_key(const LimitField& field) {
+  return {"genesis", field.name, field.help,
+          [&field](NodeConfig& config, const toml::node& node) -> std::optional<std::string> {
+            const auto value = static_cast<std::uint64_t>(node.value_exact<std::int64_t>().value_or(-1));
+            if (value != field.get({}) && (value < field.lowest || value > field.highest))
+              return fmt::format("an integer from {} to {}", field.lowest, field.highest);
+            field.set(config.genesis, value);
+            config.genesis_keys.insert(field.name);
+            return std::nullopt;
+          },
+          [&field](const NodeConfig& config) { return fmt::format("{}", field.get(config.genesis)); }};
+}
+
+std::vector<Key> make_config_keys() {
   constexpr std::int64_t any = std::numeric_limits<std::int64_t>::max();
-  static const std::vector<Key> keys = {
+  std::vector<Key> keys = {
       text("node", "data", &NodeConfig::data, "Data directory for the journal, hard state and hash log."),
       text("node", "trusted_build", &NodeConfig::trusted_build,
            "ID of a new build that may serve although the previous build did not shut down cleanly."),
@@ -129,11 +145,11 @@ const std::vector<Key>& config_keys() {
           "limits", "max_connections", [](auto& c) -> auto& { return c.max_connections; }, 1, 1'000'000,
           "Maximum number of client connections."),
       integer(
-          "limits", "max_frame_bytes", [](auto& c) -> auto& { return c.max_frame_bytes; }, 256, 8 << 20,
-          "Maximum size of a request."),
+          "limits", "max_frame_bytes", [](auto& c) -> auto& { return c.max_frame_bytes; }, 0, message_bytes_limit,
+          "Maximum size of a request or query. 0 uses [genesis] message_bytes."),
       integer(
-          "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 64 << 10, 1 << 30,
-          "Disconnect a client whose unread replies exceed this size."),
+          "limits", "output_limit_bytes", [](auto& c) -> auto& { return c.output_limit_bytes; }, 0, 1 << 30,
+          "Disconnect a client whose unread replies exceed this size. 0 derives the size."),
       integer(
           "limits", "frame_timeout_ms", [](auto& c) -> auto& { return c.frame_timeout_ms; }, 100, 86'400'000,
           "Disconnect a client that takes longer to complete a frame or its handshake."),
@@ -141,14 +157,14 @@ const std::vector<Key>& config_keys() {
           "batches", "slabs", [](auto& c) -> auto& { return c.batch_slabs; }, 4, 1024,
           "Number of batch buffers. Must be a power of two."),
       integer(
-          "batches", "max_bytes", [](auto& c) -> auto& { return c.max_batch_bytes; }, 16 << 10, 8 << 20,
-          "Maximum size of a batch."),
+          "batches", "max_bytes", [](auto& c) -> auto& { return c.max_batch_bytes; }, 16 << 10, batch_bytes_limit,
+          "Maximum size of a batch. The node raises it to fit the largest request."),
       integer(
           "batches", "seal_depth", [](auto& c) -> auto& { return c.seal_depth; }, 1, 64,
           "Keep adding requests to the current batch while this many earlier batches await commit."),
       integer(
           "journal", "segment_bytes", [](auto& c) -> auto& { return c.segment_bytes; }, 16 << 20, 1 << 30,
-          "Size of a segment file."),
+          "Size of a segment file. The node raises it to fit the largest batch."),
       integer(
           "journal", "inflight", [](auto& c) -> auto& { return c.journal_inflight; }, 1, 64,
           "Maximum number of concurrent block writes."),
@@ -193,18 +209,14 @@ const std::vector<Key>& config_keys() {
           "snapshots", "journal_hours", [](auto& c) -> auto& { return c.journal_kept_hours; }, 0, 1'000'000,
           "Maximum age of journal records retained only for replay. 0 means no limit."),
       integer(
-          "genesis", "shards", [](auto& c) -> auto& { return c.genesis.shards; }, 1, 4096,
-          "Number of shards. Determines execution order and cannot be changed later."),
-      integer(
-          "genesis", "max_rounds", [](auto& c) -> auto& { return c.genesis.max_rounds; }, 1, 4096,
-          "Maximum actor-to-actor message hops per batch. Further hops are deferred to the next batch."),
-      integer(
-          "genesis", "checkpoint_interval", [](auto& c) -> auto& { return c.genesis.checkpoint_interval; }, 1, 1 << 30,
-          "Sequence numbers between checkpoints (state hashes)."),
-      integer(
-          "genesis", "seed", [](auto& c) -> auto& { return c.genesis.seed; }, 0, any,
-          "Seed for random(). 0 generates a seed."),
+          "genesis", "seed", [](auto& c) -> auto& { return c.seed; }, 0, any, "Seed for random(). 0 generates a seed."),
   };
+  for (const LimitField& field : limit_fields()) keys.push_back(limit_key(field));
+  return keys;
+}
+
+const std::vector<Key>& config_keys() {
+  static const std::vector<Key> keys = make_config_keys();
   return keys;
 }
 
@@ -305,7 +317,6 @@ Result<void> load_config(const std::string& path, NodeConfig& config) {
 }
 
 Result<void> validate(const NodeConfig& config) {
-  constexpr std::uint32_t record_header_bytes = 64;
   const auto reject = [](std::string text) { return fail(ErrorCode::usage, std::move(text)); };
   if (config.data.empty()) return reject("no data directory; specify one with --data DIR");
   LOCKSTEP_TRY(parse_endpoint(config.listen));
@@ -322,9 +333,8 @@ Result<void> validate(const NodeConfig& config) {
     return reject(fmt::format("[batches] slabs is {}; it must be a power of two", config.batch_slabs));
   if (config.max_batch_bytes % 4096 != 0)
     return reject(fmt::format("[batches] max_bytes is {}; it must be a multiple of 4096", config.max_batch_bytes));
-  if (config.max_frame_bytes + record_header_bytes > config.max_batch_bytes)
-    return reject(fmt::format("[limits] max_frame_bytes {} plus the record header exceeds [batches] max_bytes {}",
-                              config.max_frame_bytes, config.max_batch_bytes));
+  if (config.max_frame_bytes != 0 && config.max_frame_bytes < 256)
+    return reject(fmt::format("[limits] max_frame_bytes is {}; it must be 0 or at least 256", config.max_frame_bytes));
   if (config.segment_bytes % 4096 != 0)
     return reject(fmt::format("[journal] segment_bytes is {}; it must be a multiple of 4096", config.segment_bytes));
   if (config.threads != "auto" && config.threads != "one" && config.threads != "dedicated")
@@ -332,7 +342,35 @@ Result<void> validate(const NodeConfig& config) {
   if (config.threads == "one" && config.perimeters != 1)
     return reject(
         "[threads] layout \"one\" supports only one perimeter; set perimeters to 1 or use layout \"dedicated\"");
+  LOCKSTEP_TRY(validate(Genesis(config.genesis, 0)));
   return validate_cluster(config);
+}
+
+Result<void> check_genesis(const NodeConfig& config, const Genesis& existing) {
+  std::string differing;
+  const auto compare_key = [&](const char* key, std::uint64_t wanted, std::uint64_t actual) {
+    if (wanted != 0 && wanted != actual)
+      differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
+  };
+  compare_key("seed", config.seed, existing.cluster_seed);
+  for (const LimitField& field : limit_fields())
+    if (config.genesis_keys.contains(field.name))
+      compare_key(field.name, field.get(config.genesis), field.get(existing));
+  if (differing.empty()) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("{}: [genesis] settings cannot change, and the journal has {}; remove these keys "
+                          "from the configuration or use a new data directory",
+                          config.data, differing));
+}
+
+void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes) {
+  static_assert(record_bytes(message_bytes_limit) <= batch_bytes_limit);
+  if (config.max_frame_bytes == 0) config.max_frame_bytes = genesis.message_bytes;
+  if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
+  config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
+  const std::size_t largest = round_up_to_block(std::max(record_bytes(config.max_frame_bytes), schema_bytes));
+  config.max_batch_bytes = std::max(config.max_batch_bytes, static_cast<std::uint32_t>(largest));
+  config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));
 }
 
 std::string dump_config(const NodeConfig& config) {

@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <functional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -15,18 +16,12 @@
 #include "base/error.hpp"
 #include "consensus/raft_engine.hpp"
 #include "runtime/core/durability.hpp"
+#include "runtime/core/genesis.hpp"
 #include "runtime/io/reactor.hpp"
 
 namespace lockstep {
 
 [[nodiscard]] std::string_view durability_name(Durability durability);
-
-struct GenesisOptions {
-  std::uint32_t shards = 64;                 ///< Number of partitions of the actors. Affects execution order.
-  std::uint32_t max_rounds = 64;             ///< Maximum depth of actor-to-actor sends within one batch.
-  std::uint32_t checkpoint_interval = 1024;  ///< Number of journal records between state hashes.
-  std::uint64_t seed = 0;                    ///< Seed for the actors' random(); 0 chooses a seed automatically.
-};
 
 struct NodeConfig {
   std::string data;                       ///< Data directory.
@@ -45,9 +40,9 @@ struct NodeConfig {
   std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
 
   std::uint32_t max_connections = 4096;
-  std::uint32_t max_frame_bytes = 256 * 1024;  ///< Maximum size of a request, excluding its header.
-  std::uint32_t output_limit_bytes = 8 << 20;  ///< Limit on unread replies per client.
-  std::uint32_t frame_timeout_ms = 30'000;     ///< Time a client has to finish sending a frame or its handshake.
+  std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.
+  std::uint32_t output_limit_bytes = 0;     ///< Limit on unread replies per client; 0 derives it.
+  std::uint32_t frame_timeout_ms = 30'000;  ///< Time a client has to finish sending a frame or its handshake.
   std::uint32_t shutdown_timeout_ms = 5000;
 
   std::uint32_t batch_slabs = 16;
@@ -82,7 +77,9 @@ struct NodeConfig {
   std::uint64_t journal_kept_bytes = 16ULL << 30;  ///< Extra journal kept for replay, beyond what recovery needs.
   std::uint64_t journal_kept_hours = 0;            ///< Maximum age of journal kept only for replay; 0 for no limit.
 
-  GenesisOptions genesis;
+  Limits genesis;
+  std::uint64_t seed = 0;              ///< Seed for the actors' random(); 0 chooses a seed automatically.
+  std::set<std::string> genesis_keys;  ///< The fields of `genesis` that the file or a flag set, even to the default.
 };
 
 /// Applies a TOML file to `config`. Rejects unknown keys and invalid values, reporting the file, line and key.
@@ -98,6 +95,12 @@ struct NodeConfig {
 
 /// Checks addresses, alignment and constraints between keys.
 [[nodiscard]] Result<void> validate(const NodeConfig& config);
+
+/// Fails if `config` sets a [genesis] key to a value other than the one in the existing journal.
+[[nodiscard]] Result<void> check_genesis(const NodeConfig& config, const Genesis& existing);
+
+/// Derives the sizes that are 0, and raises those that are too small for the largest message or the program's schema.
+void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema_bytes);
 
 /// Returns the configuration as commented TOML that parse_config() can read back.
 [[nodiscard]] std::string dump_config(const NodeConfig& config);

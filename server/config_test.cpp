@@ -14,13 +14,13 @@ TEST_CASE("a dumped configuration round-trips") {
   config.io = io::Backend::epoll;
   config.executors = 3;
   config.pin = true;
-  config.genesis.seed = 77;
+  config.seed = 77;
   NodeConfig read;
   const auto parsed = parse_config(dump_config(config), "dump", read);
   REQUIRE_MESSAGE(parsed.has_value(), parsed.error().message);
   CHECK(dump_config(read) == dump_config(config));
   CHECK(read.data == config.data);
-  CHECK(read.genesis.seed == 77);
+  CHECK(read.seed == 77);
 }
 
 TEST_CASE("a configuration error reports the line, key and valid values") {
@@ -66,7 +66,7 @@ TEST_CASE("validation errors name the invalid setting") {
   CHECK(validate(config).error().message.find("--data") != std::string::npos);
   config.data = "d";
   CHECK(validate(config).has_value());
-  config.max_frame_bytes = config.max_batch_bytes;
+  config.max_frame_bytes = 100;
   CHECK(validate(config).error().message.find("max_frame_bytes") != std::string::npos);
   config.max_frame_bytes = 4096;
   config.batch_slabs = 12;

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// The inputs of a node: program, settings, clock and I/O. They are fixed before recovery and outlive all components.
+/// The inputs of a node: program, settings, clock and I/O. They are fixed before replay and outlive all components.
 
 #include <memory>
 #include <vector>

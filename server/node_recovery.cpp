@@ -16,41 +16,12 @@
 namespace lockstep {
 namespace {
 
-/// Address space for all shards: half of x86-64's 128 TiB. Above 1024 shards, each gets less than the default 64 GiB.
-constexpr std::uint64_t all_shards_bytes = 64ULL << 40U;
-
-/// Warns about [genesis] settings that differ from those stored in the journal. Skips settings left at their default.
-void warn_on_genesis_mismatch(const GenesisOptions& configured, const Genesis& existing, const std::string& data) {
-  const GenesisOptions defaults;
-  std::string differing;
-  const auto compare_setting = [&](const char* key, std::uint64_t wanted, std::uint64_t default_value,
-                                   std::uint64_t actual) {
-    if (wanted == actual || wanted == default_value) return;
-    differing += fmt::format("{}{} = {} (configured: {})", differing.empty() ? "" : ", ", key, actual, wanted);
-  };
-  compare_setting("shards", configured.shards, defaults.shards, existing.shards);
-  compare_setting("max_rounds", configured.max_rounds, defaults.max_rounds, existing.max_rounds);
-  compare_setting("checkpoint_interval", configured.checkpoint_interval, defaults.checkpoint_interval,
-                  existing.checkpoint_interval);
-  compare_setting("seed", configured.seed, defaults.seed, existing.cluster_seed);
-  if (!differing.empty())
-    log(LogLevel::warning, "node", "{}: ignoring [genesis] settings that differ from the existing journal: {}", data,
-        differing);
-}
-
 /// Builds the first record of a new journal. In a cluster it depends only on the configuration, so all members agree.
 Genesis first_genesis(const NodeEnvironment& env) {
-  const GenesisOptions& options = env.config.genesis;
-  Genesis first;
-  first.application = env.application.digest();
-  first.shards = options.shards;
-  first.shard_memory_bytes = std::min(first.shard_memory_bytes, all_shards_bytes / options.shards >> 20U << 20U);
-  first.max_rounds = options.max_rounds;
-  first.checkpoint_interval = options.checkpoint_interval;
-  first.cluster_seed = options.seed;
-  if (options.seed == 0 && env.is_member()) {
+  Genesis first(env.config.genesis, env.application.digest(), env.config.seed);
+  if (env.config.seed == 0 && env.is_member()) {
     first.cluster_seed = cluster::cluster_id_of(env.config.cluster_name).low;
-  } else if (options.seed == 0) {
+  } else if (env.config.seed == 0) {
     std::random_device device;  // The seed is journaled, so replay stays deterministic.
     first.cluster_seed = std::uint64_t{device()} << 32 | device();
   }
@@ -98,7 +69,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
             "{}: belongs to member {} of a cluster and cannot run standalone; use that member's [cluster] section",
             config.data, state.replica_id));
   LOCKSTEP_TRY(check_hash_log(disk, config.data, state.cluster_id, state.replica_id));
-  if (replay_start->genesis) warn_on_genesis_mismatch(config.genesis, genesis, config.data);
+  if (replay_start->genesis) LOCKSTEP_TRY(check_genesis(config, genesis));
   return validate(genesis);
 }
 
@@ -126,8 +97,7 @@ NodeMode serving_mode(bool is_member, const StateMachine& state) {
 
 }  // namespace
 
-Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& directory,
-                                   const StartProgress& progress) {
+Result<RecoveredNode> recover_node(NodeEnvironment& env, DataDirectory& directory, const StartProgress& progress) {
   const NodeConfig& config = env.config;
   std::unique_ptr<cluster::ClusterServices> member;
   RecoveryOptions options{.directory = config.data};
@@ -141,6 +111,7 @@ Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& di
   Preflight preflight;
   options.before_changes = [&](bool has_gaps) { return check_before_recovery(env, has_gaps, preflight); };
   Recovered journal = LOCKSTEP_TRY(recover_journal(env.disk(), options));
+  derive_sizes(env.config, preflight.genesis, env.application.schema().size());
   const bool was_fenced = preflight.fence.has_value();
   if (!journal.gaps.empty())
     return RecoveredNode{NodeMode::repairing, std::move(journal), preflight.genesis,

@@ -32,7 +32,8 @@ struct RecoveredNode {
 };
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.
-[[nodiscard]] Result<RecoveredNode> recover_node(const NodeEnvironment& env, DataDirectory& directory,
+/// Derives the sizes in `env.config` from the genesis record.
+[[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, DataDirectory& directory,
                                                  const StartProgress& progress);
 
 /// Returns the handshake fields that identify the program and the journal.

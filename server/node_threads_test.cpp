@@ -47,7 +47,8 @@ NodeConfig threaded_config(const std::string& data) {
   config.max_batch_bytes = 256 << 10;
   config.segment_bytes = 1 << 20;
   config.snapshot_every_bytes = 1 << 18;
-  config.genesis = {.shards = 8, .checkpoint_interval = 64, .seed = 7};
+  config.genesis = {.shards = 8, .checkpoint_interval = 64};
+  config.seed = 7;
   return config;
 }
 

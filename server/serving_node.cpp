@@ -20,7 +20,7 @@
 namespace lockstep {
 namespace {
 
-/// Minimum size of the rings that carry records to the sequencer from client I/O threads other than the first.
+/// Size of the rings that carry records to the sequencer from client I/O threads other than the first.
 constexpr std::size_t record_ring_bytes = 4U << 20;
 
 std::uint32_t executor_of_actor(const void* execution, const Address& actor) {
@@ -117,8 +117,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   if (index == 0) {
     routes.sequencer = &log_->sequencer();
   } else {
-    inbound_.push_back(
-        std::make_unique<ByteRing>(std::max<std::size_t>(record_ring_bytes, std::size_t{4} * config_.max_frame_bytes)));
+    inbound_.push_back(std::make_unique<ByteRing>(record_ring_bytes, config_.max_batch_bytes));
     log_->sequencer().add_inbound(*inbound_.back());
     routes.records = inbound_.back().get();
   }
@@ -134,8 +133,7 @@ void ServingNode::make_perimeter(std::uint32_t index) {
   options.max_output_bytes = config_.output_limit_bytes;
   options.max_payload_bytes = config_.max_frame_bytes;
   options.codec.reply_window = state_->genesis().reply_window;
-  options.codec.session_expiry_ms =
-      static_cast<std::uint32_t>(std::min<std::int64_t>(state_->genesis().session_expiry_ns / 1'000'000, UINT32_MAX));
+  options.codec.session_expiry_ms = state_->genesis().session_expiry_ms;
   // Put the member ID in connection IDs. All members compute each reply, but only the client's member may send it.
   options.incarnation = state_->identity().incarnation * (env_.is_member() ? 64 : 1) + config_.cluster_node;
   options.index = static_cast<std::uint8_t>(index);

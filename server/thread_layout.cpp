@@ -10,7 +10,7 @@ namespace lockstep {
 
 ThreadLayout::ThreadLayout(const NodeConfig& config) : pin_(config.pin) {
   const std::uint32_t cores = std::max(1U, std::thread::hardware_concurrency());
-  executors_ = config.executors != 0 ? config.executors : cores - std::min(cores - 1, config.perimeters);
+  executors_ = config.executors != 0 ? config.executors : std::min(64U, cores - std::min(cores - 1, config.perimeters));
   own_threads_ = config.threads == "auto" ? cores > 1 : config.threads == "dedicated";
   const std::uint32_t threads = own_threads_ ? executors_ + config.perimeters : 1;
   spin_ns_ = config.spin_us >= 0 ? config.spin_us * 1000 : (threads < cores ? 20'000 : 0);

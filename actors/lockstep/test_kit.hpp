@@ -28,6 +28,7 @@
 
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
+#include "lockstep/limits.hpp"
 
 namespace lockstep {
 
@@ -39,6 +40,7 @@ class TestFailure : public std::logic_error {
 struct TestKitOptions {
   std::uint64_t seed = 1;                                                     ///< Seed for Context::random().
   Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
+  Limits limits = {};  ///< Invalid limits make the constructor throw TestFailure.
 };
 
 /// The non-template base of TestKit.

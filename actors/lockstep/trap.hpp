@@ -17,7 +17,6 @@ enum class TrapKind : std::uint16_t {
   arena_exhausted = 2,   ///< The actor's arena is full.
   too_many_effects = 3,  ///< Too many sends, replies or timers in one handler call.
   effect_bytes = 4,      ///< One message, or the handler's total output, exceeded a size limit.
-  shard_budget = 5,      ///< The shard reached its per-batch limit on sends, replies and timers.
   write_budget = 6,      ///< The handler overwrote more state than the undo log can hold.
   no_handler = 7,        ///< The actor type is unknown or does not receive this message.
   undeclared_send = 8,   ///< The actor sent a message that is not listed in its `Sends` or `Calls`.
@@ -28,6 +27,7 @@ enum class TrapKind : std::uint16_t {
   bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
   invalid_key = 14,      ///< The key is outside the actor type's `Keys`.
   open_calls = 15,       ///< The actor stopped while one of its calls was open.
+  message_flood = 20,    ///< The messages that one request or timer caused exceeded cascade_bytes.
 };
 
 struct TrapKindInfo {
@@ -42,7 +42,6 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::arena_exhausted, "arena_exhausted", "actor arena is full"},
     {TrapKind::too_many_effects, "too_many_effects", "too many effects"},
     {TrapKind::effect_bytes, "effect_bytes", "effect size limit exceeded"},
-    {TrapKind::shard_budget, "shard_budget", "shard effect budget exhausted for this batch"},
     {TrapKind::write_budget, "write_budget", "write budget exceeded"},
     {TrapKind::no_handler, "no_handler", "no handler for this message"},
     {TrapKind::undeclared_send, "undeclared_send", "message type is not listed in Sends or Calls"},
@@ -53,6 +52,7 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},
     {TrapKind::invalid_key, "invalid_key", "actor key is outside Keys"},
     {TrapKind::open_calls, "open_calls", "actor has open calls"},
+    {TrapKind::message_flood, "message_flood", "one request or timer caused too many messages"},
 };
 
 /// Returns the name and explanation of `kind`, which may be any value received from a node.

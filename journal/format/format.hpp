@@ -68,7 +68,7 @@ inline constexpr std::uint64_t block_magic = magic("LKSTBLK1");
 inline constexpr std::uint64_t min_segment_bytes = 64 << 10;
 inline constexpr std::uint64_t max_segment_bytes = 1 << 30;
 inline constexpr std::uint32_t max_inflight_limit = 64;
-inline constexpr std::uint32_t batch_bytes_limit = 8 << 20;
+inline constexpr std::uint32_t batch_bytes_limit = 33 << 20;
 
 ///      0         16      24       26     28       32          48        56          64     72          80
 ///     +---------+-------+--------+------+--------+-----------+---------+-----------+------+-----------+
@@ -232,7 +232,7 @@ static_assert(sizeof(TruncateTarget) == 48 && offsetof(TruncateTarget, last_chai
   return block_header_bytes(payload_bytes) + static_cast<std::uint32_t>(round_up_to_block(payload_bytes));
 }
 static_assert(block_total_bytes(3840) == 4096 && block_total_bytes(3841) == 8192);
-static_assert(block_header_bytes(batch_bytes_limit) == 12288);
+static_assert(block_header_bytes(batch_bytes_limit) == 36864);
 
 /// Advice for data loss errors. A cluster member must not use a backup: it would forget votes and acknowledgements.
 inline constexpr const char* restore_advice = "restore a standalone node from a backup, or replace a cluster member";

@@ -13,54 +13,91 @@
 namespace lockstep {
 namespace {
 
-/// Fails if `value` is outside [low, high].
-template <class T>
-Result<void> in_range(const char* field, T value, T low, T high) {
-  if (value >= low && value <= high) return {};
-  return fail(ErrorCode::usage, fmt::format("genesis: {} is {}, but must be {} to {}", field, value, low, high));
+template <auto Member>
+constexpr LimitField limit_field(const char* name, std::uint64_t lowest, std::uint64_t highest, const char* help) {
+  const auto get = [](const Limits& limits) -> std::uint64_t { return limits.*Member; };
+  const auto set = [](Limits& limits, std::uint64_t value) {
+    limits.*Member = static_cast<std::remove_reference_t<decltype(limits.*Member)>>(value);
+  };
+  return {name, lowest, highest, help, get, set};
 }
 
-Result<void> multiple_of(const char* field, std::uint64_t value, std::uint64_t unit) {
-  if (value % unit == 0) return {};
-  return fail(ErrorCode::usage, fmt::format("genesis: {} is {}, but must be a multiple of {}", field, value, unit));
+constexpr LimitField all_limit_fields[] = {
+    limit_field<&Limits::shards>("shards", 1, 4096, "Number of shards. Affects execution order."),
+    limit_field<&Limits::max_rounds>(
+        "max_rounds", 1, 4096, "Rounds of actor messages per batch. Later batches deliver the remaining messages."),
+    limit_field<&Limits::checkpoint_interval>("checkpoint_interval", 1, 1U << 30U,
+                                              "Sequence numbers between checkpoints (state hashes)."),
+    limit_field<&Limits::message_bytes>("message_bytes", 256, message_bytes_limit,
+                                        "Maximum encoded size of a request, query, reply, actor message or timer."),
+    limit_field<&Limits::handler_effects>("handler_effects", 1, 1U << 20U,
+                                          "Maximum number of replies, sends and timers from one handler."),
+    limit_field<&Limits::handler_effect_bytes>(
+        "handler_effect_bytes", 512, 1U << 31U,
+        "Maximum total size of one handler's replies and sends. 0 derives the size."),
+    limit_field<&Limits::handler_write_bytes>("handler_write_bytes", WriteBarrier::min_log_bytes, 1U << 31U,
+                                              "Size of one handler's undo log. 0 derives the size."),
+    limit_field<&Limits::cascade_bytes>(
+        "cascade_bytes", 4096, 1ULL << 36U,
+        "Maximum size of the waiting messages that one request or timer causes. 0 derives the size."),
+    limit_field<&Limits::shard_send_bytes>(
+        "shard_send_bytes", 1, 1U << 30U,
+        "Bytes of actor messages that a shard sends before it waits for the receivers."),
+    limit_field<&Limits::shard_memory_bytes>("shard_memory_bytes", 1U << 20U, 1ULL << 46U,
+                                             "Maximum total size of the actors of one shard."),
+    limit_field<&Limits::max_sessions>("max_sessions", 1, 1U << 24U, "Maximum number of open client sessions."),
+    limit_field<&Limits::reply_window>("reply_window", 1, 65'535,
+                                       "Maximum number of unacknowledged requests per session."),
+    limit_field<&Limits::session_reply_bytes>(
+        "session_reply_bytes", 256, 1U << 31U,
+        "Size of the replies that a shard caches for one session. 0 derives the size."),
+    limit_field<&Limits::session_expiry_ms>("session_expiry_ms", 1000, UINT32_MAX,
+                                            "Idle time after which a session expires."),
+};
+
+std::unexpected<Error> invalid_limit(const char* name, std::uint64_t value, const std::string& wanted) {
+  return fail(ErrorCode::usage, fmt::format("[genesis] {} is {}, but must be {}", name, value, wanted));
 }
 
 }  // namespace
 
+Genesis::Genesis(const Limits& limits, std::uint64_t application_digest, std::uint64_t seed)
+    : Limits(limits), application(application_digest), cluster_seed(seed) {
+  const std::uint32_t four_messages = 4 * ((message_bytes + 15) & ~15U);
+  // Each effect has room for a header and an encoded message with 1 KiB of data.
+  if (handler_effect_bytes == 0) handler_effect_bytes = four_messages + 1280 * handler_effects;
+  if (handler_write_bytes == 0) handler_write_bytes = std::max({32U << 20U, four_messages, 512 * handler_effects});
+  if (cascade_bytes == 0) cascade_bytes = std::max<std::uint64_t>(256U << 20U, 2ULL * handler_effect_bytes);
+  if (session_reply_bytes == 0) session_reply_bytes = std::max(32U << 20U, 32 * message_bytes);
+}
+
+std::span<const LimitField> limit_fields() {
+  return all_limit_fields;
+}
+
 Result<void> validate(const Genesis& genesis) {
-  const Result<void> checks[] = {
-      in_range("shards", genesis.shards, 1U, 4096U),
-      in_range("max_rounds", genesis.max_rounds, 1U, 1U << 20U),
-      in_range<std::uint64_t>("checkpoint_interval", genesis.checkpoint_interval, 1, 1ULL << 40U),
-      in_range("handler_effects", genesis.handler_effects, 1U, 1U << 20U),
-      in_range("message_bytes", genesis.message_bytes, 64U, 64U << 20U),
-      in_range("handler_effect_bytes", genesis.handler_effect_bytes,
-               static_cast<std::uint32_t>(effect_bytes(genesis.message_bytes)), 1U << 30U),
-      in_range<std::size_t>("handler_write_bytes", genesis.handler_write_bytes, WriteBarrier::min_log_bytes, 1U << 31U),
-      in_range<std::uint64_t>("shard_effects", genesis.shard_effects, genesis.handler_effects, 1ULL << 32U),
-      in_range<std::uint64_t>("shard_effect_bytes", genesis.shard_effect_bytes, genesis.handler_effect_bytes,
-                              (1ULL << 40U) / std::max(genesis.shards, 1U)),
-      in_range<std::uint64_t>("shard_memory_bytes", genesis.shard_memory_bytes, 1ULL << 20U, 1ULL << 46U),
-      in_range<std::uint64_t>("shard_deferred_bytes", genesis.shard_deferred_bytes, 4096, 1ULL << 30U),
-      in_range("reply_window", genesis.reply_window, 1U, 65'535U),
-      in_range<std::int64_t>("session_expiry_ns", genesis.session_expiry_ns, 1, INT64_MAX),
-      in_range<std::uint64_t>("shard_session_bytes", genesis.shard_session_bytes, 64U << 10U, 1ULL << 36U),
-  };
-  for (const Result<void>& check : checks) {
-    if (!check) return check;
+  for (const LimitField& field : limit_fields()) {
+    if (const std::uint64_t value = field.get(genesis); value < field.lowest || value > field.highest)
+      return invalid_limit(field.name, value, fmt::format("{} to {}", field.lowest, field.highest));
   }
-  LOCKSTEP_TRY(multiple_of("handler_write_bytes", genesis.handler_write_bytes, 16));
-  return multiple_of("shard_session_bytes", genesis.shard_session_bytes, page_bytes);
+  if (const std::size_t least = effect_bytes(genesis.message_bytes); genesis.handler_effect_bytes < least)
+    return invalid_limit("handler_effect_bytes", genesis.handler_effect_bytes,
+                         fmt::format("at least {} to hold one message of message_bytes", least));
+  if (genesis.session_reply_bytes < genesis.message_bytes)
+    return invalid_limit("session_reply_bytes", genesis.session_reply_bytes, "at least message_bytes");
+  if (genesis.handler_write_bytes % 16 != 0)
+    return invalid_limit("handler_write_bytes", genesis.handler_write_bytes, "a multiple of 16");
+  return {};
 }
 
 std::vector<std::byte> encode(const Genesis& genesis) {
   flatbuffers::FlatBufferBuilder fbb;
   fbb.ForceDefaults(true);
-  fbb.Finish(control::CreateGenesis(
-      fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds, genesis.checkpoint_interval,
-      genesis.handler_effects, genesis.handler_effect_bytes, genesis.message_bytes, genesis.handler_write_bytes,
-      genesis.shard_effects, genesis.shard_effect_bytes, genesis.shard_memory_bytes, genesis.shard_deferred_bytes,
-      genesis.reply_window, genesis.session_expiry_ns, genesis.shard_session_bytes));
+  fbb.Finish(control::CreateGenesis(fbb, genesis.application, genesis.cluster_seed, genesis.shards, genesis.max_rounds,
+                                    genesis.checkpoint_interval, genesis.handler_effects, genesis.handler_effect_bytes,
+                                    genesis.message_bytes, genesis.handler_write_bytes, genesis.shard_memory_bytes,
+                                    genesis.reply_window, genesis.cascade_bytes, genesis.shard_send_bytes,
+                                    genesis.max_sessions, genesis.session_reply_bytes, genesis.session_expiry_ms));
   const auto bytes = std::as_bytes(std::span(fbb.GetBufferPointer(), fbb.GetSize()));
   return {bytes.begin(), bytes.end()};
 }
@@ -70,24 +107,26 @@ Result<Genesis> decode_genesis(std::span<const std::byte> payload) {
     return fail(ErrorCode::corrupt, "the journal's first record (genesis) is not a valid lockstep.control.Genesis");
   }
   const auto& read = decode<control::Genesis>(payload.data());
-  const Genesis genesis{
-      .application = read.application(),
-      .cluster_seed = read.cluster_seed(),
+  if (read.max_sessions() == 0)
+    return fail(ErrorCode::incompatible,
+                "the journal's genesis record has an older format; use the lockstep version that wrote it");
+  const Limits limits{
       .shards = read.shards(),
       .max_rounds = read.max_rounds(),
       .checkpoint_interval = read.checkpoint_interval(),
+      .message_bytes = read.message_bytes(),
       .handler_effects = read.handler_effects(),
       .handler_effect_bytes = read.handler_effect_bytes(),
-      .message_bytes = read.message_bytes(),
       .handler_write_bytes = read.handler_write_bytes(),
-      .shard_effects = read.shard_effects(),
-      .shard_effect_bytes = read.shard_effect_bytes(),
+      .cascade_bytes = read.cascade_bytes(),
+      .shard_send_bytes = read.shard_send_bytes(),
       .shard_memory_bytes = read.shard_memory_bytes(),
-      .shard_deferred_bytes = read.shard_deferred_bytes(),
+      .max_sessions = read.max_sessions(),
       .reply_window = read.reply_window(),
-      .session_expiry_ns = read.session_expiry_ns(),
-      .shard_session_bytes = read.shard_session_bytes(),
+      .session_reply_bytes = read.session_reply_bytes(),
+      .session_expiry_ms = read.session_expiry_ms(),
   };
+  const Genesis genesis(limits, read.application(), read.cluster_seed());
   LOCKSTEP_TRY(validate(genesis));
   return genesis;
 }

@@ -11,32 +11,34 @@
 
 #include "base/error.hpp"
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/limits.hpp"
 
 namespace lockstep {
 
-struct Genesis {
+/// The highest value of message_bytes.
+inline constexpr std::uint32_t message_bytes_limit = 32U << 20U;
+
+struct Genesis : Limits {
+  Genesis() : Genesis(Limits{}, 0) {}
+  /// Copies `limits` and derives the fields that are 0.
+  Genesis(const Limits& limits, std::uint64_t application_digest, std::uint64_t seed = 1);
+
   std::uint64_t application = 0;   ///< Identifies the application; see Application::digest().
   std::uint64_t cluster_seed = 1;  ///< Seed for the actors' random numbers.
 
-  std::uint32_t shards = 64;                 ///< Number of actor partitions, 1 to 4096. Affects message order.
-  std::uint32_t max_rounds = 64;             ///< Maximum actor-to-actor hops per batch; the rest run in later batches.
-  std::uint64_t checkpoint_interval = 1024;  ///< Sequence numbers between checkpoints.
-
-  std::uint32_t handler_effects = 1024;             ///< Maximum replies, sends and timers per handler call.
-  std::uint32_t handler_effect_bytes = 1U << 20U;   ///< Maximum bytes a handler call may emit, including headers.
-  std::uint32_t message_bytes = 256U << 10U;        ///< Maximum size of a payload built by an actor.
-  std::uint32_t handler_write_bytes = 32U << 20U;   ///< Undo log size per handler call.
-  std::uint64_t shard_effects = 1U << 18U;          ///< Maximum effects (e.g. replies) a shard may emit per batch.
-  std::uint64_t shard_effect_bytes = 64U << 20U;    ///< Maximum bytes a shard may emit per batch, including headers.
-  std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Maximum bytes that a shard's actors use in total.
-  std::uint64_t shard_deferred_bytes = 64U << 20U;  ///< Maximum message bytes a shard defers to the next batch.
-
-  std::uint32_t reply_window = 1024;                ///< Number of recent requests that a client may retry.
-  std::int64_t session_expiry_ns = 60'000'000'000;  ///< Session idle timeout, measured by record timestamps.
-  std::uint64_t shard_session_bytes = 64U << 20U;   ///< Memory per shard for sessions (1 KiB each) and cached replies.
-
   friend bool operator==(const Genesis&, const Genesis&) = default;
 };
+
+/// Describes one field of Limits, for validation and for the configuration file.
+struct LimitField {
+  const char* name;
+  std::uint64_t lowest;
+  std::uint64_t highest;
+  const char* help;
+  std::uint64_t (*get)(const Limits&);
+  void (*set)(Limits&, std::uint64_t);
+};
+[[nodiscard]] std::span<const LimitField> limit_fields();
 
 /// Checks all fields. The error names the invalid field and its allowed values.
 [[nodiscard]] Result<void> validate(const Genesis& genesis);

@@ -9,7 +9,7 @@ TEST_CASE("genesis encoding round-trips and is deterministic") {
   Genesis genesis;
   genesis.application = 7;
   genesis.shards = 3;
-  genesis.session_expiry_ns = 5;
+  genesis.session_expiry_ms = 5000;
   const std::vector<std::byte> payload = encode(genesis);
   const Result<Genesis> read = decode_genesis(payload);
   REQUIRE(read);
@@ -20,19 +20,19 @@ TEST_CASE("genesis encoding round-trips and is deterministic") {
 
 TEST_CASE("changing a genesis setting changes the genesis digest") {
   const Digest digest = genesis_digest(Genesis{});
-  Genesis other;
-  other.max_rounds += 1;
-  CHECK(genesis_digest(other) != digest);
-  other = {};
-  other.shard_deferred_bytes += 1;
-  CHECK(genesis_digest(other) != digest);
+  for (const LimitField& field : limit_fields()) {
+    Genesis other;
+    field.set(other, field.get(other) + 16);
+    CHECK(genesis_digest(other) != digest);
+    CHECK(decode_genesis(encode(other)).value() == other);
+  }
 }
 
 TEST_CASE("validation names the out-of-range field") {
   Genesis genesis;
   genesis.shards = 0;
   REQUIRE_FALSE(validate(genesis));
-  CHECK(validate(genesis).error().message == "genesis: shards is 0, but must be 1 to 4096");
+  CHECK(validate(genesis).error().message == "[genesis] shards is 0, but must be 1 to 4096");
   genesis = {};
   genesis.handler_effect_bytes = genesis.message_bytes;
   CHECK_FALSE(validate(genesis));

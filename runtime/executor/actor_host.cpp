@@ -13,10 +13,6 @@
 namespace lockstep {
 namespace {
 
-EffectLimits limits_of(const Genesis& genesis) {
-  return {genesis.handler_effects, genesis.handler_effect_bytes, genesis.message_bytes};
-}
-
 ActorCalls calls_of(const Actor& actor) {
   return {*actor.arena, actor.header()};
 }
@@ -29,7 +25,7 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
       genesis_(genesis),
       log_(std::make_unique_for_overwrite<std::byte[]>(genesis.handler_write_bytes)),
       barrier_({log_.get(), genesis.handler_write_bytes}),
-      stage_(limits_of(genesis)),
+      stage_(genesis),
       shards_(genesis.shards) {
   for (std::uint32_t number = 0; number < genesis.shards; ++number) {
     if (executor_of(number, executors) != index) continue;
@@ -41,16 +37,12 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
 std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Home& home, std::uint64_t batch) {
   Shard& shard = *shards_[home.shard];
   batch_ = batch;
-  EffectBudget& budget = shard.budget(batch);
-  stage_.begin(budget);
+  stage_.begin();
   const Handler* const handler = delivery.is_outcome() ? &calls_.handler_of(delivery)
                                                        : application_.find(delivery.target.type, delivery.message_type);
   const bool handled = handler != nullptr && !handler->is_query();
   const TrapKind trap = handled ? run(shard, delivery, home.hash, *handler) : TrapKind::no_handler;
-  if (trap == TrapKind::none) {
-    budget.effects -= stage_.effect_count();
-    budget.bytes -= stage_.staged().size();
-  } else {
+  if (trap != TrapKind::none) {
     stage_failure(delivery, home, trap);
   }
   hash_effects(shard, stage_.staged());
@@ -97,7 +89,8 @@ void ActorHost::remove_stopped() {
 
 /// Reports a trap. Replaces the handler's output with the failure, which goes to the caller or else to the client.
 void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
-  traps_.report({delivery.target, delivery.message_type, delivery.cause_seq, delivery.request}, trap, log_sink_);
+  const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
+  traps_.report({delivery.target, delivery.message_type, delivery.cause_seq, request}, trap, log_sink_);
   EffectHeader header = header_of(delivery);
   if (delivery.role == MessageRole::call) {
     header.send_to(delivery.sender, MessageRole::outcome);
@@ -148,11 +141,14 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
     } else {
       calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
+    // The answer to a call is also a send, but does not count here.
+    if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
+      detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);
   });
 }
 
 std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& home) {
-  stage_.begin({genesis_.shard_effects, genesis_.shard_effect_bytes});
+  stage_.begin();
   const Handler* const handler = application_.find(query.target.type, query.message_type);
   const Actor* const actor = shards_[home.shard]->find(query.target, home.hash);
   TrapKind trap = TrapKind::none;
@@ -177,24 +173,14 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
 }
 
 std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {
-  stage_.begin({1, effect_bytes(0)});
+  stage_.begin();
   stage_failure(delivery, home, kind);
   hash_effects(*shards_[home.shard], stage_.staged());
   return stage_.staged();
 }
 
-std::span<const std::byte> ActorHost::drop(const EffectHeader& dropped, std::uint32_t shard, TrapKind kind) {
-  traps_.report({dropped.target(), dropped.message_type, dropped.cause_seq, dropped.request}, kind, log_sink_);
-  EffectHeader header = dropped;
-  header.length = 0;
-  stage_.begin({1, effect_bytes(0)});
-  stage_.replace_by_trap(header, kind);
-  hash_effects(*shards_[shard], stage_.staged());
-  return stage_.staged();
-}
-
 EffectStage& ActorHost::begin_own_effects() {
-  stage_.begin({});
+  stage_.begin();
   return stage_;
 }
 

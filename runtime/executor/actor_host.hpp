@@ -43,9 +43,6 @@ class ActorHost {
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
   [[nodiscard]] std::span<const std::byte> reply(const Delivery& query, const Home& home);
 
-  /// Returns a failure report for a message that was dropped because the shard's queue for the next batch is full.
-  [[nodiscard]] std::span<const std::byte> drop(const EffectHeader& dropped, std::uint32_t shard, TrapKind kind);
-
   /// Starts collecting output that no handler produced, such as session events. end_own_effects() adds that output to
   /// the shard's effects hash and returns it.
   [[nodiscard]] EffectStage& begin_own_effects();

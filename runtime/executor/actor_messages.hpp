@@ -3,32 +3,58 @@
 
 /// Transport and buffering of actor-to-actor messages. Messages sent in one delivery round are handled in the next.
 ///
-/// Each executor thread has a ring buffer to every other executor. It carries actor messages, end-of-round markers, and
+/// Each executor thread has a ring buffer to every other executor. It carries actor messages, PassReports, and
 /// replies or failures returning to the shard that received the client's request.
 ///
-/// A Mailbox buffers one round of an executor's incoming messages and sorts them by (shard, originating journal record,
+/// A Mailbox buffers one pass of an executor's incoming messages and sorts them by (shard, originating journal record,
 /// sender, send counter). That order is independent of the number of executors. A Mailbox is single-threaded.
 
+#include <algorithm>
 #include <cstddef>
 #include <cstdint>
+#include <list>
 #include <memory>
 #include <span>
 #include <vector>
 
 #include "lockstep/detail/effects.hpp"
-#include "runtime/core/genesis.hpp"
-#include "runtime/memory/region.hpp"
 #include "runtime/memory/tick_arena.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
 namespace lockstep {
 
-/// Signals to another executor that the sender has no more actor messages for this delivery round.
-struct RoundMarker {
-  std::uint64_t round = 0;  ///< Number of the delivery round, counted since the executor started.
-  std::uint64_t sent = 0;   ///< Nonzero if the executor sent any message in the round, including to itself.
+/// Identifies the request or timer that caused a message, directly or through other messages.
+struct CascadeId {
+  std::uint64_t cause_seq = 0;
+  std::uint64_t request = 0;
+  friend auto operator<=>(const CascadeId&, const CascadeId&) = default;
 };
-static_assert(sizeof(RoundMarker) == 16 && sizeof(RoundMarker) < sizeof(EffectHeader));
+[[nodiscard]] inline CascadeId cascade_of(const EffectHeader& effect) {
+  return {effect.cause_seq, effect.request};
+}
+struct CascadeSize {
+  std::uint64_t bytes = 0;
+  CascadeId cascade;
+  friend auto operator<=>(const CascadeSize&, const CascadeSize&) = default;
+};
+
+/// Tells another executor that the sender has no more actor messages in this pass. backlog.hpp defines the terms.
+struct PassReport {
+  CascadeSize largest;               ///< The cascade that reached the most waiting bytes in one shard.
+  std::uint64_t measured_bytes = 0;  ///< Waiting bytes of the cascade that was largest in the previous pass.
+  bool sent = false;                 ///< A shard sent a message. Always true while a shard has a backlog.
+  bool out_of_order = false;         ///< A shard sent messages whose cause_seq decreased.
+  bool round_unfinished = false;     ///< The round needs another pass.
+
+  void merge(const PassReport& other) {
+    largest = std::max(largest, other.largest);
+    measured_bytes += other.measured_bytes;
+    sent |= other.sent;
+    out_of_order |= other.out_of_order;
+    round_unfinished |= other.round_unfinished;
+  }
+};
+static_assert(sizeof(PassReport) < sizeof(EffectHeader), "the size of a frame distinguishes the two types");
 
 [[nodiscard]] inline std::uint64_t address_hash(const Address& address) {
   static_assert(sizeof(Address) == 16 && offsetof(Address, key) == 8);
@@ -56,10 +82,10 @@ struct Home {
   return shard % executors;
 }
 
-/// One ring per ordered pair of executors. Each ring must fit two messages of maximum size.
+/// One ring per ordered pair of executors.
 class MessageRings {
  public:
-  MessageRings(std::uint32_t executors, std::size_t ring_bytes);
+  MessageRings(std::uint32_t executors, std::size_t ring_bytes, std::size_t message_bytes);
 
   [[nodiscard]] std::uint32_t executors() const { return executors_; }
   /// Returns the ring from executor `from` to a different executor `to`.
@@ -79,24 +105,30 @@ class Mailbox {
     std::uint64_t counter = 0;
     std::size_t arrival_index = 0;         ///< Insertion order; the final tie-breaker when sorting.
     const EffectHeader* effect = nullptr;  ///< Message header, followed in memory by the 16-byte aligned payload.
+
+    [[nodiscard]] std::span<const std::byte> frame() const {
+      return {reinterpret_cast<const std::byte*>(effect), effect_bytes(effect->length)};
+    }
   };
 
-  /// Reserves address space for the most messages that one delivery round can produce. Only used pages consume memory.
-  explicit Mailbox(const Genesis& genesis);
-  /// Returns the address space reserved per mailbox.
-  [[nodiscard]] static std::uint64_t reserved_bytes(const Genesis& genesis);
+  Mailbox();
 
   /// Copies the effect in `frame` into the mailbox.
   void add(std::uint32_t shard, std::span<const std::byte> frame);
-  /// Sorts the entries into delivery order.
-  void sort();
+  /// Sorts the entries into delivery order. `out_of_order` comes from the merged PassReport.
+  void sort(bool out_of_order);
   [[nodiscard]] std::span<const Entry> entries() const { return entries_; }
-  /// Removes all messages but keeps the memory.
+  /// Removes all messages and frees all chunks but the first.
   void clear();
 
  private:
-  Region memory_;
-  TickArena frames_;
+  struct Chunk {
+    explicit Chunk(std::size_t bytes) : memory(new std::byte[bytes]), frames({memory.get(), bytes}) {}
+    std::unique_ptr<std::byte[]> memory;
+    TickArena frames;
+  };
+
+  std::list<Chunk> chunks_;
   std::vector<Entry> entries_;
 };
 

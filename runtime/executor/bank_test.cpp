@@ -88,9 +88,7 @@ class BankTest {
   [[nodiscard]] InlineReplayer& replica() { return replica_; }
 
  private:
-  static Genesis genesis() {
-    return {.application = application<Bank>().digest(), .checkpoint_interval = 4, .shard_memory_bytes = 1U << 30U};
-  }
+  static Genesis genesis() { return {{.checkpoint_interval = 4}, application<Bank>().digest()}; }
   const ReplyFrame* next() {
     if (peeked_) replies_.release();
     const auto frame = replies_.peek();
@@ -99,7 +97,7 @@ class BankTest {
   }
 
   MessageBuilder builder_{65536};
-  ByteRing replies_{1U << 20U};
+  ByteRing replies_{4U << 20U};
   MemoryJournal history_;
   InlineReplayer replica_;
   std::uint64_t request_ = 0;

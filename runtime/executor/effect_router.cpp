@@ -39,11 +39,9 @@ bool replies_to_frame(SessionEvent event) {
 
 }  // namespace
 
-EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager)
-    : options_(options),
-      shards_(genesis.shards),
-      session_manager_(session_manager),
-      mailboxes_{Mailbox(genesis), Mailbox(genesis)} {
+EffectRouter::EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager,
+                           Backlog& backlog)
+    : options_(options), shards_(genesis.shards), session_manager_(session_manager), backlog_(backlog) {
   const std::size_t longest = effect_bytes(genesis.message_bytes);
   for (const ByteRing* ring : options_.replies) {
     LOCKSTEP_ASSERT(ring->max_frame_bytes() >= longest, "reply ring must fit the largest message");
@@ -82,11 +80,7 @@ bool EffectRouter::put(const EffectHeader& effect) {
 
 /// Routes a reply through the shard that received the request. Only that shard replies to the client.
 bool EffectRouter::put_session_reply(const EffectHeader& effect) {
-  if (effect.origin != outbox_.shard) {
-    // Executors exchange no messages after the batch's last delivery round, so a failure report cannot be forwarded
-    // then. The client instead gets an empty reply at the end of the next batch that leaves no messages undelivered.
-    return outbox_.after_last_round || put_message(effect);
-  }
+  if (effect.origin != outbox_.shard) return put_message(effect);
   const SessionManager::Recipient* const to = session_manager_.recipient(effect);
   if (to == nullptr) return true;
   if (!put_frame(*to, effect)) return false;
@@ -120,15 +114,15 @@ bool EffectRouter::put_message(const EffectHeader& effect) {
   const std::span frame(reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length));
   const std::uint32_t shard = receiving_shard(effect, shards_);
   const std::uint32_t owner = executor_of(shard, options_.executors);
-  sent_ = true;
   if (owner == options_.index) {
-    mailboxes_[round_ % 2].add(shard, frame);
-    return true;
+    mailboxes_[pass_ % 2].add(shard, frame);
+  } else {
+    const Peer& peer = peers_[owner < options_.index ? owner : owner - 1];
+    const std::span<std::byte> buffer = peer.outbound->claim(frame.size());
+    if (buffer.empty()) return false;
+    std::memcpy(buffer.data(), frame.data(), frame.size());
   }
-  const Peer& peer = peers_[owner < options_.index ? owner : owner - 1];
-  const std::span<std::byte> buffer = peer.outbound->claim(frame.size());
-  if (buffer.empty()) return false;
-  std::memcpy(buffer.data(), frame.data(), frame.size());
+  backlog_.note_sent(outbox_.shard, effect);
   return true;
 }
 
@@ -141,12 +135,12 @@ void EffectRouter::publish() {
 void EffectRouter::take_inbound() {
   for (Peer& peer : peers_) {
     for (auto frame = peer.inbound->peek(); !frame.empty(); frame = peer.inbound->peek()) {
-      if (frame.size() == sizeof(RoundMarker)) {
-        peer.sent[peer.rounds_closed % 2] = frame_at<RoundMarker>(frame).sent != 0;
-        ++peer.rounds_closed;
+      if (frame.size() == sizeof(PassReport)) {
+        peer.reports[peer.passes_closed % 2] = frame_at<PassReport>(frame);
+        ++peer.passes_closed;
       } else {
         const std::uint32_t shard = receiving_shard(frame_at<EffectHeader>(frame), shards_);
-        mailboxes_[peer.rounds_closed % 2].add(shard, frame);
+        mailboxes_[peer.passes_closed % 2].add(shard, frame);
       }
       peer.inbound->release();
       ++progress_;
@@ -155,30 +149,28 @@ void EffectRouter::take_inbound() {
   }
 }
 
-bool EffectRouter::close_round() {
-  for (; next_marker_ < peers_.size(); ++next_marker_) {
-    const std::span<std::byte> buffer = peers_[next_marker_].outbound->claim(sizeof(RoundMarker));
+bool EffectRouter::close_pass() {
+  for (; next_report_ < peers_.size(); ++next_report_) {
+    const std::span<std::byte> buffer = peers_[next_report_].outbound->claim(sizeof(PassReport));
     if (buffer.empty()) return false;
-    const RoundMarker marker{round_, sent_ ? 1U : 0U};
-    std::memcpy(buffer.data(), &marker, sizeof marker);
+    std::memcpy(buffer.data(), &backlog_.report(), sizeof(PassReport));
     ++progress_;
   }
   publish();
-  next_marker_ = 0;
+  next_report_ = 0;
   return true;
 }
 
-EffectRouter::Round EffectRouter::finish_round() {
+std::optional<PassReport> EffectRouter::finish_pass() {
   take_inbound();
-  bool any_sent = sent_;
+  PassReport all = backlog_.report();
   for (const Peer& peer : peers_) {
-    if (peer.rounds_closed <= round_) return Round::open;
-    any_sent = any_sent || peer.sent[round_ % 2];
+    if (peer.passes_closed <= pass_) return std::nullopt;
+    all.merge(peer.reports[pass_ % 2]);
   }
-  if (any_sent) mailboxes_[round_ % 2].sort();
-  ++round_;
-  sent_ = false;
-  return any_sent ? Round::has_messages : Round::empty;
+  if (all.sent) mailboxes_[pass_ % 2].sort(all.out_of_order);
+  ++pass_;
+  return all;
 }
 
 }  // namespace lockstep

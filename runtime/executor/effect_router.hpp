@@ -4,19 +4,21 @@
 /// Routes the output of one executor's handlers: replies go to the client I/O threads, and actor messages go to the
 /// executor that owns the target actor. It also receives the other executors' messages.
 ///
-/// Messages are delivered in rounds. At the end of a round, each executor reports to all others whether it sent any
-/// message and waits for their reports, so all agree on whether another round is needed. Applications that send no
-/// actor messages skip this barrier.
+/// Messages are delivered in passes (see backlog.hpp). At the end of a pass, each executor sends a PassReport to all
+/// others and waits for theirs, so all agree on whether another pass is needed. Applications that send no actor
+/// messages skip this barrier.
 ///
 /// No call blocks. Executor thread only.
 
 #include <cstddef>
 #include <cstdint>
+#include <optional>
 #include <span>
 #include <vector>
 
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/backlog.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/ring/byte_ring.hpp"
 
@@ -35,17 +37,10 @@ class EffectRouter {
   /// Replies and actor messages that are waiting to be sent.
   struct Outbox {
     std::span<const std::byte> effects = {};
-    std::uint32_t shard = 0;  ///< Shard that produced the effects. Used only to route replies to durable sessions.
-    bool after_last_round = false;
+    std::uint32_t shard = 0;  ///< Shard that produced the effects.
   };
 
-  enum class Round : std::uint8_t {
-    open,          ///< Another executor may still send messages in this delivery round.
-    empty,         ///< No executor sent a message.
-    has_messages,  ///< At least one message was sent in this round, not necessarily to this executor.
-  };
-
-  EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager);
+  EffectRouter(const Options& options, const Genesis& genesis, SessionManager& session_manager, Backlog& backlog);
 
   /// Queues effects, which must stay valid until flush() returns true. The previous effects must have been flushed.
   void post(const Outbox& outbox) { outbox_ = outbox; }
@@ -56,24 +51,24 @@ class EffectRouter {
   /// Moves the messages received from other executors into the local mailboxes.
   void take_inbound();
 
-  /// Signals the end of this delivery round to all other executors. Returns false if a ring is full; retry later.
-  [[nodiscard]] bool close_round();
-  /// Returns Round::open until all executors have called close_round(), then starts the next delivery round.
-  [[nodiscard]] Round finish_round();
-  /// Returns the previous round's actor messages in delivery order. Call clear_received() before close_round().
-  [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(round_ - 1) % 2].entries(); }
-  void clear_received() { mailboxes_[(round_ - 1) % 2].clear(); }
+  /// Signals the end of this pass to all other executors. Returns false if a ring is full; retry later.
+  [[nodiscard]] bool close_pass();
+  /// Returns nullopt until all executors have called close_pass(). Then returns their merged reports.
+  [[nodiscard]] std::optional<PassReport> finish_pass();
+  /// Returns the previous pass's actor messages in delivery order. Call clear_received() before close_pass().
+  [[nodiscard]] std::span<const Mailbox::Entry> received() const { return mailboxes_[(pass_ - 1) % 2].entries(); }
+  void clear_received() { mailboxes_[(pass_ - 1) % 2].clear(); }
 
-  /// Returns the number of effects and RoundMarkers sent or received.
+  /// Returns the number of effects and PassReports sent or received.
   [[nodiscard]] std::uint64_t progress() const { return progress_; }
 
  private:
-  /// The rings to and from another executor, and the number of delivery rounds that it has finished.
+  /// The rings to and from another executor, and the number of passes that it has finished.
   struct Peer {
     ByteRing* inbound = nullptr;
     ByteRing* outbound = nullptr;
-    std::uint64_t rounds_closed = 0;
-    bool sent[2] = {};  ///< Whether that executor sent any message in a round, indexed by round mod 2.
+    std::uint64_t passes_closed = 0;
+    PassReport reports[2] = {};  ///< That executor's last two reports, indexed by pass mod 2.
   };
 
   [[nodiscard]] bool put(const EffectHeader& effect);
@@ -84,16 +79,16 @@ class EffectRouter {
   Options options_;
   std::uint32_t shards_;
   SessionManager& session_manager_;
+  Backlog& backlog_;
   std::vector<Peer> peers_;
   Outbox outbox_;
   std::uint32_t unpublished_ = 0;
   std::uint64_t progress_ = 0;
 
-  // Messages sent in round n are buffered in mailbox n mod 2 and delivered in round n + 1.
-  std::uint64_t round_ = 0;
+  // Messages sent in pass n are buffered in mailbox n mod 2 and delivered in pass n + 1.
+  std::uint64_t pass_ = 0;
   Mailbox mailboxes_[2];
-  bool sent_ = false;
-  std::size_t next_marker_ = 0;
+  std::size_t next_report_ = 0;
 };
 
 }  // namespace lockstep

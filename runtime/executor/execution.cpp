@@ -16,11 +16,7 @@ namespace {
 
 constexpr std::size_t reply_ring_bytes = 4U << 20;
 constexpr std::size_t query_ring_bytes = 1U << 20;
-
-/// Sizes a ring for four maximum-size messages. Two are required; the extra room lets the sender run ahead.
-std::size_t message_ring_bytes(const Genesis& genesis) {
-  return std::bit_ceil(std::size_t{4} * effect_bytes(genesis.message_bytes));
-}
+constexpr std::size_t message_ring_bytes = 2U << 20;
 
 /// Startup allocations may use at most 1/memory_share of physical memory.
 constexpr std::uint64_t memory_share = 2;
@@ -39,7 +35,8 @@ std::uint64_t Execution::memory_bytes(const Application& application, const Gene
   const std::uint64_t executors = options.executors;
   std::uint64_t bytes = std::uint64_t{options.slabs} * options.max_batch_bytes;
   bytes += executors * options.perimeters * (reply_ring_bytes + query_ring_bytes);
-  if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes(genesis);
+  if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes;
+  bytes += executors * 2 * genesis.message_bytes;  // Each executor encodes a message and then stages a copy.
   return bytes;
 }
 
@@ -67,10 +64,10 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
   if (options.executors > 1 && application.has_sends())
-    message_rings_.emplace(options.executors, message_ring_bytes(genesis));
+    message_rings_.emplace(options.executors, message_ring_bytes, genesis.message_bytes);
   for (std::uint32_t i = 0; i < options.executors * options.perimeters; ++i) {
-    replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes));
-    queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes));
+    replies_.push_back(std::make_unique<ByteRing>(reply_ring_bytes, effect_bytes(genesis.message_bytes)));
+    queries_.push_back(std::make_unique<ByteRing>(query_ring_bytes, options.max_batch_bytes));
   }
   for (std::uint32_t i = 0; i < options.executors; ++i) {
     Executor::Options parts;

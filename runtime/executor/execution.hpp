@@ -40,7 +40,7 @@ class Execution {
     std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
   };
 
-  /// Checks that the host has enough memory and address space, because the constructor aborts otherwise. The error
+  /// Checks that the host has enough memory, because the constructor aborts otherwise. The error
   /// states the required amount and the settings to reduce.
   [[nodiscard]] static Result<void> require_capacity(const Application& application, const Genesis& genesis,
                                                      const Options& options);

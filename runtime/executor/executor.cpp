@@ -12,12 +12,13 @@ Executor::Executor(const Options& options)
     : options_(options),
       host_(*options.application, options.genesis, options.index, options.executors),
       session_manager_(host_, options.genesis),
+      backlog_(options.genesis),
       router_({.index = options.index,
                .executors = options.executors,
                .has_sends = options.application->has_sends(),
                .message_rings = options.message_rings,
                .replies = options.replies},
-              options.genesis, session_manager_) {}
+              options.genesis, session_manager_, backlog_) {}
 
 bool Executor::step(const BatchView& batch, bool take_snapshot) {
   if (phase_ == Phase::idle) {
@@ -41,8 +42,6 @@ void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
-  pending_shards_.assign(deferred_.rbegin(), deferred_.rend());
-  deferred_.clear();
   due_.clear();
   next_due_ = 0;
   while (host_.earliest_deadline_ns() <= batch_.first_time_ns) due_.push_back(host_.timers().pop());
@@ -64,13 +63,13 @@ bool Executor::advance() {
       return run_records();
     case Phase::messages:
       return run_messages();
-    case Phase::close_round:
-      return close_round();
+    case Phase::backlog:
+      run_backlog();
+      return true;
+    case Phase::close_pass:
+      return close_pass();
     case Phase::await_peers:
       return await_peers();
-    case Phase::defer:
-      defer();
-      return true;
     case Phase::settle:
       settle();
       return true;
@@ -81,20 +80,14 @@ bool Executor::advance() {
 }
 
 void Executor::run_deferred() {
-  if (!frames_.empty()) {
-    const std::span<const std::byte> frame = frames_.first(effect_bytes(frame_at<EffectHeader>(frames_).length));
-    frames_ = frames_.subspan(frame.size());
-    deliver_frame(frame, batch_.first_time_ns);
-    if (!frames_.empty()) return;
-    host_.shard(pending_shards_.back()).drop_deferred();
-    pending_shards_.pop_back();
-    return;
-  }
-  if (pending_shards_.empty()) {
+  if (deferred_.empty()) {
     phase_ = Phase::timers;
     return;
   }
-  frames_ = host_.shard(pending_shards_.back()).deferred();
+  Shard& shard = host_.shard(deferred_.back());
+  accept_frame(shard.number(), shard.deferred(), batch_.first_time_ns);
+  shard.drop_deferred();
+  if (shard.deferred().empty()) deferred_.pop_back();
 }
 
 void Executor::run_timers() {
@@ -102,11 +95,20 @@ void Executor::run_timers() {
     phase_ = Phase::records;
     return;
   }
-  std::optional<Delivery> timer = host_.take_timer(due_[next_due_++], batch_.first_time_ns);
+  const TimerIndex::Entry& entry = due_[next_due_++];
+  const std::uint32_t shard = home_of(entry.actor, options_.genesis.shards).shard;
+  if (backlog_.must_wait(shard)) return backlog_.add(shard, batch_.first_seq, entry);
+  run_timer(entry);
+}
+
+void Executor::run_timer(const TimerIndex::Entry& entry) {
+  std::optional<Delivery> timer = host_.take_timer(entry, batch_.first_time_ns);
   if (!timer) return;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
+  // A batch's timers share one cause_seq. The request number gives each timer its own CascadeId.
+  if (timer->session == 0) timer->request = home.hash + static_cast<std::uint64_t>(entry.id);
   router_.post({deliver(*timer, home), home.shard});
 }
 
@@ -114,7 +116,7 @@ bool Executor::run_records() {
   while (const std::optional<RecordView> record = records_.next()) {
     switch (record->header->kind) {
       case RecordKind::message:
-        run_request(*record->header, record->payload);
+        accept_request(*record);
         break;
       case RecordKind::session_open:
       case RecordKind::session_close:
@@ -131,20 +133,24 @@ bool Executor::run_records() {
     }
     if (!router_.flush()) return false;
   }
-  phase_ = Phase::close_round;
+  phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
 }
 
-void Executor::run_request(const RecordHeader& header, std::span<const std::byte> payload) {
-  const Address target{header.actor_type, 0, header.key};
-  const Home home = home_of(target, options_.genesis.shards);
+/// Deduplicates the request at its position in the batch, even if its handler has to wait.
+void Executor::accept_request(const RecordView& record) {
+  const RecordHeader& header = *record.header;
+  const Home home = home_of({header.actor_type, 0, header.key}, options_.genesis.shards);
   if (!host_.owns(home.shard)) return;
-  const bool durable = is_durable(header.session);
-  if (durable && !session_manager_.admit(header, home.shard)) {
-    router_.post({session_manager_.admission_reply(), home.shard});
-    return;
-  }
-  const Delivery delivery{.target = target,
+  if (is_durable(header.session) && !session_manager_.admit(header, home.shard))
+    return router_.post({session_manager_.admission_reply(), home.shard});
+  if (backlog_.must_wait(home.shard)) [[unlikely]]
+    return backlog_.add(home.shard, header.seq, record);
+  run_request(header, record.payload, home);
+}
+
+void Executor::run_request(const RecordHeader& header, std::span<const std::byte> payload, const Home& home) {
+  const Delivery delivery{.target = {header.actor_type, 0, header.key},
                           .message_type = header.message_type,
                           .payload = payload,
                           .cause_seq = header.seq,
@@ -153,7 +159,7 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
                           .request = header.request,
                           .origin = home.shard};
   std::span<const std::byte> effects = deliver(delivery, home);
-  if (durable) {
+  if (is_durable(header.session)) {
     effects = session_manager_.settle(delivery, effects);
   } else if (effects.empty()) {
     effects = empty_reply(header.session, header.request);
@@ -164,61 +170,67 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
 bool Executor::run_messages() {
   const std::span<const Mailbox::Entry> entries = router_.received();
   while (next_message_ < entries.size()) {
-    const EffectHeader& effect = *entries[next_message_++].effect;
-    deliver_frame({reinterpret_cast<const std::byte*>(&effect), effect_bytes(effect.length)}, effect.cause_time_ns);
+    const Mailbox::Entry& entry = entries[next_message_++];
+    accept_frame(entry.shard, entry.frame(), entry.effect->cause_time_ns);
     if (!router_.flush()) return false;
   }
   router_.clear_received();
-  phase_ = Phase::close_round;
+  phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
 }
 
-bool Executor::close_round() {
-  if (!router_.close_round()) return false;
+void Executor::accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns) {
+  // A forwarded reply runs no handler, so it never has to wait.
+  if (backlog_.must_wait(shard) && frame_at<EffectHeader>(frame).kind == EffectKind::send) [[unlikely]]
+    return backlog_.add_message(shard, frame, stamp_ns);
+  deliver_frame(frame, stamp_ns);
+}
+
+void Executor::run_backlog() {
+  const std::optional<Backlog::Work> work = backlog_.take();
+  if (!work) {
+    phase_ = Phase::close_pass;
+  } else if (const auto* const message = std::get_if<Backlog::Message>(&*work)) {
+    deliver_frame(message->frame, message->stamp_ns);
+  } else if (const auto* const record = std::get_if<RecordView>(&*work)) {
+    const RecordHeader& header = *record->header;
+    run_request(header, record->payload, home_of({header.actor_type, 0, header.key}, options_.genesis.shards));
+  } else {
+    run_timer(std::get<TimerIndex::Entry>(*work));
+  }
+}
+
+bool Executor::close_pass() {
+  if (!router_.close_pass()) return false;
   phase_ = Phase::await_peers;
   return true;
 }
 
 bool Executor::await_peers() {
-  const EffectRouter::Round round = router_.finish_round();
-  if (round == EffectRouter::Round::open) return false;
-  ++batch_round_;
+  const std::optional<PassReport> all = router_.finish_pass();
+  if (!all) return false;
+  backlog_.next_pass(*all);
+  if (!all->round_unfinished) ++batch_round_;
   next_message_ = 0;
-  if (round == EffectRouter::Round::empty) {
-    phase_ = Phase::settle;
+  if (all->sent && batch_round_ < options_.genesis.max_rounds) {
+    phase_ = Phase::messages;
   } else {
-    phase_ = batch_round_ < options_.genesis.max_rounds ? Phase::messages : Phase::defer;
+    defer();
+    phase_ = all->sent ? Phase::checkpoint : Phase::settle;
   }
   return true;
 }
 
-/// Saves the batch's undelivered actor messages for the next batch. Messages beyond shard_deferred_bytes fail instead.
+/// Saves the batch's undelivered actor messages, if any, for the next batch.
 void Executor::defer() {
-  const std::span<const Mailbox::Entry> entries = router_.received();
-  if (next_deferred_ == entries.size()) {
-    router_.clear_received();
-    next_deferred_ = 0;
-    phase_ = Phase::checkpoint;
-    return;
-  }
-  const std::uint32_t number = entries[next_deferred_].shard;
-  if (deferred_.empty() || deferred_.back() != number) {
-    std::uint64_t bytes = 0;
-    std::size_t end = next_deferred_;
-    while (end < entries.size() && entries[end].shard == number) {
-      const std::size_t frame = effect_bytes(entries[end].effect->length);
-      if (bytes + frame > options_.genesis.shard_deferred_bytes) break;
-      bytes += frame;
-      ++end;
-    }
-    host_.shard(number).defer(entries.subspan(next_deferred_, end - next_deferred_));
-    deferred_.push_back(number);
-    next_deferred_ = end;
-    return;
-  }
-  router_.post({.effects = host_.drop(*entries[next_deferred_++].effect, number, TrapKind::shard_budget),
-                .shard = number,
-                .after_last_round = true});
+  const auto keep = [this](std::uint32_t number, std::span<const std::byte> frame) {
+    Shard& shard = host_.shard(number);
+    if (shard.deferred().empty()) deferred_.push_back(number);
+    shard.defer(frame);
+  };
+  backlog_.end_batch(keep);
+  for (const Mailbox::Entry& entry : router_.received()) keep(entry.shard, entry.frame());
+  router_.clear_received();
 }
 
 /// Completes outstanding requests with an empty reply. No actor messages remain, so no other reply can arrive.
@@ -322,6 +334,7 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
                           .cause_seq = effect.cause_seq,
                           .stamp_ns = stamp_ns,
                           .sender = effect.sender(),
+                          .is_runaway = backlog_.is_runaway(effect),
                           .session = effect.session,
                           .request = effect.request,
                           .origin = effect.origin,

@@ -6,7 +6,8 @@
 /// A batch runs in rounds, and the node's executors wait for each other after each round. The first round handles actor
 /// messages left over from the previous batch, then due timers, then the batch's records. Each later round delivers the
 /// messages sent in the round before. If a round sends none, the batch ends and unanswered requests get an empty reply.
-/// Otherwise it ends after `max_rounds`, and undelivered messages carry over to the next batch.
+/// Otherwise it ends after `max_rounds`, and undelivered messages carry over to the next batch. A round that
+/// sends many messages is split into passes (see backlog.hpp). No message is dropped.
 ///
 /// A handler's output is queued before the next handler runs. If an outgoing queue is full, step() drains the incoming
 /// queues before returning, so that two executors cannot deadlock.
@@ -26,6 +27,7 @@
 #include "runtime/core/next_due.hpp"
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/backlog.hpp"
 #include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/session_manager.hpp"
@@ -101,9 +103,9 @@ class Executor {
     timers,
     records,
     messages,
-    close_round,
+    backlog,
+    close_pass,
     await_peers,
-    defer,
     settle,
     checkpoint
   };
@@ -112,10 +114,14 @@ class Executor {
   [[nodiscard]] bool advance();
   void run_deferred();
   void run_timers();
+  void run_timer(const TimerIndex::Entry& entry);
   [[nodiscard]] bool run_records();
-  void run_request(const RecordHeader& header, std::span<const std::byte> payload);
+  void accept_request(const RecordView& record);
+  void run_request(const RecordHeader& header, std::span<const std::byte> payload, const Home& home);
   [[nodiscard]] bool run_messages();
-  [[nodiscard]] bool close_round();
+  void accept_frame(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
+  void run_backlog();
+  [[nodiscard]] bool close_pass();
   [[nodiscard]] bool await_peers();
   void defer();
   void settle();
@@ -131,6 +137,7 @@ class Executor {
   Options options_;
   ActorHost host_;
   SessionManager session_manager_;
+  Backlog backlog_;
   EffectRouter router_;
 
   // State of the current batch.
@@ -139,13 +146,10 @@ class Executor {
   bool take_snapshot_ = false;
   RecordCursor records_{{}};
   std::uint32_t batch_round_ = 0;
-  std::vector<std::uint32_t> pending_shards_;  // Shards with messages left from the previous batch, in reverse order.
-  std::span<const std::byte> frames_;          // The current shard's undelivered messages from the previous batch.
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
   std::size_t next_message_ = 0;
-  std::size_t next_deferred_ = 0;
-  std::vector<std::uint32_t> deferred_;  // Shards that defer messages to the next batch.
+  std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
 
   EffectHeader empty_reply_;
   std::int64_t executed_ns_ = 0;

@@ -47,8 +47,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
   constexpr std::uint64_t per_batch = 1000;
   constexpr std::uint64_t batches = 50;
   constexpr std::uint64_t messages = 1'000'000;
-  const Genesis genesis{
-      .application = application<Busy>().digest(), .checkpoint_interval = 1024, .shard_memory_bytes = 1U << 30U};
+  const Genesis genesis{{.checkpoint_interval = 1024}, application<Busy>().digest()};
   MemoryJournal history(genesis, 0, 0);
   MessageBuilder builder(4096);
   for (std::uint64_t i = 0; i < batches * per_batch; ++i) {
@@ -58,7 +57,7 @@ TEST_CASE("an executor allocates nothing while it runs a million messages") {
                 builder.encode<Deposit>(i, 1), 0);
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
-  ByteRing replies(1U << 20U);
+  ByteRing replies(4U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
   Executor executor(
       {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});
@@ -90,8 +89,7 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
   constexpr std::uint64_t sessions = 16;
   constexpr std::uint64_t per_batch = 1000;
   constexpr std::uint64_t batches = 60;
-  const Genesis genesis{
-      .application = application<Busy>().digest(), .checkpoint_interval = 1024, .shard_memory_bytes = 1U << 30U};
+  const Genesis genesis{{.checkpoint_interval = 1024}, application<Busy>().digest()};
   MemoryJournal history(genesis, 0, 0);
   std::vector<std::uint64_t> numbers;
   numbers.reserve(sessions);
@@ -111,7 +109,7 @@ TEST_CASE("an executor allocates nothing while it handles durable session reques
                 builder.encode<Deposit>(n % 1000, 1), 0);
     if (i % per_batch == per_batch - 1) history.seal(0);
   }
-  ByteRing replies(1U << 20U);
+  ByteRing replies(4U << 20U);
   CheckpointCollector collector(genesis.shards, 1, genesis_digest(genesis));
   Executor executor(
       {.application = &application<Busy>(), .genesis = genesis, .replies = {&replies}, .collector = &collector});

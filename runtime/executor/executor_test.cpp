@@ -215,18 +215,6 @@ TEST_CASE("a handler that does not reply produces no_reply") {
   CHECK(test.run.replies.back().request == 2);
 }
 
-TEST_CASE("a handler fails once its shard has reached the per-batch limit on replies and messages") {
-  Genesis genesis = workload_genesis();
-  genesis.shard_effects = genesis.handler_effects;
-  WorkerFixture test(genesis);
-  for (std::uint32_t i = 0; i <= genesis.shard_effects; ++i) test.load.add(Op::reply, 1, 0, 0);
-  test.run.run(test.load.seal());
-  CHECK(test.run.last_trap() == TrapKind::shard_budget);
-  CHECK(test.run.replies[test.run.replies.size() - 2].outcome == Outcome::reply);
-  test.submit(Op::reply);
-  CHECK(test.run.replies.back().outcome == Outcome::reply);  // The budget resets for each batch.
-}
-
 TEST_CASE("a long chain of actor messages continues in later batches with any number of executors") {
   Workload load(1);
   load.add(Op::pass, 1, 20, 5);
@@ -252,22 +240,15 @@ TEST_CASE("a long chain of actor messages continues in later batches with any nu
   }
 }
 
-TEST_CASE("actor messages that overflow the queue for the next batch are dropped and reported as failures") {
+TEST_CASE("every actor message that is deferred to a later batch is delivered") {
   Genesis genesis = workload_genesis();
-  genesis.shard_deferred_bytes = 4096;
   genesis.max_rounds = 4;
-  genesis.shard_effects = 4096;
-  genesis.shard_effect_bytes = 1U << 20U;
   Workload load(1);
   for (int i = 0; i < 40; ++i) load.add(Op::spread, 1, 8, 5);
-  load.seal();
+  for (int i = 0; i < 3; ++i) load.seal();
   Run one(1, genesis);
   one.run(load.history());
-  const auto dropped = std::ranges::count_if(one.replies, [](const Reply& reply) {
-    return reply.outcome == Outcome::trapped && reply.detail == static_cast<std::uint32_t>(TrapKind::shard_budget);
-  });
-  CHECK(dropped > 0);
-  CHECK(one.replica.next_due_ns() == NextDue::messages_deferred);
+  CHECK(std::ranges::count(one.replies, Outcome::reply, &Reply::outcome) == 40 * 256);
   Run two(2, genesis);
   two.run(load.history());
   CHECK(two.replica.end() == one.replica.end());
@@ -276,8 +257,6 @@ TEST_CASE("actor messages that overflow the queue for the next batch are dropped
 
 TEST_CASE("executors do not deadlock on full message rings") {
   Genesis genesis = workload_genesis();
-  genesis.shard_effects = 1U << 16U;
-  genesis.shard_effect_bytes = 64U << 20U;
   genesis.max_rounds = 12;
   Workload load(3);
   for (int i = 0; i < 100; ++i) load.add(Op::spread, static_cast<std::uint64_t>(i), 9, 50);

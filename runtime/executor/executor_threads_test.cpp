@@ -26,7 +26,7 @@ std::size_t drain(ByteRing& ring) {
 
 struct Node {
   Node(std::uint32_t executors, const Genesis& genesis)
-      : message_rings(executors, 2048), collector(genesis.shards, executors, genesis_digest(genesis)) {
+      : message_rings(executors, 2048, 0), collector(genesis.shards, executors, genesis_digest(genesis)) {
     for (std::uint32_t index = 0; index < executors; ++index) {
       replies.push_back(std::make_unique<ByteRing>(2048));
       hosts.push_back(std::make_unique<Executor>(Executor::Options{.application = &workload(),

@@ -58,7 +58,7 @@ struct Lines final : LogSink {
 class History {
  public:
   explicit History(const Application& application)
-      : application_(application), history_({.application = application.digest()}, 0, 0), builder_(8192) {}
+      : application_(application), history_(Genesis({}, application.digest()), 0, 0), builder_(8192) {}
 
   template <class M, class A, class... Args>
   void add(Ref<A> to, const Args&... fields) {

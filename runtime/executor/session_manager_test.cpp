@@ -267,9 +267,9 @@ TEST_CASE("a session ends when it expires or its own connection closes it; other
   CHECK(one.run.received.empty());
 }
 
-TEST_CASE("shard_session_bytes limits the number of sessions") {
+TEST_CASE("max_sessions limits the number of sessions") {
   Genesis genesis = workload_genesis();
-  genesis.shard_session_bytes = 64U << 10U;
+  genesis.max_sessions = 64;
   Fixture one(genesis);
   for (int i = 1; i < 64; ++i) one.load.open_session(secret, route_a);
   one.seal();
@@ -282,7 +282,7 @@ TEST_CASE("shard_session_bytes limits the number of sessions") {
 
 TEST_CASE("a reply that does not fit the cache is sent once and its request never runs again") {
   Genesis genesis = workload_genesis();
-  genesis.shard_session_bytes = 64U << 10U;
+  genesis.session_reply_bytes = 4096;
   Fixture one(genesis);
   std::uint64_t request = 0;
   Response again;

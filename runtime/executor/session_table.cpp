@@ -36,7 +36,11 @@ bool holds(const Ring<SessionRequest>& requests, std::uint32_t index, std::uint6
 
 }  // namespace
 
-SessionTable::SessionTable(Arena& arena) : arena_(arena), slots_(initial_slots) {
+SessionTable::SessionTable(Arena& arena, const Genesis& genesis)
+    : arena_(arena),
+      max_sessions_(genesis.max_sessions),
+      session_reply_bytes_(genesis.session_reply_bytes),
+      slots_(initial_slots) {
   waiting_.reserve(first_waiting);
   const FinalStep step(arena_);
   if (arena_.header().blocks == 0) static_cast<void>(arena_.allocate(sizeof(Sessions)));
@@ -60,7 +64,7 @@ SessionTable::Sessions& SessionTable::writable_sessions() {
 }
 
 bool SessionTable::open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns) {
-  if (size() >= max_sessions()) return false;
+  if (size() >= max_sessions_) return false;
   const FinalStep step(arena_);
   Sessions& all = writable_sessions();
   Session session;
@@ -169,6 +173,7 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
 /// Removes the session's oldest request and its cached reply. The caller must have called before_write() on `session`.
 void SessionTable::drop_oldest(Session& session) {
   const SessionRequest& oldest = session.requests.peek(0);
+  session.reply_bytes -= oldest.length;
   arena_.free(oldest.payload, oldest.length);
   session.requests.pop_front();
 }
@@ -182,17 +187,20 @@ std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number,
   if (!holds(session->requests, index, request)) return std::nullopt;
   if (session->requests.peek(index).state != SessionRequest::State::running) return std::nullopt;
   SessionRequest& entry = session->requests[index];
-  entry.state = keep(entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
+  entry.state = keep(*session, entry, reply) ? SessionRequest::State::replied : SessionRequest::State::lost;
   return Recipient{session->route, entry.epoch == session->epoch ? entry.waiters : 0U};
 }
 
-bool SessionTable::keep(SessionRequest& entry, const Reply& reply) {
+bool SessionTable::keep(Session& session, SessionRequest& entry, const Reply& reply) {
   entry.kind = reply.kind;
   entry.trap = reply.trap;
   entry.message_type = reply.message_type;
   if (reply.payload.empty()) return true;
   const auto bytes = static_cast<std::uint32_t>(reply.payload.size());
+  if (bytes > session_reply_bytes_ - session.reply_bytes) return false;
   if (!has_capacity(bytes, arena_.capacity_bytes() / 2)) return false;
+  arena_.before_write(&session, sizeof session);
+  session.reply_bytes += bytes;
   entry.payload = arena_.allocate(bytes);
   entry.length = bytes;
   std::byte* const to = arena_.at(entry.payload);

@@ -9,9 +9,9 @@
 /// Journal records open and close them identically in every shard.
 ///
 /// The table is stored in a shard arena, so it is hashed, snapshotted and identical on all replicas. Changes are never
-/// rolled back. Cached replies may grow the arena to half of shard_session_bytes, and request entries to three
-/// quarters. The remainder is enough for max_sessions(). A reply that does not fit is marked as lost. The session index
-/// and the list of waiting requests are derived from the arena.
+/// rolled back. Each session may cache session_reply_bytes, whatever other sessions use. A reply that does not fit is
+/// marked as lost. Replies may grow the arena to half of its capacity and request entries to three quarters, so that
+/// opening a session cannot fail in one shard only. The session index and the waiting list are derived from the arena.
 ///
 /// The owning executor calls the table between handlers.
 
@@ -26,6 +26,7 @@
 #include "lockstep/detail/key.hpp"
 #include "lockstep/pool.hpp"
 #include "lockstep/ring.hpp"
+#include "runtime/core/genesis.hpp"
 
 namespace lockstep {
 
@@ -56,8 +57,8 @@ struct Session {
   std::int64_t last_activity_ns = 0;  ///< Timestamp of the session's last record in this shard.
   std::uint64_t ack_below = 0;        ///< The client has acknowledged all lower request numbers.
   std::uint32_t epoch = 0;            ///< Incremented whenever the client resumes the session.
-  std::uint32_t zero = 0;
-  Ring<SessionRequest> requests;  ///< Unacknowledged requests, sorted by request number.
+  std::uint32_t reply_bytes = 0;      ///< Total size of the cached replies.
+  Ring<SessionRequest> requests;      ///< Unacknowledged requests, sorted by request number.
 };
 static_assert(sizeof(Session) == 64);
 
@@ -74,18 +75,14 @@ enum class Verdict : std::uint8_t {
 
 class SessionTable {
  public:
-  /// Arena bytes budgeted per session, excluding its requests.
-  static constexpr std::uint64_t bytes_per_session = 1024;
-
   /// `arena` must be empty or contain a restored table.
-  explicit SessionTable(Arena& arena);
+  SessionTable(Arena& arena, const Genesis& genesis);
   SessionTable(const SessionTable&) = delete;
   SessionTable& operator=(const SessionTable&) = delete;
 
-  [[nodiscard]] std::uint64_t max_sessions() const { return arena_.capacity_bytes() / bytes_per_session; }
   [[nodiscard]] std::size_t size() const { return sessions().size(); }
 
-  /// Opens a session. Returns false if max_sessions() are already open.
+  /// Opens a session. Returns false if max_sessions are already open.
   [[nodiscard]] bool open(std::uint64_t number, std::uint64_t secret, std::uint64_t route, std::int64_t stamp_ns);
   /// Redirects the session's replies to the connection `route`. Returns the previous connection, or nullopt if the
   /// session is unknown or the secret is wrong.
@@ -159,7 +156,7 @@ class SessionTable {
   [[nodiscard]] Admission admit_known(Session& session, std::uint32_t index);
   [[nodiscard]] bool insert(Session& session, std::uint64_t request);
   void drop_oldest(Session& session);
-  [[nodiscard]] bool keep(SessionRequest& entry, const Reply& reply);
+  [[nodiscard]] bool keep(Session& session, SessionRequest& entry, const Reply& reply);
   [[nodiscard]] bool has_capacity(std::uint64_t bytes, std::uint64_t limit_bytes) const;
   void add_slot(const Slot& slot);
   void remove_slot(Slot* slot);
@@ -167,6 +164,8 @@ class SessionTable {
   [[nodiscard]] std::size_t home_of(std::uint64_t number) const;
 
   Arena& arena_;
+  std::uint32_t max_sessions_;
+  std::uint32_t session_reply_bytes_;
   std::vector<Slot> slots_;  // Open-addressing hash table of sessions; the size is a power of two.
   Slot last_;                // Caches the last lookup, because reply() usually follows admit().
   std::vector<Waiting> waiting_;

@@ -28,7 +28,8 @@ std::string text_of(const SessionTable::Reply& response) {
 
 /// A table with one session, number 5.
 struct Fixture {
-  explicit Fixture(std::uint64_t capacity_bytes = 1U << 20U) : arena(capacity_bytes), table(arena.arena()) {
+  explicit Fixture(std::uint64_t capacity_bytes = 1U << 20U)
+      : arena(capacity_bytes), table(arena.arena(), Genesis({.max_sessions = 64}, 0)) {
     CHECK(table.open(5, 99, route_a, 10));
   }
   Verdict submit(std::uint64_t request, std::uint32_t ack_distance = 100) {
@@ -138,6 +139,23 @@ TEST_CASE("a reply that does not fit the cache is delivered once, and a retry re
   CHECK(fixture.submit(request + 1, 1) == Verdict::replied);
 }
 
+TEST_CASE("a session that fills its reply cache does not affect other sessions") {
+  StandaloneArena arena;
+  SessionTable table(arena.arena(), Genesis({.session_reply_bytes = 2000}, 0));
+  const auto retry = [&](std::uint64_t session, std::uint64_t request, std::uint32_t ack_distance) {
+    REQUIRE(table.admit(session, request, ack_distance, 20).verdict == Verdict::fresh);
+    REQUIRE(table.reply(session, request, reply(std::string(1000, 'x'))));
+    return table.admit(session, request, ack_distance, 20).verdict;
+  };
+  for (const std::uint64_t session : {5U, 6U}) {
+    REQUIRE(table.open(session, 99, route_a, 10));
+    CHECK(retry(session, 1, 0) == Verdict::replied);
+    CHECK(retry(session, 2, 1) == Verdict::replied);
+    CHECK(retry(session, 3, 2) == Verdict::lost);
+    CHECK(retry(session, 4, 2) == Verdict::replied);  // Acknowledges request 1.
+  }
+}
+
 TEST_CASE("a session table with no room for more requests can still open sessions") {
   Fixture fixture(64U << 10U);
   std::uint64_t request = 0;
@@ -146,7 +164,6 @@ TEST_CASE("a session table with no room for more requests can still open session
   CHECK(fixture.submit(request - 1, UINT16_MAX) == Verdict::attached);
   std::uint64_t number = 100;
   while (fixture.table.open(number, 1, route_a, 10)) ++number;
-  CHECK(fixture.table.size() == fixture.table.max_sessions());
   CHECK(fixture.table.size() == 64);
   CHECK(fixture.submit(request, 1) == Verdict::fresh);
 }
@@ -209,9 +226,9 @@ TEST_CASE("the session table matches a reference model under random operations, 
     Model model;
     // Both tables get the same operations. The second is occasionally rebuilt from a copy of its memory.
     StandaloneArena first(capacity_bytes);
-    SessionTable table(first.arena());
+    SessionTable table(first.arena(), Genesis());
     auto second = std::make_unique<StandaloneArena>(capacity_bytes);
-    auto twin = std::make_unique<SessionTable>(second->arena());
+    auto twin = std::make_unique<SessionTable>(second->arena(), Genesis());
     std::uint64_t next_number = 1;
     for (int step = 0; step < 3000; ++step) {
       const std::uint64_t session = 1 + below(next_number);
@@ -246,7 +263,7 @@ TEST_CASE("the session table matches a reference model under random operations, 
           const std::vector<std::byte> image = second->copy_image();
           twin.reset();
           second = std::make_unique<StandaloneArena>(image, capacity_bytes);
-          twin = std::make_unique<SessionTable>(second->arena());
+          twin = std::make_unique<SessionTable>(second->arena(), Genesis());
           break;
         }
         default: {

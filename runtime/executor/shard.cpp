@@ -4,19 +4,20 @@
 #include <fmt/format.h>
 
 #include <algorithm>
-#include <bit>
 #include <cstring>
 
 namespace lockstep {
 namespace {
 
-/// Rounds a block size up to a power of two, so that one block of every size fits in twice the largest size.
-std::uint32_t message_block_bytes(std::uint64_t actor_message_bytes) {
-  return static_cast<std::uint32_t>(std::bit_ceil(std::max<std::uint64_t>(actor_message_bytes, page_bytes)));
+/// Capacity of the arenas for deferred messages and sessions. No arena can be larger.
+constexpr std::uint64_t own_arena_bytes = 64ULL << 30U;
+
+std::size_t deferred_bytes(const std::byte* block) {
+  return effect_bytes(reinterpret_cast<const EffectHeader*>(block)->length);
 }
 
-std::uint64_t message_arena_bytes(const Genesis& genesis) {
-  return 2 * std::uint64_t{message_block_bytes(genesis.shard_deferred_bytes)} + page_bytes;
+Link& next_deferred(std::byte* block) {
+  return *reinterpret_cast<Link*>(block + deferred_bytes(block));
 }
 
 }  // namespace
@@ -26,10 +27,10 @@ Shard::Shard(std::uint32_t number, const Genesis& genesis, WriteBarrier& barrier
       genesis_(genesis),
       barrier_(barrier),
       memory_(genesis.shard_memory_bytes, barrier),
-      messages_(memory_.create_internal(message_arena_bytes(genesis))) {
+      messages_(memory_.create_internal(own_arena_bytes)) {
   static_cast<void>(own_arena().allocate(sizeof(ActorMessageHeader)));
   barrier_.commit();
-  sessions_.emplace(memory_.create_internal(genesis.shard_session_bytes));
+  sessions_.emplace(memory_.create_internal(own_arena_bytes), genesis_);
 }
 
 Actor& Shard::select(std::uint32_t actor_number) {
@@ -60,7 +61,7 @@ void Shard::remove(const Address& address, std::uint64_t hash) {
 
 Result<void> Shard::restore_own(std::uint32_t index, std::uint64_t image_bytes, const ShardMemory::Fill& fill) {
   LOCKSTEP_TRY(memory_.restore(index, image_bytes, fill));
-  if (index == session_arena) sessions_.emplace(memory_.arena(session_arena));
+  if (index == session_arena) sessions_.emplace(memory_.arena(session_arena), genesis_);
   return {};
 }
 
@@ -83,34 +84,33 @@ Shard::ActorMessageHeader& Shard::deferred_messages() const {
   return *reinterpret_cast<ActorMessageHeader*>(own_arena().at(Arena::first_block));
 }
 
-void Shard::defer(std::span<const Mailbox::Entry> entries) {
-  std::uint64_t bytes = 0;
-  for (const Mailbox::Entry& entry : entries) bytes += effect_bytes(entry.effect->length);
-  if (bytes == 0) return;
+void Shard::defer(std::span<const std::byte> frame) {
   Arena& arena = own_arena();
-  const Link frames = arena.allocate(message_block_bytes(bytes));
-  std::byte* to = arena.at(frames);
-  arena.before_write(to, bytes);
-  for (const Mailbox::Entry& entry : entries) {
-    std::memcpy(to, entry.effect, effect_bytes(entry.effect->length));
-    to += effect_bytes(entry.effect->length);
-  }
-  arena.before_write(&deferred_messages(), sizeof(ActorMessageHeader));
-  deferred_messages() = {frames, 0, bytes};
-  barrier_.commit();
+  const FinalStep step(arena);
+  const Link block = arena.allocate(static_cast<std::uint32_t>(frame.size() + sizeof(Link)));
+  arena.before_write(arena.at(block), frame.size());
+  std::memcpy(arena.at(block), frame.data(), frame.size());
+  ActorMessageHeader& queue = deferred_messages();
+  Link& end = queue.first.is_null() ? queue.first : next_deferred(arena.at(queue.last));
+  arena.before_write(&queue, sizeof queue);
+  arena.before_write(&end, sizeof end);
+  queue.last = end = block;
 }
 
 std::span<const std::byte> Shard::deferred() const {
-  if (deferred_messages().bytes == 0) return {};
-  return {own_arena().at(deferred_messages().frames), deferred_messages().bytes};
+  if (deferred_messages().first.is_null()) return {};
+  const std::byte* const block = own_arena().at(deferred_messages().first);
+  return {block, deferred_bytes(block)};
 }
 
 void Shard::drop_deferred() {
   Arena& arena = own_arena();
-  arena.free(deferred_messages().frames, message_block_bytes(deferred_messages().bytes));
-  arena.before_write(&deferred_messages(), sizeof(ActorMessageHeader));
-  deferred_messages() = {};
-  barrier_.commit();
+  const FinalStep step(arena);
+  ActorMessageHeader& queue = deferred_messages();
+  const Link block = queue.first;
+  arena.before_write(&queue, sizeof queue);
+  queue.first = next_deferred(arena.at(block));
+  arena.free(block, static_cast<std::uint32_t>(deferred_bytes(arena.at(block)) + sizeof(Link)));
 }
 
 }  // namespace lockstep

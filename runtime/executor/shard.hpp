@@ -2,7 +2,7 @@
 #pragma once
 
 /// A set of actors whose messages are totally ordered (docs/reference/determinism.md, "Order"). A shard also holds a
-/// running hash of their output, per-batch resource limits, client sessions and messages postponed to the next batch.
+/// running hash of their output, client sessions and messages postponed to the next batch.
 /// The last two are stored and hashed like actor state.
 ///
 /// Executor thread only. Running out of host memory or address space aborts the process, not just the handler.
@@ -68,21 +68,12 @@ class Shard {
   /// Returns the actor that owns arena `index` of memory(). `index` must be at least own_arenas.
   [[nodiscard]] const Address& owner_of(std::uint32_t index) const { return directory_.address(index - own_arenas); }
 
-  /// Returns how many more effects and effect bytes the shard may produce in `batch`.
-  [[nodiscard]] EffectBudget& budget(std::uint64_t batch) {
-    if (budget_batch_ != batch) {
-      budget_batch_ = batch;
-      budget_ = {genesis_.shard_effects, genesis_.shard_effect_bytes};
-    }
-    return budget_;
-  }
-
   /// Running hash of the shard's output: replies, actor messages and failures.
   Digest effects;
 
-  /// Stores this shard's sorted messages for the next batch. They must fit shard_deferred_bytes.
-  void defer(std::span<const Mailbox::Entry> entries);
-  /// Returns the messages saved by defer(), stored back to back with their headers.
+  /// Appends a message to the queue for the next batch.
+  void defer(std::span<const std::byte> frame);
+  /// Returns the oldest deferred message, or an empty span. drop_deferred() removes that message.
   [[nodiscard]] std::span<const std::byte> deferred() const;
   void drop_deferred();
 
@@ -102,9 +93,8 @@ class Shard {
 
  private:
   struct ActorMessageHeader {  // Locates the messages deferred to the next batch. Stored first in their arena.
-    Link frames;
-    std::uint32_t zero = 0;
-    std::uint64_t bytes = 0;
+    Link first;                // Each block holds a message followed by the Link to the next block.
+    Link last;
   };
 
   /// Index of the internal arena that holds the session table.
@@ -118,8 +108,6 @@ class Shard {
   std::uint32_t number_;
   Genesis genesis_;
   WriteBarrier& barrier_;
-  EffectBudget budget_;
-  std::uint64_t budget_batch_ = 0;
 
   ShardMemory memory_;
   Arena& messages_;

@@ -32,7 +32,8 @@ Intake::Intake(const Application& application, Routes routes, std::size_t max_pa
     LOCKSTEP_ASSERT(sizeof(QueryFrame) + max_payload_bytes <= ring->max_frame_bytes(),
                     "max_payload_bytes must fit a query ring");
   if (routes_.leadership != nullptr && takes_queries())
-    waiting_ = std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes());
+    waiting_ =
+        std::make_unique<ByteRing>(routes_.queries.front()->capacity_bytes(), sizeof(QueryFrame) + max_payload_bytes);
 }
 
 Admission Intake::submit(const InboundMessage& message, std::int64_t arrival_ns) {

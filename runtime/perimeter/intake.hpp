@@ -64,7 +64,7 @@ class Intake {
     Leadership* leadership = nullptr;
   };
 
-  /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in half a ring.
+  /// `application` must outlive this object. A message of `max_payload_bytes` must fit in a batch and in each ring.
   Intake(const Application& application, Routes routes, std::size_t max_payload_bytes);
 
   [[nodiscard]] Admission submit(const InboundMessage& message, std::int64_t arrival_ns);

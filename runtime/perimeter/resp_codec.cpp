@@ -17,6 +17,7 @@ namespace {
 RespLimits limits_for(std::size_t max_payload_bytes) {
   RespLimits limits;
   limits.max_command_bytes = 2 * max_payload_bytes + limits.max_inline_bytes;
+  limits.max_arguments = std::max(limits.max_arguments, max_payload_bytes / 8);
   return limits;
 }
 

@@ -2,7 +2,7 @@
 #pragma once
 
 /// Bounded, wait-free, single-producer single-consumer queue of variable-length frames, written and read in place.
-/// Payloads are contiguous and 16-byte aligned. Only the constructor allocates.
+/// Payloads are contiguous and 16-byte aligned.
 ///
 ///     +-------+--------+---------+---------+   stride = 8 + bytes, rounded up to 16
 ///     | bytes | stride | payload | padding |   The first header is at offset 8, which aligns the payloads.
@@ -11,6 +11,9 @@
 ///
 /// A frame that would cross the end of the buffer wraps to the start, after a padding frame. claim() reserves both or
 /// neither. A stride is at most half the capacity, so any frame fits in an empty ring.
+///
+/// A ring can be constructed to accept larger frames. Their payloads alternate between two separate buffers, which are
+/// allocated on first use. Such a frame has a stride of half the capacity, so at most two are in the ring at once.
 ///
 /// The producer calls claim() for each frame, then publish(). The consumer calls peek() and release() for each frame,
 /// then flush(). The ring does not wake threads or validate headers.
@@ -36,9 +39,10 @@ class ByteRing {
   static constexpr std::size_t min_capacity_bytes = 32;
   static constexpr std::size_t max_capacity_bytes = std::size_t{1} << 31;
 
-  /// Rounds `capacity_bytes` up to a power of two, then allocates and prefaults the buffer.
-  explicit ByteRing(std::size_t capacity_bytes)
-      : storage_(allocate(std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)))) {
+  /// Rounds `capacity_bytes` up to a power of two, then allocates and prefaults the buffer. The ring accepts frames of
+  /// `frame_bytes` even if they exceed half the capacity.
+  explicit ByteRing(std::size_t capacity_bytes, std::size_t frame_bytes = 0)
+      : storage_(allocate(std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)))), large_bytes_(frame_bytes) {
     LOCKSTEP_ASSERT(capacity_bytes <= max_capacity_bytes, "byte ring capacity must not exceed 2 GiB");
     producer_.buffer = consumer_.buffer = storage_.get() + sizeof(Header);
     producer_.mask = consumer_.mask = std::bit_ceil(std::max(capacity_bytes, min_capacity_bytes)) - 1;
@@ -50,7 +54,7 @@ class ByteRing {
   [[nodiscard]] std::size_t capacity_bytes() const { return producer_.mask + 1; }
 
   /// Returns the maximum payload size.
-  [[nodiscard]] std::size_t max_frame_bytes() const { return capacity_bytes() / 2 - sizeof(Header); }
+  [[nodiscard]] std::size_t max_frame_bytes() const { return std::max(inline_bytes(), large_bytes_); }
 
   // Methods for the producer thread.
 
@@ -58,8 +62,8 @@ class ByteRing {
   /// ring is full or `bytes` exceeds max_frame_bytes(). Publish earlier claims before waiting for space.
   [[nodiscard]] std::span<std::byte> claim(std::size_t bytes) {
     LOCKSTEP_ASSERT(bytes != 0, "a frame must not be empty");
-    if (bytes > max_frame_bytes()) [[unlikely]]
-      return {};
+    if (bytes > inline_bytes()) [[unlikely]]
+      return claim_large(bytes);
     const std::uint64_t stride = stride_of(bytes);
     const std::uint64_t to_end = capacity_bytes() - (producer_.next & producer_.mask);
     const std::uint64_t padding = stride <= to_end ? 0 : to_end;
@@ -98,7 +102,10 @@ class ByteRing {
       consumer_.next += header.stride;  // Skip the padding. A published frame always follows it.
       header = header_at(consumer_.next);
     }
-    return {consumer_.buffer + (consumer_.next & consumer_.mask) + sizeof(Header), header.bytes};
+    const std::byte* payload = consumer_.buffer + (consumer_.next & consumer_.mask) + sizeof(Header);
+    if (header.bytes > header.stride - sizeof(Header)) [[unlikely]]
+      std::memcpy(&payload, static_cast<const void*>(payload), sizeof payload);
+    return {payload, header.bytes};
   }
 
   /// Removes the peeked frame. Its space is freed by the next flush(), or when peek() finds the ring empty.
@@ -141,6 +148,22 @@ class ByteRing {
     return (sizeof(Header) + bytes + frame_alignment - 1) & ~std::uint64_t{frame_alignment - 1};
   }
 
+  [[nodiscard]] std::size_t inline_bytes() const { return capacity_bytes() / 2 - sizeof(Header); }
+
+  /// Claims a frame that holds only the address of its payload.
+  [[gnu::cold, gnu::noinline]] std::span<std::byte> claim_large(std::size_t bytes) {
+    if (bytes > large_bytes_) return {};
+    const std::span<std::byte> frame = claim(inline_bytes());
+    if (frame.empty()) return {};
+    large_[0].swap(large_[1]);
+    if (large_[0] == nullptr) large_[0] = std::make_unique_for_overwrite<std::byte[]>(large_bytes_);
+    std::byte* const payload = large_[0].get();
+    const Header header{static_cast<std::uint32_t>(bytes), static_cast<std::uint32_t>(capacity_bytes() / 2)};
+    std::memcpy(frame.data() - sizeof header, &header, sizeof header);
+    std::memcpy(frame.data(), &payload, sizeof payload);
+    return {payload, bytes};
+  }
+
   std::byte* put_header(std::uint32_t bytes, std::uint64_t stride) {
     std::byte* const at = producer_.buffer + (producer_.next & producer_.mask);
     const Header header{bytes, static_cast<std::uint32_t>(stride)};
@@ -160,6 +183,8 @@ class ByteRing {
   ring_detail::Side<std::byte> consumer_;
   ring_detail::PublishedPosition head_;
   std::unique_ptr<std::byte, Deallocate> storage_;
+  std::size_t large_bytes_;
+  std::unique_ptr<std::byte[]> large_[2];
 };
 
 }  // namespace lockstep

@@ -67,6 +67,21 @@ bool consume_some(ByteRing& ring, std::uint64_t& expected) {
   return right;
 }
 
+TEST_CASE("a ring carries frames larger than its capacity, at most two at a time") {
+  ByteRing ring(64, 1000);
+  CHECK(ring.claim(1001).empty());
+  for (std::size_t bytes = 25; bytes <= 1000; bytes += 25) {
+    for (const int fill : {1, 2}) std::memset(ring.claim(bytes).data(), fill, bytes);
+    CHECK(ring.claim(bytes).empty());
+    ring.publish();
+    for (const std::byte fill : {std::byte{1}, std::byte{2}}) {
+      CHECK(static_cast<std::size_t>(std::ranges::count(ring.peek(), fill)) == bytes);
+      ring.release();
+    }
+    ring.flush();
+  }
+}
+
 TEST_CASE("small byte rings match a deque under random operations") {
   for (std::size_t capacity = 32; capacity <= 1024; capacity *= 2) {
     CAPTURE(capacity);

@@ -185,19 +185,16 @@ inline const Application& workload() {
 
 /// Returns cluster settings with limits small enough for tests to reach.
 inline Genesis workload_genesis() {
-  return {.application = workload().digest(),
-          .cluster_seed = 42,
-          .shards = 8,
-          .max_rounds = 6,
-          .checkpoint_interval = 16,
-          .handler_effects = 32,
-          .handler_effect_bytes = 8192,
-          .message_bytes = 256,
-          .handler_write_bytes = 65536,
-          .shard_effects = 256,
-          .shard_effect_bytes = 65536,
-          .shard_memory_bytes = 16U << 20U,
-          .shard_deferred_bytes = 8192};
+  const Limits limits{.shards = 8,
+                      .max_rounds = 6,
+                      .checkpoint_interval = 16,
+                      .message_bytes = 256,
+                      .handler_effects = 32,
+                      .handler_effect_bytes = 8192,
+                      .handler_write_bytes = 65536,
+                      .shard_send_bytes = 1024,
+                      .shard_memory_bytes = 16U << 20U};
+  return {limits, workload().digest(), 42};
 }
 
 class Workload {

@@ -27,7 +27,7 @@ Result<ReplayResult> replay(const char* directory, std::uint32_t executors, bool
   if (genesis->application != actors.digest())
     return fail(ErrorCode::incompatible, "actor layout differs from the build that wrote the journal");
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory));
-  Execution execution(actors, *genesis, {.executors = executors, .max_batch_bytes = 1U << 20});
+  Execution execution(actors, *genesis, {.executors = executors, .max_batch_bytes = 2U << 20});
   SystemClock clock;
   ReplaySettings options;
   options.own_threads = own_threads;

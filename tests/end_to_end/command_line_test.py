@@ -90,7 +90,7 @@ def config_file():
     for words, flags in ((["'two'"], ["--threads", "two"]), (["HOST:PORT"], ["--listen", "nonsense"]),
                          (["HOST:PORT"], ["--resp", "nonsense"]), (["UTF-8"], ["--data", os.fsdecode(b"bad\xff")])):
         fails(2, words, bank, "serve", *flags, "--dump-config")
-    for words, line in ((["max_frame_bytes", "exceeds [batches] max_bytes"], "[limits]\nmax_frame_bytes = 8388608"),
+    for words, line in ((["handler_effect_bytes", "one message"], "[genesis]\nhandler_effect_bytes = 4096"),
                         (["segment_bytes", "multiple of 4096"], "[journal]\nsegment_bytes = 16777217"),
                         (["segment_bytes", "16777216 to"], "[journal]\nsegment_bytes = 65536")):
         with open(path, "w") as file:
@@ -118,13 +118,11 @@ def genesis_is_immutable():
     for _ in range(2):
         assert "[genesis]" not in log_with(shards=16, seed=77, max_rounds=32)
     assert "[genesis]" not in log_with(seed=0)
-    other = log_with(shards=8, seed=5, max_rounds=32, checkpoint_interval=512)
-    warnings = [line for line in other.splitlines() if "[genesis]" in line]
-    assert len(warnings) == 1 and data in warnings[0], other
-    for words in ("shards = 16 (configured: 8)", "seed = 77 (configured: 5)",
-                  "checkpoint_interval = 1024 (configured: 512)"):
-        assert words in warnings[0], other
-    assert "max_rounds" not in warnings[0], other
+    config = work + "/genesis.toml"
+    with open(config, "w") as file:  # 64 is the default number of shards.
+        file.write("[genesis]\nshards = 64\nseed = 5\nmax_rounds = 32\nmessage_bytes = 4096")
+    differing = "seed = 77 (configured: 5), shards = 16 (configured: 64), message_bytes = 1048576 (configured: 4096);"
+    fails(2, [data, differing], bank, "serve", "--data", data, "--config", config)
 
 
 def compare_live_nodes():

@@ -2,6 +2,7 @@
 """The key-value store replies to Redis commands as Redis does.
 usage: kv_commands_test.py KV"""
 
+import signal
 import sys
 import tempfile
 import time
@@ -86,6 +87,17 @@ def flushdb_empties_a_database_larger_than_the_undo_log(redis):
     expect(redis, 0, "DBSIZE")
 
 
+def clients_do_not_share_a_reply_limit(node):
+    value = b"x" * 100_000
+    clients = [Redis(node.port("resp")) for _ in range(50)]
+    assert all(client.ask("SET", "big", value) == "OK" for client in clients)
+    node.process.send_signal(signal.SIGSTOP)  # The pause puts all requests in one batch.
+    for client in clients:
+        client.send(Redis.encode("GET", "big") * 16)
+    node.process.send_signal(signal.SIGCONT)
+    assert all(client.read() == value for client in clients for _ in range(16))
+
+
 def serve_and_check(work, *arguments):
     data = work + "/data"
     with serve(kv, data, *with_resp, *arguments) as node:
@@ -94,6 +106,7 @@ def serve_and_check(work, *arguments):
         commands(redis)
         pipelines_keep_their_order(redis)
         keys_expire(redis)
+        clients_do_not_share_a_reply_limit(node)
         cli = run("redis-cli", "-p", str(node.port("resp")), "--no-raw", "MGET", "y", "nothing")
         assert cli == '1) "2"\n2) (nil)\n', cli
         bench = run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,get,incr,mset", "-n", "200000", "-P", "16",

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 subdir('bank_clients')
+subdir('echo')
 subdir('poison')
 alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 end_to_end = {
@@ -11,6 +12,7 @@ end_to_end = {
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],
+  'limits': [echo, get_option('cluster') ? ['cluster'] : []],
   'output': [bank, kv, lockstep],
   'poison': [poison, lockstep],
   'matching_engine': [matching_engine, matching_sample],

@@ -65,8 +65,6 @@ def oversized_configuration_is_rejected():
         config = write_config(work + "/node.toml", {"threads.executors": 64, "threads.perimeters": 64})
         expect_exit(Process(*command, "--config", config), 2, "64 executors and 64 perimeters", r"[0-9.]+ GiB of memory",
                     "fewer")
-    limited = Process("bash", "-c", 'ulimit -v 20000000 && exec "$@"', "limited", *command)
-    expect_exit(limited, 7, "64 shards", r"[0-9.]+ GiB of address space", "ulimit -v", "fewer shards")
     assert not os.path.exists(work + "/new")
 
 

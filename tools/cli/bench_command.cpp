@@ -6,6 +6,7 @@
 #include <cstdio>
 #include <memory>
 
+#include "runtime/core/genesis.hpp"
 #include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -26,7 +27,7 @@ struct BenchOptions {
 /// Adapts Program::load to the load generator.
 class ProgramWorkload final : public Workload {
  public:
-  explicit ProgramWorkload(void (*load)(std::uint64_t, LoadCommand&)) : load_(load), builder_(max_message_bytes) {}
+  explicit ProgramWorkload(void (*load)(std::uint64_t, LoadCommand&)) : load_(load), builder_(message_bytes_limit) {}
 
   LoadRequest make(std::uint64_t index) override {
     LoadCommand command(builder_);
@@ -36,7 +37,6 @@ class ProgramWorkload final : public Workload {
   }
 
  private:
-  static constexpr std::size_t max_message_bytes = 256U << 10;
   void (*load_)(std::uint64_t, LoadCommand&);
   MessageBuilder builder_;
 };

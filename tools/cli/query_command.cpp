@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <chrono>
+#include <cstdio>
 #include <memory>
 #include <nlohmann/json.hpp>
 #include <sstream>
@@ -92,6 +93,12 @@ Error error_of(const ClientError& error, const QueryOptions& options) {
   return {ErrorCode::io, fmt::format("{}: {}", options.connect, error.message)};
 }
 
+std::string read_standard_input() {
+  std::string text;
+  for (char part[4096]; const std::size_t bytes = std::fread(part, 1, sizeof part, stdin);) text.append(part, bytes);
+  return text;
+}
+
 Result<void> ask(const Application& application, const QueryOptions& options) {
   const auto at = LOCKSTEP_TRY(client_options(options));
   const auto target = LOCKSTEP_TRY(target_of(application, options));
@@ -100,7 +107,8 @@ Result<void> ask(const Application& application, const QueryOptions& options) {
     return fail(ErrorCode::usage, fmt::format("cannot encode {} from JSON without its schema; add `using Schema` to "
                                               "the actor (see docs/guides/first-application.md)",
                                               options.message));
-  const auto payload = LOCKSTEP_TRY(schema.encode(target.message_type, options.fields));
+  const auto payload =
+      LOCKSTEP_TRY(schema.encode(target.message_type, options.fields == "-" ? read_standard_input() : options.fields));
 
   auto client = Client::connect(at);
   if (!client) return std::unexpected(error_of(client.error(), options));
@@ -136,7 +144,8 @@ void add_query(cli::Command parent, const Application& application) {
                                     [options, &application] { return query_command(application, *options); });
   command.text("ACTOR", &options->actor, "Actor type and key, such as bank.Branch/3").required();
   command.text("MESSAGE", &options->message, "Query type, such as bank.GetBalance").required();
-  command.text("FIELDS", &options->fields, "Message fields as a JSON object (default: empty)");
+  command.text("FIELDS", &options->fields,
+               "Message fields as a JSON object, or - to read standard input (default: empty)");
   command.text("--connect", &options->connect, "Client HOST:PORT of the node, or a comma-separated list of members")
       .required();
   command.flag("--stale", &options->stale, "Allow a stale read from the first reachable member");

@@ -43,7 +43,8 @@ SimulatedNode::SimulatedNode(const Application& application, const resp::Applica
   config.batch_slabs = 8;
   config.snapshot_quota_bytes = 1 << 20;
   config.journal_kept_bytes = 0;
-  config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64, .seed = 5};
+  config.genesis = {.shards = 8, .max_rounds = 64, .checkpoint_interval = 64};
+  config.seed = 5;
   const auto reactor = [this, peers]() -> Result<std::unique_ptr<io::Reactor>> {
     return std::make_unique<SimulatedReactor>(network_, disk_, peers);
   };

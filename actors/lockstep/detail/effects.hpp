@@ -30,6 +30,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/encode.hpp"
+#include "lockstep/limits.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
@@ -104,19 +105,6 @@ static_assert(std::has_unique_object_representations_v<EffectHeader>);
   return sizeof(EffectHeader) + ((payload_bytes + 15) & ~std::size_t{15});
 }
 
-/// Limits on one handler call's output, stored in the journal's genesis record. Exceeding one aborts the handler.
-struct EffectLimits {
-  std::uint32_t handler_effects = 1024;           ///< Maximum number of replies, sends and timers.
-  std::uint32_t handler_effect_bytes = 1U << 20;  ///< Maximum total size of headers and payloads.
-  std::uint32_t message_bytes = 256U << 10;       ///< Maximum size of one message payload.
-};
-
-/// How many more replies, sends and timers, and how many more bytes, a shard may produce in the current batch.
-struct EffectBudget {
-  std::uint64_t effects = 0;
-  std::uint64_t bytes = 0;
-};
-
 /// A timer set by the running handler. The executor schedules it only if the handler succeeds.
 struct StagedTimer {
   std::int64_t deadline_ns = 0;
@@ -125,15 +113,15 @@ struct StagedTimer {
 
 class EffectStage {
  public:
-  explicit EffectStage(const EffectLimits& limits)
+  /// `limits.handler_effect_bytes` must be set.
+  explicit EffectStage(const Limits& limits)
       : limits_(limits),
         builder_(limits.message_bytes),
         block_(static_cast<std::byte*>(::operator new(limits.handler_effect_bytes, std::align_val_t{64}))),
         timers_(new StagedTimer[limits.handler_effects]) {}
 
-  /// Empties the buffer for the next handler. `budget` is the output that its shard may still produce in this batch.
-  void begin(const EffectBudget& budget) {
-    budget_ = budget;
+  /// Empties the buffer for the next handler.
+  void begin() {
     used_bytes_ = 0;
     effects_ = 0;
     timer_count_ = 0;
@@ -193,7 +181,15 @@ class EffectStage {
 
   [[nodiscard]] std::span<const std::byte> staged() const { return {block_.get(), used_bytes_}; }
   [[nodiscard]] std::span<const StagedTimer> timers() const { return {timers_.get(), timer_count_}; }
-  [[nodiscard]] std::uint32_t effect_count() const { return effects_; }
+  [[nodiscard]] std::uint32_t count_sends() const {
+    std::uint32_t sends = 0;
+    for (std::size_t at = 0; at != used_bytes_;) {
+      const auto& effect = *reinterpret_cast<const EffectHeader*>(block_.get() + at);
+      sends += effect.kind == EffectKind::send ? 1 : 0;
+      at += lockstep::effect_bytes(effect.length);
+    }
+    return sends;
+  }
 
  private:
   struct Deallocate {
@@ -207,7 +203,6 @@ class EffectStage {
     const std::size_t bytes = lockstep::effect_bytes(payload_bytes);
     if (bytes > limits_.handler_effect_bytes - used_bytes_)
       detail::trap(TrapKind::effect_bytes, "handler_effect_bytes", limits_.handler_effect_bytes);
-    if (used_bytes_ + bytes > budget_.bytes) detail::trap(TrapKind::shard_budget, "shard_effect_bytes");
     return stage(header, payload_bytes);
   }
   EffectHeader& stage(const EffectHeader& header, std::size_t payload_bytes) {
@@ -226,12 +221,10 @@ class EffectStage {
   void count_one() {
     if (effects_ == limits_.handler_effects)
       detail::trap(TrapKind::too_many_effects, "handler_effects", limits_.handler_effects);
-    if (effects_ == budget_.effects) detail::trap(TrapKind::shard_budget, "shard_effects");
     ++effects_;
   }
 
-  EffectLimits limits_;
-  EffectBudget budget_;
+  Limits limits_;
   MessageBuilder builder_;
   std::unique_ptr<std::byte, Deallocate> block_;
   std::unique_ptr<StagedTimer[]> timers_;

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The limits that affect execution. A node reads them from [genesis] in its configuration and stores them in a new
+/// journal. A test sets them in TestKitOptions. docs/reference/limits.md gives each range and error.
+
+#include <cstdint>
+
+namespace lockstep {
+
+/// A field whose default is 0 is derived from message_bytes and handler_effects unless it is set.
+struct Limits {
+  std::uint32_t shards = 64;                 ///< Number of actor partitions. Affects message order.
+  std::uint32_t max_rounds = 64;             ///< Rounds of actor messages per batch. Later batches run the rest.
+  std::uint64_t checkpoint_interval = 1024;  ///< Sequence numbers between checkpoints.
+
+  std::uint32_t message_bytes = 1U << 20U;  ///< Encoded size of one message of any kind.
+  std::uint32_t handler_effects = 1024;     ///< Number of replies, sends and timers from one handler.
+  std::uint32_t handler_effect_bytes = 0;   ///< Total size of one handler's replies and sends, including headers.
+  std::uint32_t handler_write_bytes = 0;    ///< Size of one handler's undo log; a multiple of 16.
+  std::uint64_t cascade_bytes = 0;          ///< Total size of the waiting messages that one request or timer caused.
+
+  std::uint64_t shard_send_bytes = 2U << 20U;       ///< Bytes that a shard sends before it waits for the receivers.
+  std::uint64_t shard_memory_bytes = 64ULL << 30U;  ///< Total size of the actors of one shard.
+
+  std::uint32_t max_sessions = 65'536;       ///< Number of open client sessions.
+  std::uint32_t reply_window = 1024;         ///< Number of unacknowledged requests per session.
+  std::uint32_t session_reply_bytes = 0;     ///< Total size of the replies that a shard caches for one session.
+  std::uint32_t session_expiry_ms = 60'000;  ///< Idle time after which a session expires.
+
+  friend bool operator==(const Limits&, const Limits&) = default;
+};
+
+}  // namespace lockstep

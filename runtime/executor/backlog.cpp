@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/backlog.hpp"
+
+#include <algorithm>
+
+#include "runtime/core/frames.hpp"
+
+namespace lockstep {
+
+void Backlog::pause(std::uint32_t shard) {
+  if (const auto [at, is_new] = queues_.try_emplace(shard); is_new) at->second.advanced_pass = pass_;
+}
+
+bool Backlog::may_send(std::uint32_t shard) const {
+  return usage_[shard].pass != pass_ || usage_[shard].sent_bytes < limits_.shard_send_bytes;
+}
+
+void Backlog::add(std::uint32_t shard, std::uint64_t seq, Work work) {
+  queues_[shard].this_round.emplace(Rank{seq, true, ++arrivals_}, std::move(work));
+}
+
+void Backlog::add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns) {
+  const auto& effect = frame_at<EffectHeader>(frame);
+  Queue& queue = queues_[shard];
+  Rank& rank = queue.last_ranks[{effect.sender(), effect.target()}];
+  rank = {std::max(rank.seq, effect.cause_seq), false, ++arrivals_};
+  auto& round = is_first_pass_ ? queue.this_round : queue.next_round;
+  round.emplace_hint(round.end(), rank, Message{{frame.begin(), frame.end()}, stamp_ns});
+  const std::uint64_t bytes = queue.cascade_bytes[cascade_of(effect)] += frame.size();
+  report_.largest = std::max(report_.largest, CascadeSize{bytes, cascade_of(effect)});
+}
+
+std::optional<Backlog::Work> Backlog::take() {
+  for (auto at = queues_.lower_bound(next_shard_); at != queues_.end(); ++at) {
+    auto& [shard, queue] = *at;
+    const bool has_work = !queue.this_round.empty() || !queue.next_round.empty();
+    if (has_work && may_send(shard)) return pop(queue);
+    report_.round_unfinished |= !queue.this_round.empty();
+    if (queue.cascade_bytes.contains(measured_)) report_.measured_bytes += queue.cascade_bytes[measured_];
+    next_shard_ = shard + 1;
+  }
+  return std::nullopt;
+}
+
+Backlog::Work Backlog::pop(Queue& queue) const {
+  const bool advances = queue.next_round.empty() ||
+                        (!queue.this_round.empty() &&
+                         (queue.is_starved || queue.this_round.begin()->first < queue.next_round.begin()->first));
+  if (advances) queue.advanced_pass = pass_;
+  auto& round = advances ? queue.this_round : queue.next_round;
+  auto entry = round.extract(round.begin());
+  if (const auto* const message = std::get_if<Message>(&entry.mapped())) {
+    const auto& effect = frame_at<EffectHeader>(message->frame);
+    const auto last = queue.last_ranks.find({effect.sender(), effect.target()});
+    if (last->second == entry.key()) queue.last_ranks.erase(last);
+    const auto cascade = queue.cascade_bytes.find(cascade_of(effect));
+    cascade->second -= message->frame.size();
+    if (cascade->second == 0) queue.cascade_bytes.erase(cascade);
+  }
+  return std::move(entry.mapped());
+}
+
+void Backlog::next_pass(const PassReport& all) {
+  if (all.measured_bytes > limits_.cascade_bytes) runaways_.insert(measured_);
+  measured_ = all.largest.cascade;
+  is_first_pass_ = !all.round_unfinished;
+  for (auto at = queues_.begin(); at != queues_.end();) {
+    Queue& queue = at->second;
+    queue.is_starved = queue.advanced_pass != pass_;
+    if (is_first_pass_) queue.this_round.swap(queue.next_round);
+    at = queue.this_round.empty() && queue.next_round.empty() ? queues_.erase(at) : std::next(at);
+  }
+  ++pass_;
+  next_shard_ = 0;
+  report_ = {};
+}
+
+}  // namespace lockstep

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Applies backpressure to the shards of one executor, so that actor messages are not sent faster than they are
+/// handled.
+///
+/// Executors exchange messages after each *pass*, and a round normally takes one pass. Once a shard has sent
+/// shard_send_bytes in a pass, its remaining timers, requests and messages wait here, and the round takes more passes.
+/// Work caused by the oldest record runs first, except that messages from one actor to another keep their order.
+///
+/// A *cascade* is the set of messages that one request or timer causes. Backpressure cannot bound a cascade that grows
+/// without end. In each pass, the executors therefore measure the cascade that was largest in the pass before. If its
+/// waiting messages exceed cascade_bytes, is_runaway() reports the cascade for the rest of the batch.
+///
+/// Results do not depend on the number of executors. No state outlives a batch. Executor thread only.
+
+#include <cstddef>
+#include <cstdint>
+#include <map>
+#include <optional>
+#include <set>
+#include <span>
+#include <utility>
+#include <variant>
+#include <vector>
+
+#include "journal/format/batch.hpp"
+#include "lockstep/limits.hpp"
+#include "runtime/executor/actor_messages.hpp"
+#include "runtime/executor/timer_index.hpp"
+
+namespace lockstep {
+
+class Backlog {
+ public:
+  struct Message {
+    std::vector<std::byte> frame;
+    std::int64_t stamp_ns = 0;
+  };
+  using Work = std::variant<TimerIndex::Entry, RecordView, Message>;
+
+  explicit Backlog(const Limits& limits) : limits_(limits), usage_(limits.shards) {}
+
+  /// Counts a message that `shard` sent in this pass.
+  void note_sent(std::uint32_t shard, const EffectHeader& effect) {
+    Usage& usage = usage_[shard];
+    if (usage.pass != pass_) usage = {.pass = pass_};
+    usage.sent_bytes += effect_bytes(effect.length);
+    report_.sent = true;
+    report_.out_of_order |= effect.cause_seq < std::exchange(usage.cause_seq, effect.cause_seq);
+    if (usage.sent_bytes >= limits_.shard_send_bytes) [[unlikely]]
+      pause(shard);
+  }
+  /// Returns true if new work for `shard` must be added to the backlog instead of running now.
+  [[nodiscard]] bool must_wait(std::uint32_t shard) const { return !queues_.empty() && queues_.contains(shard); }
+  [[nodiscard]] bool is_runaway(const EffectHeader& effect) const {
+    return !runaways_.empty() && runaways_.contains(cascade_of(effect));
+  }
+  [[nodiscard]] bool empty() const { return queues_.empty(); }
+
+  /// Adds a timer or a request.
+  void add(std::uint32_t shard, std::uint64_t seq, Work work);
+  /// Adds a copy of an actor message.
+  void add_message(std::uint32_t shard, std::span<const std::byte> frame, std::int64_t stamp_ns);
+  /// Removes the next work that may run in this pass. Call after all of the pass's new work has run or been added.
+  [[nodiscard]] std::optional<Work> take();
+
+  /// Returns this executor's report. It is complete once take() has returned nullopt.
+  [[nodiscard]] const PassReport& report() const { return report_; }
+  /// Starts the next pass. `all` is the merged report of all executors.
+  void next_pass(const PassReport& all);
+
+  /// Calls keep(shard, frame) for each waiting message, in delivery order, and clears the backlog.
+  template <class Keep>
+  void end_batch(Keep&& keep) {
+    for (const auto& [shard, queue] : queues_)
+      for (const auto& entry : queue.this_round) keep(shard, std::span(std::get<Message>(entry.second).frame));
+    queues_.clear();
+    runaways_.clear();
+    measured_ = {};
+  }
+
+ private:
+  struct Usage {
+    std::uint64_t pass = 0;
+    std::uint64_t sent_bytes = 0;
+    std::uint64_t cause_seq = 0;  ///< Taken from the shard's last message.
+  };
+  struct Rank {
+    std::uint64_t seq = 0;
+    bool starts_cascade = false;  ///< A batch's timers share one `seq`. Their messages run before further timers.
+    std::uint64_t arrival = 0;
+    friend auto operator<=>(const Rank&, const Rank&) = default;
+  };
+  struct Queue {
+    std::map<Rank, Work> this_round;                         ///< The round ends when this map is empty in all shards.
+    std::map<Rank, Work> next_round;                         ///< Messages that arrived after the round's first pass.
+    std::map<std::pair<Address, Address>, Rank> last_ranks;  ///< Keyed by sender and target.
+    std::map<CascadeId, std::uint64_t> cascade_bytes;
+    std::uint64_t advanced_pass = 0;  ///< The last pass that ran work from `this_round`.
+    bool is_starved = false;          ///< The previous pass ran no work from `this_round`, so this pass prefers it.
+  };
+
+  void pause(std::uint32_t shard);
+  [[nodiscard]] bool may_send(std::uint32_t shard) const;
+  [[nodiscard]] Work pop(Queue& queue) const;
+
+  Limits limits_;
+  std::vector<Usage> usage_;               // Indexed by shard.
+  std::map<std::uint32_t, Queue> queues_;  // One per shard that has waiting work or has reached shard_send_bytes.
+  std::uint32_t next_shard_ = 0;           // take() has finished all lower shards in this pass.
+  std::uint64_t pass_ = 1;
+  bool is_first_pass_ = true;
+  std::uint64_t arrivals_ = 0;
+  PassReport report_;
+  CascadeId measured_;
+  std::set<CascadeId> runaways_;
+};
+
+}  // namespace lockstep

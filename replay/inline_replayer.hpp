@@ -43,6 +43,7 @@ class InlineReplayer {
   /// Serves pending queries and returns their count.
   int serve_queries();
 
+  [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   /// Returns the checkpoints so far, in order.
   [[nodiscard]] const std::vector<Checkpoint>& checkpoints() const { return checkpoints_; }
   /// Computes the state hashes after the last executed batch, even if no periodic hash is due there.

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 replay_sources = files(
+  'checked_replay.cpp',
   'hash_compare.cpp',
   'hash_response.cpp',
   'replay.cpp',
@@ -13,7 +14,9 @@ replay_sources = files(
   'recorded_roots.cpp',
   'inline_replayer.cpp',
   'stored_manifest.cpp',
+  'shadow_image.cpp',
   'test_kit.cpp',
+  'write_checker.cpp',
 )
 replay_deps = [runtime_dep, json_dep, openssl_dep]
 replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep])
@@ -31,6 +34,7 @@ replay_tests = files(
   'recorded_roots_test.cpp',
   'stored_manifest_test.cpp',
   'test_kit_test.cpp',
+  'write_checker_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')
 

@@ -13,6 +13,7 @@
 #include "base/clock.hpp"
 #include "replay/inline_replayer.hpp"
 #include "replay/memory_journal.hpp"
+#include "replay/write_checker.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
@@ -104,6 +105,32 @@ std::string first_difference(const Application& application, const MemoryJournal
   return "two further replays, run to locate the state difference, agreed with each other";
 }
 
+/// A query, which is kept so that a test can be run again.
+struct PastQuery {
+  std::size_t batches = 0;  ///< Number of batches that ran before the query.
+  Delivery delivery;        ///< Excludes the payload.
+  std::vector<std::byte> payload;
+};
+
+/// Runs the test's input again, and returns `write` with its exact invocation and field.
+UntrackedWrite trace_write(const Application& application, const MemoryJournal& journal,
+                           std::span<const PastQuery> queries, UntrackedWrite write) {
+  InlineReplayer again(application, journal.genesis(), {});
+  WriteChecker checker(again.host(0), write);
+  // Keep the last finding. Earlier writes to the same byte have already been reported.
+  for (std::size_t i = 0; i < journal.size(); ++i) {
+    again.run(journal.batch(i));
+    if (checker.has_finding()) write = *checker.take_finding();
+    for (; !queries.empty() && queries.front().batches == i + 1; queries = queries.subspan(1)) {
+      Delivery query = queries.front().delivery;
+      query.payload = queries.front().payload;
+      static_cast<void>(again.host(0).reply(query, home_of(query.target, journal.genesis().shards)));
+      if (checker.has_finding()) write = *checker.take_finding();
+    }
+  }
+  return write;
+}
+
 }  // namespace
 
 struct TestKitCore::Core {
@@ -120,6 +147,14 @@ struct TestKitCore::Core {
   void run(const BatchView& batch) {
     live.run(batch, [this] { collect(); });
     collect();
+    check_writes();
+  }
+  void check_writes() {
+    if (checker.has_finding()) fail(take_untracked_write());
+  }
+  std::string take_untracked_write() {
+    had_untracked_write = true;
+    return "lockstep test kit: " + trace_write(application, journal, past_queries, *checker.take_finding()).text;
   }
   void collect() {
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
@@ -152,6 +187,17 @@ struct TestKitCore::Core {
                      traps.note(taken->frame().request)));
     return false;
   }
+  /// Reports a failure from the destructor, which must not throw.
+  void fail_at_end(const std::string& text) const {
+    if (handler) return handler(text);
+    std::fputs((text + "\n").c_str(), stderr);
+    std::abort();
+  }
+  void finish() {
+    checker.finish();
+    if (checker.has_finding()) fail_at_end(take_untracked_write());
+    if (!had_untracked_write) replay();  // The replay is unchecked, so an untracked write could crash it.
+  }
   void replay() const {
     InlineReplayer again(application, journal.genesis(), {.executors = replay_executors});
     for (std::size_t i = 0; i < journal.size(); ++i) again.run(journal.batch(i));
@@ -161,9 +207,7 @@ struct TestKitCore::Core {
         "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and "
         "Context; check for clocks, addresses, globals and unordered iteration",
         first_difference(application, journal));
-    if (handler) return handler(text);
-    std::fputs((text + "\n").c_str(), stderr);
-    std::abort();
+    fail_at_end(text);
   }
 
   const Application& application;
@@ -174,6 +218,9 @@ struct TestKitCore::Core {
   ByteRing queries;
   MemoryJournal journal;
   InlineReplayer live;
+  WriteChecker checker{live.host(0)};
+  std::vector<PastQuery> past_queries;
+  bool had_untracked_write = false;
   std::deque<Received> received;
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
@@ -187,7 +234,7 @@ TestKitCore::TestKitCore(const Application& application, const TestKitOptions& o
 
 TestKitCore::~TestKitCore() {
   // Skip the replay during unwinding, so that it does not hide the original failure.
-  if (std::uncaught_exceptions() == core_->exceptions) core_->replay();
+  if (std::uncaught_exceptions() == core_->exceptions) core_->finish();
 }
 
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
@@ -213,6 +260,11 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   core_->queries.publish();
   core_->live.serve_queries();
   core_->collect();
+  const std::size_t batches = core_->journal.size();
+  const std::int64_t stamp_ns = core_->journal.batch(batches - 1).header->last_time_ns;
+  core_->past_queries.push_back(
+      {batches, {.target = to, .message_type = message_type, .stamp_ns = stamp_ns}, {payload.begin(), payload.end()}});
+  core_->check_writes();
 }
 
 void TestKitCore::open_batch() {

@@ -118,7 +118,7 @@ class alignas(8) Pool {
     if (at == nullptr) return false;
     detail::record_write(at, 1);
     detail::destroy(&at->object(), 1);
-    std::memset(at->bytes, 0, sizeof at->bytes);
+    detail::vacate(at->bytes, sizeof at->bytes);
     at->generation += 1;
     at->next_free = free_;
     free_ = handle.index + 1;

@@ -117,7 +117,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   void remove(T* element) {
     detail::record_write(element, 1);
     detail::destroy(element, 1);
-    detail::zero(element, 1);
+    detail::vacate(element, 1);
     --size_;
   }
   /// Doubles the capacity.

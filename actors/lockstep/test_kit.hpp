@@ -12,6 +12,9 @@
 /// Every test also checks determinism. The destructor replays all input at different addresses on three executors and
 /// checks that the hashes of the state and the output are the same.
 ///
+/// Every handler and query runs in checked mode (docs/reference/checked-mode.md). A write that bypasses the write
+/// barrier fails the test, and the failure names the actor, the message and the field.
+///
 /// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
 /// overrides both. Not thread-safe.
 

@@ -115,7 +115,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
     detail::destroy(first, count);
     detail::relocate(first, first + count, size_ - index - count);
     size_ -= static_cast<std::uint32_t>(count);
-    detail::zero(elements() + size_, count);
+    detail::vacate(elements() + size_, count);
     return {*this, index};
   }
   iterator erase(const_iterator element) { return erase(element.index_in(this)); }

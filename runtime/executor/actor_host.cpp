@@ -32,6 +32,7 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
     shards_[number] = std::make_unique<Shard>(number, genesis, barrier_);
     owned_.push_back(number);
   }
+  for (const ActorType& type : application.actors()) root_before_query_.reserve(type.root_bytes);
 }
 
 std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Home& home, std::uint64_t batch) {
@@ -62,13 +63,19 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
       return TrapKind::shard_full;
     }
   }
+  InvocationObserver* const observer = observer_;
+  if (observer != nullptr) [[unlikely]]
+    observer->before(*actor, handler, delivery);
   const TrapKind trap = call(*actor, fresh, handler, delivery);
+  if (observer != nullptr) [[unlikely]]
+    observer->after(trap, stage_.staged());
+  trap == TrapKind::none ? barrier_.commit() : barrier_.undo();
+  if (observer != nullptr) [[unlikely]]
+    observer->settled();
   if (trap != TrapKind::none) {
-    barrier_.undo();
     if (fresh) shard.remove(delivery.target, hash);
     return trap;
   }
-  barrier_.commit();
   if (delivery.role == MessageRole::retry) calls_.retry_committed();
   if (actor->header().stopped != 0) {
     stopped_.push_back(delivery.target);
@@ -157,12 +164,7 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
   } else if (actor == nullptr) {
     trap = handler->keys.contains(query.target.key) ? TrapKind::no_actor : TrapKind::invalid_key;
   } else {
-    const QueryStep step(*actor->arena);
-    const auto run_query = [&] {
-      Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
-      handler->reply(actor->root(), query.payload.data(), context);
-    };
-    trap = traps_.guard(run_query, TrapReporter::Code::query);
+    trap = run_query(*actor, *handler, query);
   }
   if (trap != TrapKind::none) {
     // The actor log omits queries, so that a replay produces the same lines.
@@ -170,6 +172,25 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
     stage_.replace_by_trap(header_of(query), trap);
   }
   return stage_.staged();
+}
+
+TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const Delivery& query) {
+  if (observer_ != nullptr) [[unlikely]]
+    observer_->before(actor, handler, query);
+  root_before_query_.assign(actor.root(), actor.root() + actor.type->root_bytes);
+  const auto user_code = [&] {
+    const QueryStep step(*actor.arena);
+    Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
+    handler.reply(actor.root(), query.payload.data(), context);
+  };
+  const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
+  if (observer_ != nullptr) [[unlikely]]
+    observer_->after(trap, stage_.staged());
+  // Queries are not journaled, so a write to a mutable member would make this replica diverge.
+  std::ranges::copy(root_before_query_, actor.root());
+  if (observer_ != nullptr) [[unlikely]]
+    observer_->settled();
+  return trap;
 }
 
 std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Home& home, TrapKind kind) {

@@ -22,6 +22,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/call_manager.hpp"
 #include "runtime/executor/delivery.hpp"
+#include "runtime/executor/invocation_observer.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/timer_index.hpp"
 #include "runtime/executor/trap_reporter.hpp"
@@ -58,6 +59,12 @@ class ActorHost {
   /// Deletes the actors that called Context::stop(). Call at the end of each batch, before hashing the state.
   void remove_stopped();
 
+  /// Sets the observer of all handlers and queries, which may be null. Call only between handlers.
+  void observe_invocations(InvocationObserver* observer) {
+    observer_ = observer;
+    barrier_.observe_writes(observer);
+  }
+
   /// Sets the sink for Context::log(). Null disables logging.
   void log_to(LogSink* sink) { log_sink_ = sink; }
 
@@ -66,6 +73,11 @@ class ActorHost {
   [[nodiscard]] Result<void> restore_arena(std::uint32_t number, std::uint32_t actor_type, std::uint64_t key,
                                            std::uint64_t image_bytes, const ShardMemory::Fill& fill);
 
+  /// Returns an actor of this executor, or null. The result is valid until the next call to this object.
+  [[nodiscard]] Actor* find(const Address& address) {
+    const Home home = home_of(address, genesis_.shards);
+    return shards_[home.shard]->find(address, home.hash);
+  }
   /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
@@ -77,6 +89,7 @@ class ActorHost {
  private:
   [[nodiscard]] TrapKind run(Shard& shard, const Delivery& delivery, std::uint64_t hash, const Handler& handler);
   [[nodiscard]] TrapKind call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery);
+  [[nodiscard]] TrapKind run_query(const Actor& actor, const Handler& handler, const Delivery& query);
   void stage_failure(const Delivery& delivery, const Home& home, TrapKind trap);
   void postpone(const Delivery& outcome, const Home& home, TrapKind trap);
   [[nodiscard]] EffectHeader header_of(const Delivery& delivery) const;
@@ -89,12 +102,14 @@ class ActorHost {
   Genesis genesis_;
   LogSink* log_sink_ = nullptr;
   std::unique_ptr<std::byte[]> log_;  // Uninitialised, so that only the used part takes physical memory.
+  InvocationObserver* observer_ = nullptr;
   WriteBarrier barrier_;
   EffectStage stage_;
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;
   std::vector<std::byte> timer_payload_;
+  std::vector<std::byte> root_before_query_;
   std::uint64_t batch_ = 0;       // Index of the current batch.
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.
   TrapReporter traps_{application_};

@@ -69,6 +69,7 @@ class Execution {
     for (const auto& each : executors_) sum += each->stuck_calls();
     return sum;
   }
+  [[nodiscard]] ActorHost& host(std::uint32_t executor) { return executors_[executor]->host(); }
   [[nodiscard]] const NextDue& due(std::uint32_t executor) const { return due_[executor]; }
   [[nodiscard]] ByteRing& replies(std::uint32_t executor, std::uint32_t perimeter) {
     return *replies_[executor * options_.perimeters + perimeter];

@@ -92,6 +92,7 @@ class Executor {
   /// Returns a counter that increases whenever step() makes progress. If step() returns false without changing it, the
   /// executor is blocked on another thread.
   [[nodiscard]] std::uint64_t progress() const { return progress_ + router_.progress(); }
+  [[nodiscard]] ActorHost& host() { return host_; }
   [[nodiscard]] TrapReporter& traps() { return host_.traps(); }
   /// Returns the number of calls whose outcome handler failed and has not yet committed. Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const { return host_.calls().stuck(); }

@@ -13,6 +13,7 @@
 #include "journal/format/format.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/skips.hpp"
+#include "replay/checked_replay.hpp"
 #include "replay/recorded_roots.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
@@ -33,6 +34,7 @@ struct ReplayCommandOptions {
   std::string threads = "dedicated";
   std::uint64_t stop_before_seq = 0;
   std::string log_file;  ///< Optional file for Context::log() output.
+  bool checked = false;
   bool json = false;
 };
 
@@ -128,7 +130,9 @@ Result<std::unique_ptr<ActorLog>> open_actor_log(const ReplayCommandOptions& opt
   return opened;
 }
 
-Result<Replayed> replay(const Application& application, const ReplayCommandOptions& options) {
+/// With --checked, `untracked` is passed to replay_checked().
+Result<Replayed> replay(const Application& application, const ReplayCommandOptions& options,
+                        std::optional<UntrackedWrite>& untracked) {
   PosixDisk disk;
   auto start = LOCKSTEP_TRY(find_replay_start(disk, options.data, StartFrom::earliest));
   const std::optional<Genesis>& genesis = start.genesis;
@@ -168,7 +172,8 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
   };
   SystemClock clock;
   const std::int64_t started_ns = clock.steady_ns();
-  auto run = replay_journal(reader, *execution, clock, run_options);
+  auto run = options.checked ? replay_checked(reader, *execution, clock, run_options, untracked)
+                             : replay_journal(reader, *execution, clock, run_options);
   progress.finish();
   if (actor_log != nullptr) LOCKSTEP_TRY(actor_log->close());
   if (!run) return std::unexpected(run.error());
@@ -204,6 +209,7 @@ void print_text(const ReplayCommandOptions& options, const Replayed& replayed) {
   if (replayed.journal_ends_before)
     fmt::print("reached the end of the journal at seq {}, before seq {}\n", with_separators(run.end.seq),
                with_separators(options.stop_before_seq));
+  if (options.checked) fmt::print("checked mode found no untracked writes\n");
   if (replayed.tail) fmt::print("note: {}\n", describe(*replayed.tail));
   if (options.mode != ReplayCommandOptions::Mode::verify) return;
   fmt::print("{} of {} checkpoints were recorded; their root, effects and chain hashes match\n", replayed.compared,
@@ -230,6 +236,7 @@ void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
                      {"equal_up_to_batch", replayed.equal_up_to},
                      {"handlers", run.handlers},
                      {"traps", run.traps},
+                     {"checked", options.checked},
                      {"seconds", replayed.seconds}};
   if (options.mode == ReplayCommandOptions::Mode::until) out["journal_ends_before"] = replayed.journal_ends_before;
   if (options.mode == ReplayCommandOptions::Mode::verify) {
@@ -240,14 +247,27 @@ void print_json(const ReplayCommandOptions& options, const Replayed& replayed) {
   print_json_line(out);
 }
 
-ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
-  const auto replayed = replay(application, options);
+void print_json_failure(const ReplayCommandOptions& options, const Error& error,
+                        const std::optional<UntrackedWrite>& write) {
+  nlohmann::json out{{"schema", "lockstep.replay/1"},
+                     {"data", options.data},
+                     {"verdict", error.code == ErrorCode::diverged ? "diverged" : "failed"},
+                     {"error", error.message}};
+  if (write)
+    out["untracked_write"] = {
+        {"actor", write->actor}, {"message", write->message}, {"seq", write->seq}, {"field", write->field}};
+  print_json_line(out);
+}
+
+ExitCode replay_command(const Application& application, ReplayCommandOptions options) {
+  std::optional<UntrackedWrite> untracked;
+  auto replayed = replay(application, options, untracked);
+  if (untracked) {  // A second replay identifies the exact invocation and field.
+    options.log_file.clear();
+    replayed = replay(application, options, untracked);
+  }
   if (!replayed) {
-    if (options.json)
-      print_json_line({{"schema", "lockstep.replay/1"},
-                       {"data", options.data},
-                       {"verdict", replayed.error().code == ErrorCode::diverged ? "diverged" : "failed"},
-                       {"error", replayed.error().message}});
+    if (options.json) print_json_failure(options, replayed.error(), untracked);
     return report(replayed.error());
   }
   if (options.json) {
@@ -273,6 +293,7 @@ void add_replay(cli::Command parent, const Application& application) {
     command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
                    {"dedicated", "one"});
     command.text("--log", &options->log_file, "Append cx.log() output to this file");
+    command.flag("--checked", &options->checked, "Detect writes that bypass the write barrier, and name the field");
     command.json_flag(&options->json);
     if (mode == ReplayCommandOptions::Mode::until)
       command.integer("SEQ", &options->stop_before_seq, "Stop before the batch that contains this sequence number", 1)

@@ -50,6 +50,31 @@ bool Arena::is_image(std::span<const std::byte> image, std::uint64_t capacity_by
          header.high_water_bytes == image.size() && header.high_water_bytes % 16 == 0;
 }
 
+std::span<std::byte> Arena::piece_at(std::uint64_t offset) const {
+  if (offset >= contiguous_bytes_) return overflow_.piece_at(offset);
+  return {base_ + offset, image().size() - offset};
+}
+
+void Arena::reserve_guard(std::uint64_t min_bytes) {
+  mark_page(0);  // ArenaOwner::grow() requires a dirty header.
+  ArenaMemory memory = owner_->grow(index_, std::max(min_bytes, header().high_water_bytes) + arena_guard_bytes);
+  memory.bytes = memory.bytes.first(memory.bytes.size() - arena_guard_bytes);
+  attach(memory);
+}
+
+void Arena::notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept {
+  if (bytes != 0 && contains(address)) barrier_->observer_->on_write_event(*this, event, offset_of(address), bytes);
+}
+
+/// Reports each FreeBlock that the allocator may read for a size class, before following the links in that block.
+void Arena::inspect_free_list(std::uint32_t list) const {
+  for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();
+       link = free_block(link).next_anchor) {
+    notify(WriteEvent::inspect, at(link), sizeof(FreeBlock));
+    if (const Link top = free_block(link).next; !top.is_null()) notify(WriteEvent::inspect, at(top), sizeof(FreeBlock));
+  }
+}
+
 /// Returns the link that refers to the anchor of a size class, or the link at which that anchor would be inserted.
 inline Link& Arena::anchor_position(std::uint32_t list) const {
   Link* position = &header_->anchors[list % std::size(header_->anchors)];
@@ -68,6 +93,8 @@ Link Arena::allocate(std::uint32_t bytes) {
   if (!join()) barrier_->raise(TrapKind::write_budget);
   const std::uint32_t list = size_class(bytes);
   const std::uint64_t size = class_bytes(list);
+  if (barrier_->observer_ != nullptr) [[unlikely]]
+    inspect_free_list(list);
   const Link reused = top_free_block(list);
   const Link link = reused.is_null() ? take_fresh_block(size) : take_free_block(reused, list, bytes);
   mutable_header().allocated_bytes += size;
@@ -94,6 +121,10 @@ Link Arena::take_free_block(Link link, std::uint32_t list, std::uint32_t bytes) 
   mark_page_of(&referrer);
   referrer = is_anchor ? free_block(link).next_anchor : free_block(link).next;
   free_block(link) = {};
+  if (barrier_->observer_ != nullptr) [[unlikely]] {
+    notify(WriteEvent::release, &referrer, sizeof referrer);
+    notify(WriteEvent::release, at(link), sizeof(FreeBlock));
+  }
   return link;
 }
 
@@ -144,9 +175,14 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
       "a freed block must belong to the current arena");
   const bool fresh = offset_of(link) >= undo_limit_;
   if (!fresh && in_query_) return detail::note_trap(TrapKind::misuse, query_wrote);
+  if (barrier_->observer_ != nullptr) [[unlikely]] {
+    inspect_free_list(list);
+    notify(WriteEvent::inspect, at(link), class_bytes(list));
+  }
   // Deferring avoids copying a large block to the log. In a half-full arena, immediate reuse matters more.
   const bool has_room = header().high_water_bytes <= capacity_bytes() / 2;
   if (!fresh && bytes > large_block_bytes && (has_room || can_fill_log())) {
+    notify(WriteEvent::release, at(link), bytes);
     const SizedBlock block{link, bytes};
     return dispose_at_commit(std::as_bytes(std::span(&block, 1)), free_sized_block);
   }
@@ -170,6 +206,10 @@ bool Arena::push_free_block(Link link, std::uint32_t list, std::uint32_t bytes) 
   std::memset(at(link), 0, used_bytes);
   free_block(link) = is_anchor ? FreeBlock{.next_anchor = referrer, .size_class = list} : FreeBlock{.next = referrer};
   referrer = link;
+  if (barrier_->observer_ != nullptr) [[unlikely]] {
+    notify(WriteEvent::release, &referrer, sizeof referrer);
+    notify(WriteEvent::release, at(link), used_bytes);
+  }
   mutable_header().allocated_bytes -= class_bytes(list);
   mutable_header().blocks -= 1;
   return true;

@@ -165,6 +165,7 @@ class Arena {
   /// Saves a range in the undo log and marks its pages dirty. Call it before every write. Ignores addresses outside the
   /// arena. Throws TrapError if the undo log is full, so destructors must not call it.
   void before_write(void* address, std::size_t bytes) {
+    notify(WriteEvent::declare, address, bytes);
     const std::uint64_t offset = distance_to(address);
     if (offset >= undo_limit_) {  // Outside the arena or newly allocated, so there are no old bytes to save.
       mark(offset, bytes);
@@ -172,6 +173,17 @@ class Arena {
     }
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
+
+  /// Reports an event to the barrier's WriteObserver, if there is one. Ignores addresses outside the arena.
+  void notify(WriteEvent event, const void* address, std::size_t bytes) const {
+    if (barrier_->observer_ != nullptr) [[unlikely]]
+      notify_observer(event, address, bytes);
+  }
+  /// Returns the part of the image from `offset` on that is contiguous in memory.
+  [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const;
+  /// Ensures that `arena_guard_bytes` of unused memory follow every piece during the next handler. The first piece can
+  /// hold at least `min_bytes`. May move the arena, so call only between handlers.
+  void reserve_guard(std::uint64_t min_bytes);
 
   /// Starts undo logging for one handler call and saves the given range (normally the actor struct), so the handler can
   /// write there without calling before_write(). Returns false if the range does not fit in the undo log.
@@ -217,6 +229,9 @@ class Arena {
     const std::uint64_t end = (offset + bytes + page_bytes - 1) / page_bytes;
     for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
   }
+
+  [[gnu::cold]] void notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept;
+  [[gnu::cold]] void inspect_free_list(std::uint32_t list) const;
 
   void save_for_undo(std::uint64_t offset, std::size_t bytes);
   void save_for_undo_slow(std::uint64_t offset, std::size_t bytes);

@@ -102,6 +102,13 @@ void zero(T* first, std::size_t count) {
   std::memset(static_cast<void*>(first), 0, count * sizeof(T));
 }
 
+/// Zeroes the storage of removed elements. Checked mode reports any later write through a reference to one of them.
+template <class T>
+void vacate(T* first, std::size_t count) {
+  zero(first, count);
+  Arena::current().notify(WriteEvent::release, first, count * sizeof(T));
+}
+
 /// Runs the elements' destructors without zeroing their storage.
 template <class T>
 void destroy(T* first, std::size_t count) noexcept {

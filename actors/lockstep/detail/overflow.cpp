@@ -19,16 +19,20 @@ void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
 }
 
 void Overflow::add_extent(std::uint64_t bytes) {
-  std::unique_ptr<std::byte, Free> memory(static_cast<std::byte*>(std::calloc(bytes, 1)));
+  std::unique_ptr<std::byte, Free> memory(static_cast<std::byte*>(std::calloc(bytes + arena_guard_bytes, 1)));
   LOCKSTEP_ASSERT(memory != nullptr, "the host must have enough memory for the blocks that a handler allocates");
   extents_.push_back({std::move(memory), bytes});
 }
 
 std::byte* Overflow::at(std::uint64_t offset) const noexcept {
+  return piece_at(offset).data();
+}
+
+std::span<std::byte> Overflow::piece_at(std::uint64_t offset) const noexcept {
   const auto extent = std::find_if(extents_.rbegin(), extents_.rend(),
                                    [offset](const Extent& each) { return offset - each.offset < each.used; });
   LOCKSTEP_ASSERT(extent != extents_.rend(), "a container must belong to the actor whose handler is running");
-  return extent->memory.get() + (offset - extent->offset);
+  return std::span(extent->memory.get(), extent->used).subspan(offset - extent->offset);
 }
 
 std::uint64_t Overflow::offset_of(const void* address) const noexcept {

@@ -11,9 +11,13 @@
 #include <cstdint>
 #include <cstdlib>
 #include <memory>
+#include <span>
 #include <vector>
 
 namespace lockstep {
+
+/// Number of unused bytes after each extent. Checked mode reads them to detect a write past the last block.
+inline constexpr std::size_t arena_guard_bytes = 256;
 
 class Overflow {
  public:
@@ -23,6 +27,8 @@ class Overflow {
 
   /// Returns the address of an arena offset, which must be inside a block.
   [[nodiscard, gnu::pure]] std::byte* at(std::uint64_t offset) const noexcept;
+  /// Returns the bytes from an arena offset to the end of the last block in the same extent.
+  [[nodiscard]] std::span<std::byte> piece_at(std::uint64_t offset) const noexcept;
   /// Returns the arena offset of `address`, or UINT64_MAX if no block contains the address.
   [[nodiscard, gnu::pure]] std::uint64_t offset_of(const void* address) const noexcept;
 

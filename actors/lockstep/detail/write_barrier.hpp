@@ -20,6 +20,7 @@
 #include <new>
 #include <span>
 
+#include "lockstep/detail/write_observer.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
@@ -46,6 +47,8 @@ class WriteBarrier {
   [[nodiscard]] TrapKind raised() const { return detail::pending_trap(); }
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
+  /// Sets the observer of all arenas that use this barrier. It may be null. Call only between handlers.
+  void observe_writes(WriteObserver* observer) { observer_ = observer; }
 
  private:
   friend class Arena;
@@ -120,6 +123,7 @@ class WriteBarrier {
 
   std::byte* top_;          // End of the used part of the log.
   Arena* arena_ = nullptr;  // The arena that the newest undo log entries apply to.
+  WriteObserver* observer_ = nullptr;
   Range first_;
   Range last_;
   Range reused_;                 // The large block most recently taken from a free list. A `zero` entry covers it.

@@ -47,10 +47,12 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
       !written)
     log(LogLevel::error, "cluster", "{}", written.error().message);
   parts_.state.fail_with(
-      {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
-                                        "compare their directories with 'lockstep hash compare', fix the cause, then "
-                                        "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
-                                        verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
+      {ErrorCode::diverged,
+       fmt::format(
+           "no majority of members agreed on the state at batch {} (hashes in {}/{}); "
+           "compare their directories with 'lockstep hash compare', run 'replay verify --checked', fix the cause, then "
+           "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
+           verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
 }
 
 /// Stops this member from executing or leading because its state differs. Records this in a marker file first.
@@ -65,7 +67,8 @@ void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
                      verdict.batch, written.error().message)});
   log(LogLevel::error, "cluster",
       "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but "
-      "does not execute (hashes in {}/{}); fix the cause, stop this member, run 'lockstep cluster unfence --data {}' "
+      "does not execute (hashes in {}/{}); run 'replay verify --checked', fix the cause, stop this member, run "
+      "'lockstep cluster unfence --data {}' "
       "and restart it:\n{}",
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);
   fenced_ = true;

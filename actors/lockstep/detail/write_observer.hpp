@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A WriteObserver learns exactly which bytes of an arena may change. Changes to the ArenaHeader and to the range
+/// passed to Arena::begin_step() are not reported. A rollback changes only bytes that are reported in the same step.
+
+#include <cstdint>
+
+namespace lockstep {
+
+class Arena;
+
+enum class WriteEvent {
+  declare,  ///< The range may be written from now until it is released or the handler ends.
+  inspect,  ///< The allocator is about to read or zero the range.
+  release,  ///< The range holds no element. Its current bytes must not change until it is declared again.
+};
+
+class WriteObserver {
+ public:
+  /// The range of `bytes` at arena offset `offset` is within one block. Must not throw.
+  virtual void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) = 0;
+
+ protected:
+  ~WriteObserver() = default;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/write_checker.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cstring>
+
+#include "lockstep/state_view.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Average bytes of complete comparisons per invocation. An actor of at most this size is small.
+constexpr std::uint64_t compared_bytes_per_invocation = 16U << 10U;
+/// Additional bytes for the first invocations of each handler, so that a short test fails at the faulty message.
+constexpr std::uint64_t early_bytes_per_handler = 256U << 20U;
+/// Limits the searches for the owner of the watched byte in one invocation, because each reads the whole image.
+constexpr int max_owner_lookups = 64;
+
+std::optional<StateLocation> locate_in(const Actor& actor, std::uint64_t offset) {
+  std::vector<std::byte> image;
+  while (image.size() < actor.arena->header().high_water_bytes) {
+    const std::span<std::byte> piece = actor.arena->piece_at(image.size());
+    image.insert(image.end(), piece.begin(), piece.end());
+  }
+  try {
+    const StateDescriptor descriptor = actor.type->describe();
+    return StateView(descriptor, image).locate(offset);
+  } catch (const StateError&) {
+    return std::nullopt;  // The handler is in the middle of a container operation.
+  }
+}
+
+struct WriteTarget {
+  std::string field;
+  std::string text;
+};
+
+/// Describes the byte at `offset`. `owner` is the last field that contained the byte, if known.
+WriteTarget describe_target(const Actor& actor, const ShadowImage& shadow, std::uint64_t offset,
+                            const std::string& owner) {
+  const std::optional<StateLocation> location = locate_in(actor, offset);
+  if (!owner.empty() && (!location || (!location->in_value && owner.starts_with(location->path + '['))))
+    return {owner, fmt::format("wrote to freed memory that belonged to {}; do not use a reference after its element is "
+                               "erased or its Vector or Ring grows",
+                               owner)};
+  WriteTarget target{"", "wrote to memory that no field owns"};
+  if (location)
+    target = {location->path, (location->in_value ? "wrote to " : "wrote outside the elements of ") + location->path};
+  // The first bytes of an overrun may equal the old bytes, so the declared range can end a little earlier.
+  for (std::uint64_t at = offset; at-- > 0 && offset - at <= 8;) {
+    if (!shadow.is_declared(at)) continue;
+    if (const auto previous = locate_in(actor, at)) {
+      target.text += fmt::format(" (just after {})", previous->path);
+      if (!location) target.field = previous->path;
+    }
+    break;
+  }
+  target.text +=
+      ", bypassing the write barrier; check for mutable, const_cast, a dangling reference or a write past the end of "
+      "an element";
+  return target;
+}
+
+}  // namespace
+
+WriteChecker::WriteChecker(ActorHost& host, std::optional<UntrackedWrite> watched)
+    : host_(host), watched_(std::move(watched)) {
+  host.observe_invocations(this);
+}
+
+void WriteChecker::before(const Actor& actor, const Handler& handler, const Delivery& delivery) {
+  Arena& arena = *actor.arena;
+  arena.reserve_guard(sizeof(ArenaHeader) + class_bytes(size_class(first_block_bytes(*actor.type))));
+  actor_ = &actor;
+  tracked_ = arena.image().size() <= compared_bytes_per_invocation ? &small_actor_ : &large_actors_[actor.address];
+  if (tracked_ == &small_actor_ || tracked_->handler == nullptr) {
+    tracked_->shadow.assign(arena);
+  } else {
+    tracked_->shadow.refresh(arena);
+  }
+  tracked_->handler = &handler;
+  tracked_->seq = delivery.cause_seq;
+  tracked_->runs_start = arena.image().size() == sizeof(ArenaHeader) && actor.type->start != nullptr;
+  if (!handler.is_query()) tracked_->shadow.declare(0, sizeof(ArenaHeader) + first_block_bytes(*actor.type));
+  in_user_code_ = true;
+
+  owner_.clear();
+  owner_lookups_left_ =
+      is_watched() && watched_->seq == delivery.cause_seq && !handler.is_query() ? max_owner_lookups : 0;
+  look_up_owner();
+  owner_may_change_ = false;
+}
+
+void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) {
+  if (!in_user_code_) {
+    if (event == WriteEvent::inspect || arena.image().size() <= compared_bytes_per_invocation) return;
+    const auto large = large_actors_.find(reinterpret_cast<const ActorHeader*>(arena.at(Arena::first_block))->self);
+    if (large != large_actors_.end()) large->second.shadow.invalidate(offset, bytes);
+    return;
+  }
+  if (&arena != actor_->arena || tracked_->handler->is_query()) return;
+  if (event == WriteEvent::release) return tracked_->shadow.release(arena, offset, bytes);
+  report(tracked_->shadow.revert(arena, offset, bytes));
+  if (event == WriteEvent::declare) {
+    tracked_->shadow.declare(offset, bytes);
+    if (watched_ && watched_->offset - offset < bytes) owner_may_change_ = true;
+  }
+  if (owner_may_change_) look_up_owner();
+}
+
+void WriteChecker::after(TrapKind, std::span<const std::byte>) {
+  in_user_code_ = false;
+  const Arena& arena = *actor_->arena;
+  if (is_watched()) report(tracked_->shadow.revert(arena, watched_->offset, 1));
+  // The host restores the actor struct after a query, so a later comparison would miss a change to it.
+  report(tracked_->shadow.revert(arena, 0, sizeof(ArenaHeader) + first_block_bytes(*actor_->type)));
+  const auto nearby = tracked_ == &small_actor_ ? std::nullopt : tracked_->shadow.revert_nearby(arena);
+  report(nearby);
+  if (nearby || is_comparison_due()) {
+    compare_image();
+  } else {
+    tracked_->uncompared += 1;
+  }
+  compare_guards();
+}
+
+void WriteChecker::settled() {
+  if (tracked_ != &small_actor_ && actor_->header().stopped != 0) large_actors_.erase(actor_->address);
+}
+
+void WriteChecker::finish() {
+  owner_.clear();
+  for (auto& [address, tracked] : large_actors_) {
+    if (tracked.uncompared == 0) continue;
+    actor_ = host_.find(address);
+    tracked_ = &tracked;
+    tracked.shadow.refresh(*actor_->arena);
+    compare_image();
+  }
+}
+
+std::optional<UntrackedWrite> WriteChecker::take_finding() {
+  has_finding_.store(false, std::memory_order_relaxed);
+  return std::exchange(finding_, std::nullopt);
+}
+
+bool WriteChecker::is_comparison_due() {
+  if (tracked_ == &small_actor_ || actor_->header().stopped != 0) return true;
+  const std::uint64_t bytes = actor_->arena->header().high_water_bytes;
+  if ((tracked_->uncompared + 1) * compared_bytes_per_invocation >= bytes) return true;
+  std::uint64_t& early_bytes = early_bytes_[tracked_->handler];
+  if (early_bytes >= early_bytes_per_handler) return false;
+  early_bytes += bytes;
+  return true;
+}
+
+void WriteChecker::compare_image() {
+  report(tracked_->shadow.revert(*actor_->arena, 0, actor_->arena->header().high_water_bytes));
+  tracked_->uncompared = 0;
+}
+
+/// Detects a write past the last block of each piece of the image.
+void WriteChecker::compare_guards() {
+  static constexpr std::byte zeros[arena_guard_bytes] = {};
+  for (std::uint64_t end = 0; end < actor_->arena->header().high_water_bytes;) {
+    const std::span<std::byte> piece = actor_->arena->piece_at(end);
+    std::byte* const guard = piece.data() + piece.size();
+    end += piece.size();
+    if (std::memcmp(guard, zeros, sizeof zeros) == 0) continue;
+    std::memset(guard, 0, sizeof zeros);
+    report(end);
+  }
+}
+
+/// A new element is declared before its container links it, so the search is repeated until it succeeds.
+void WriteChecker::look_up_owner() {
+  if (owner_lookups_left_ == 0) return;
+  owner_lookups_left_ -= 1;
+  const std::optional<StateLocation> location = locate_in(*actor_, watched_->offset);
+  if (!location || !location->in_value) return;
+  owner_ = location->path;
+  owner_may_change_ = false;
+}
+
+void WriteChecker::report(std::optional<std::uint64_t> offset) {
+  if (!offset || finding_ || (watched_ && !(is_watched() && watched_->offset == *offset))) return;
+  const Handler& handler = *tracked_->handler;
+  const WriteTarget target = describe_target(*actor_, tracked_->shadow, *offset, owner_);
+  const std::string actor = fmt::format("{}/{}", actor_->type->name, actor_->address.key);
+  std::string writer = handler.is_query()
+                           ? fmt::format("the query {}", handler.message_name)
+                           : fmt::format("the handler of {} at seq {}", handler.message_name, tracked_->seq);
+  if (tracked_->runs_start) writer += ", or start(),";
+  if (!watched_ && tracked_->uncompared != 0) writer += ", or an earlier handler,";
+  finding_ = {actor_->address,
+              *offset,
+              tracked_->seq,
+              actor,
+              handler.message_name,
+              target.field,
+              fmt::format("untracked write in {}: {} {}", actor, writer, target.text)};
+  has_finding_.store(true, std::memory_order_relaxed);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// An InvocationObserver is called around each handler and query that an ActorHost runs, and for each write to an
+/// arena. The constructor and start() of an actor are part of its first invocation. Only offline tools and TestKit set
+/// an observer. All calls are made on the executor thread, and must not throw.
+
+#include <cstddef>
+#include <span>
+
+#include "lockstep/detail/write_observer.hpp"
+#include "runtime/executor/delivery.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+
+class InvocationObserver : public WriteObserver {
+ public:
+  /// Called before user code runs. The arguments stay valid until settled() returns. The image of a new actor consists
+  /// only of an ArenaHeader.
+  virtual void before(const Actor& actor, const Handler& handler, const Delivery& delivery) = 0;
+  /// Called when user code has returned or trapped, before its writes and `effects` are committed or discarded.
+  virtual void after(TrapKind trap, std::span<const std::byte> effects) = 0;
+  /// Called after the commit or rollback, when the image is contiguous. A stopped actor has not been removed yet.
+  virtual void settled() = 0;
+
+ protected:
+  ~InvocationObserver() = default;
+};
+
+}  // namespace lockstep

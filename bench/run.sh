@@ -25,6 +25,7 @@ Builds and runs the named benchmarks. The default is all of them:
 Options after -- are passed to each benchmark:
   --seconds N  Time limit
   --mib N      Journal size (recovery and replay only)
+  --actors N   Number of actors whose memory use is measured (actors only)
   --help       Describe the benchmark
 
 A successful run replaces build/bench-results/NAME with its results (.csv), histograms (.hgrm) and plots (.svg).

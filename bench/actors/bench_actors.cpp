@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // Measures in-process request handling, without network or disk: the cost per message, latency compared with other
-// actor runtimes, and scalability.
+// actor runtimes, scalability, and memory per actor.
 
 #include <fmt/format.h>
 
 #include <cstdio>
 
+#include "bench/actors/footprint.hpp"
 #include "bench/actors/latency.hpp"
 #include "bench/actors/scaling.hpp"
 #include "bench/actors/throughput.hpp"
@@ -17,17 +18,20 @@
 namespace lockstep::bench {
 namespace {
 
-int run(const Options& options) {
-  if (allowed_cpus().size() < 2) {
+int run(const Options& options, bool memory_only) {
+  if (!memory_only && allowed_cpus().size() < 2) {
     fmt::print(stderr, "bench_actors: two CPUs are required, but only {} is available\n", allowed_cpus().size());
     return 2;
   }
   const Results results(options.out, "actors");
   Table figures = figures_table();
   fmt::print("{}", describe_machine());
-  measure_throughput(options.seconds * 0.15, figures);
-  compare_latencies(options.seconds * 0.7, results, figures);
-  measure_scaling(options.seconds * 0.15, results, figures);
+  measure_footprint(options.actors, figures);  // Runs first, so that it cannot reuse memory that other parts freed.
+  if (!memory_only) {
+    measure_throughput(options.seconds * 0.15, figures);
+    compare_latencies(options.seconds * 0.7, results, figures);
+    measure_scaling(options.seconds * 0.15, results, figures);
+  }
   results.figures(figures);
   return 0;
 }
@@ -36,9 +40,12 @@ int run(const Options& options) {
 }  // namespace lockstep::bench
 
 int main(int argc, char** argv) {
-  return lockstep::bench::run(lockstep::bench::parse_options(
+  bool memory_only = false;
+  const auto options = lockstep::bench::parse_options(
       argc, argv,
-      "Measures in-process request handling: single-threaded throughput, scalability, and open-loop latency compared "
+      "Measures in-process request handling: memory per actor, single-threaded throughput, scalability, and open-loop "
+      "latency compared "
       "with a mutex-based pool, oneTBB and CAF. On a busy machine, run `chrt -f 50 bench_actors`.",
-      90));
+      90, {{"--memory-only", "Measure only the memory per actor, which has no time limit", &memory_only}});
+  return lockstep::bench::run(options, memory_only);
 }

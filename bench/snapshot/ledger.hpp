@@ -36,16 +36,18 @@ struct Ledger {
   }
 };
 
-class LedgerNode {
+/// Runs an actor type that accepts bank::Deposit, with default limits and without a network or journal.
+template <class A>
+class DepositNode {
  public:
-  static const Application& application() { return lockstep::application<Ledger>(); }
+  static const Application& application() { return lockstep::application<A>(); }
   static Genesis genesis() {
     Genesis genesis;
     genesis.application = application().digest();
     return genesis;
   }
 
-  LedgerNode()
+  DepositNode()
       : execution_(application(), genesis(),
                    {.executors = 1,
                     .perimeters = 1,
@@ -68,15 +70,19 @@ class LedgerNode {
   /// Sends a deposit to a random account. Returns false under backpressure. The reply echoes `request`.
   bool send(std::uint64_t request, std::int64_t time_ns) {
     const std::uint64_t account = random();
-    const auto payload = builder_.encode<bank::Deposit>(account, std::int64_t{1});
+    return send_to(account >> 20 & (ledgers - 1), account, 1, request, time_ns);
+  }
+  bool send_to(std::uint64_t key, std::uint64_t account, std::int64_t amount, std::uint64_t request,
+               std::int64_t time_ns) {
+    const auto payload = builder_.encode<bank::Deposit>(account, amount);
     std::byte* const space = sequencer_.claim(payload.size());
     if (space == nullptr) return false;
     std::memcpy(space, payload.data(), payload.size());
     RecordHeader header;
     header.length = static_cast<std::uint32_t>(payload.size());
-    header.actor_type = name_id(Ledger::name);
+    header.actor_type = name_id(A::name);
     header.message_type = message_id<bank::Deposit>;
-    header.key = account >> 20 & (ledgers - 1);
+    header.key = key;
     header.session = session_number(1, 0, 1);
     header.request = request;
     header.check = record_check(header, payload);
@@ -114,5 +120,7 @@ class LedgerNode {
   std::uint64_t sent_ = 0;
   std::uint64_t replied_ = 0;
 };
+
+using LedgerNode = DepositNode<Ledger>;
 
 }  // namespace lockstep::bench

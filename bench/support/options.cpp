@@ -33,6 +33,9 @@ Options parse_options(int argc, char** argv, const std::string& description, dou
   CLI::App app(description);
   app.add_option("--seconds", options.seconds, "Time limit in seconds")->capture_default_str()->check(positive());
   app.add_option("--mib", options.mib, "Journal size in MiB (recovery and replay only)")->check(positive());
+  app.add_option("--actors", options.actors, "Number of actors whose memory use is measured (actors only)")
+      ->capture_default_str()
+      ->check(positive());
   app.add_option("--out", options.out, "Write results, histograms and plots to this directory")->type_name("DIR");
   for (const Switch& each : switches) app.add_flag(each.name, *each.on, each.help);
   try {

@@ -3,15 +3,17 @@
 
 /// Command-line options shared by all benchmarks.
 
+#include <cstdint>
 #include <string>
 #include <vector>
 
 namespace lockstep::bench {
 
 struct Options {
-  double seconds = 0;  ///< Time limit for the whole run.
-  double mib = 0;      ///< Data size. 0 selects the benchmark's default.
-  std::string out;     ///< Optional output directory; see results.hpp.
+  double seconds = 0;                 ///< Time limit for the whole run.
+  double mib = 0;                     ///< Data size. 0 selects the benchmark's default.
+  std::uint64_t actors = 10'000'000;  ///< Number of actors whose memory use is measured.
+  std::string out;                    ///< Optional output directory; see results.hpp.
 };
 
 /// A benchmark-specific flag.

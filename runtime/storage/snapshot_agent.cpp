@@ -90,10 +90,12 @@ Result<int> SnapshotAgent::take() {
   const std::uint64_t requested = requested_.load(std::memory_order_acquire);  // Must be read before `wanted`.
   if (stage_ == Stage::requested && control_.wanted.load(std::memory_order_relaxed)) covered_requests_ = requested;
   int taken = 0;
-  while (taken < frames_per_poll && shard_ < options_.shards) {
+  for (std::size_t bytes = 0; bytes < bytes_per_poll && shard_ < options_.shards;) {
     ByteRing& ring = execution_.capture_ring(executor_of(shard_, execution_.executors()));
     const auto frame = ring.peek();
-    if (frame.empty()) break;
+    // An executor sets `abandoned` before it publishes an early `end`, which may follow an incomplete arena.
+    if (frame.empty() || control_.abandoned.load(std::memory_order_relaxed)) break;
+    bytes += frame.size();
     LOCKSTEP_TRY(take_frame(ring, frame));
     ++taken;
   }

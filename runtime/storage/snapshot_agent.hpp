@@ -89,7 +89,7 @@ class SnapshotAgent final : public Agent {
   void finish(const std::string& failure);
   [[nodiscard]] Result<int> work(const Now& now);
 
-  static constexpr int frames_per_poll = 16;
+  static constexpr std::size_t bytes_per_poll = std::size_t{1} << 20;
 
   Disk& disk_;
   Execution& execution_;

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Measures the memory that small actors use under default limits.
+
+#include <cstdint>
+
+#include "bench/support/table.hpp"
+
+namespace lockstep::bench {
+
+/// Runs `actors` create/stop cycles. Then creates that many actors, writes a snapshot to the temporary directory and
+/// stops the actors. Needs about 400 bytes of memory and 300 bytes of disk space per actor.
+void measure_footprint(std::uint64_t actors, Table& figures);
+
+}  // namespace lockstep::bench

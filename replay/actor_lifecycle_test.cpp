@@ -85,6 +85,20 @@ TEST_CASE("a stopped actor rejects the rest of the batch, and a later batch crea
   CHECK(kit.ask(1, append, 2) == 2);
 }
 
+TEST_CASE("a full shard traps growth and creation until an actor stops") {
+  Lists kit({.limits = {.shards = 1, .shard_memory_bytes = 1U << 20U}});
+  for (std::uint64_t key = 0; key < 15; ++key) kit.ask(key, append, 4096);  // Each uses about 64 KiB.
+  kit.tell(0, append, 4096);
+  kit.expect_trap(TrapKind::shard_full);
+  std::uint64_t key = 15;
+  for (kit.tell(key, append); kit.traps().size() == 1 && key < 1000; kit.tell(++key, append)) kit.result();
+  kit.expect_trap(TrapKind::shard_full);
+  kit.ask(1, stop);
+  kit.ask(2, stop);
+  CHECK(kit.ask(key, append) == 0);
+  CHECK(kit.ask(0, append, 4096) == 8192);
+}
+
 TEST_CASE("a trap rolls back stop()") {
   Lists kit;
   kit.ask(1, append, 5);

@@ -10,7 +10,7 @@
 namespace lockstep::bench {
 
 /// Runs `actors` create/stop cycles. Then creates that many actors, writes a snapshot to the temporary directory and
-/// stops the actors. Needs about 400 bytes of memory and 300 bytes of disk space per actor.
+/// stops the actors. Needs about 450 bytes of memory and 300 bytes of disk space per actor.
 void measure_footprint(std::uint64_t actors, Table& figures);
 
 }  // namespace lockstep::bench

@@ -123,7 +123,7 @@ def random_settings(seed):
         if key.endswith(("timeout_ms", "expiry_ms")):  # Short timeouts would make the test depend on timing.
             lowest = 60_000
         between = min(highest, max(lowest, int(2 ** rng.uniform(0, highest.bit_length()))))
-        value = (lowest, highest)[seed] if seed < 2 else rng.choice([lowest, highest, default, between, between])
+        value = (lowest, highest)[seed] if seed < 2 else rng.choice([lowest, highest, default, between, between & -4096])
         if validate(settings | {key: value}).returncode == 0:
             settings[key] = value
     for key, values in {"node.durability": ["fsync", "write", "none"], "node.io": ["auto", "epoll"],

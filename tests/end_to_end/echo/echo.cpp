@@ -81,8 +81,8 @@ int send_largest(std::uint16_t port, std::size_t bytes) {
       throw std::runtime_error(fmt::format("wrong reply of {} bytes", reply.payload().size()));
     return reply.as<Echoed>()->handled();
   };
-  check(must(client.collect(must(client.send<Relay>(ref<Echo>(0), 3, data)))));
-  fmt::print("{}\n", check(must(client.query<Peek>(ref<Echo>(0), data))));
+  check(must(client.request<Relay>(ref<Echo>(0), 3, data)));
+  fmt::print("{}\n", check(must(client.request<Peek>(ref<Echo>(0), data))));
   return 0;
 }
 

@@ -206,7 +206,7 @@ TEST_CASE("open rejects invalid options") {
   CHECK(rejects({.segment_bytes = std::uint64_t{2} << 30}));
   CHECK(rejects({.max_inflight = 0}));
   CHECK(rejects({.max_inflight = max_inflight_limit + 1}));
-  CHECK(rejects({.max_batch_bytes = 9 << 20}));
+  CHECK(rejects({.max_batch_bytes = batch_bytes_limit + 4096}));
 }
 
 }  // namespace lockstep::writer_test

@@ -7,6 +7,7 @@ alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 end_to_end = {
   'actor_log': [poison],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
+  'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],
   'full_disk': [poison],
   'journal_tools': [bank, lockstep],

@@ -29,7 +29,10 @@ struct Adder {
   using Accepts = lockstep::Accepts<Add, Total>;
   using Schema = AddBinarySchema;
 
+  static constexpr std::int64_t dangling_value = -663;  // The handler writes to a removed element.
+
   std::int64_t sum = 0;
+  lockstep::Vector<std::int64_t> scratch;
 
   void on(const Add& message, lockstep::Context& cx) {
     cx.log("adds {} to {}", message.value(), sum);
@@ -39,6 +42,11 @@ struct Adder {
     }
     if (message.value() == host_value && std::getenv("POISON_HOST_DIFFERS") != nullptr) ++sum;
     sum += message.value();
+    if (message.value() == dangling_value) {
+      std::int64_t& removed = scratch.emplace_back();
+      scratch.pop_back();
+      removed = sum;
+    }
     cx.reply<Sum>(sum);
   }
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }

@@ -1,0 +1,37 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`replay --checked` finds an untracked write in a real node's journal, and does not change the hashes of correct code.
+usage: checked_replay_test.py POISON"""
+
+import sys
+import tempfile
+
+from node import Redis
+from support import fails, run_json, serve, with_resp
+
+poison = sys.argv[1]
+dangling_value = -663
+
+
+def add(data, values):
+    with serve(poison, data, *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        for value in values:
+            redis.ask("ADD", value)
+        node.stop()
+
+
+with tempfile.TemporaryDirectory() as work:
+    data = f"{work}/data"
+    checked = ("--checked", "--data", data)
+    add(data, [1, 2, 3])
+    clean = run_json(poison, "replay", "verify", *checked)
+    assert clean["verdict"] == "equal" and clean["checked"], clean
+
+    add(data, [dangling_value, 4])
+    report = ["adder/1", "poison.Add", "freed memory that belonged to scratch[0]"]
+    fails(1, report, poison, "replay", "run", *checked, "--threads", "one")
+    write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
+    seq = write.pop("seq")
+    assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write
+    run_json(poison, "replay", "until", str(seq), *checked)
+    fails(1, report, poison, "replay", "until", str(seq + 1), *checked)

@@ -22,7 +22,7 @@ class ShadowImage {
   void refresh(const Arena& arena);
 
   void declare(std::uint64_t offset, std::uint64_t bytes);
-  /// Ends the declaration of a range within one block, and copies its bytes.
+  /// Ends the declaration of a range that is contiguous in memory, and copies its bytes.
   void release(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   [[nodiscard]] bool is_declared(std::uint64_t offset) const {
     return offset < declared_.size() && declared_[offset] != 0;

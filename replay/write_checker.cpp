@@ -82,15 +82,29 @@ void WriteChecker::before(const Actor& actor, const Handler& handler, const Deli
   }
   tracked_->handler = &handler;
   tracked_->seq = delivery.cause_seq;
-  tracked_->runs_start = arena.image().size() == sizeof(ArenaHeader) && actor.type->start != nullptr;
-  if (!handler.is_query()) tracked_->shadow.declare(0, sizeof(ArenaHeader) + first_block_bytes(*actor.type));
-  in_user_code_ = true;
+  tracked_->starting = arena.image().size() == sizeof(ArenaHeader);
+  begin_user_code();
+}
 
+/// Ends the declarations of start(). They would otherwise hide untracked writes in the first handler.
+void WriteChecker::started() {
+  compare_image();
+  compare_guards();
+  const Arena& arena = *actor_->arena;
+  for (std::uint64_t at = 0; at < arena.header().high_water_bytes; at += arena.piece_at(at).size())
+    tracked_->shadow.release(arena, at, arena.piece_at(at).size());
+  tracked_->starting = false;
+  begin_user_code();
+}
+
+void WriteChecker::begin_user_code() {
+  in_user_code_ = true;
   owner_.clear();
-  owner_lookups_left_ =
-      is_watched() && watched_->seq == delivery.cause_seq && !handler.is_query() ? max_owner_lookups : 0;
-  look_up_owner();
   owner_may_change_ = false;
+  if (tracked_->handler->is_query()) return;
+  tracked_->shadow.declare(0, sizeof(ArenaHeader) + first_block_bytes(*actor_->type));
+  owner_lookups_left_ = is_watched() && watched_->seq == tracked_->seq ? max_owner_lookups : 0;
+  look_up_owner();
 }
 
 void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) {
@@ -192,7 +206,7 @@ void WriteChecker::report(std::optional<std::uint64_t> offset) {
   std::string writer = handler.is_query()
                            ? fmt::format("the query {}", handler.message_name)
                            : fmt::format("the handler of {} at seq {}", handler.message_name, tracked_->seq);
-  if (tracked_->runs_start) writer += ", or start(),";
+  if (tracked_->starting) writer = fmt::format("start(), before {},", writer);
   if (!watched_ && tracked_->uncompared != 0) writer += ", or an earlier handler,";
   finding_ = {actor_->address,
               *offset,

@@ -55,16 +55,18 @@ class WriteChecker final : private InvocationObserver {
     std::uint64_t uncompared = 0;      ///< Invocations that have ended since the last complete comparison.
     const Handler* handler = nullptr;  ///< This and the following fields describe the latest invocation.
     std::uint64_t seq = 0;
-    bool runs_start = false;
+    bool starting = false;
   };
 
   void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void started() override;
   void after(TrapKind trap, std::span<const std::byte> effects) override;
   void settled() override;
   void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
 
   [[nodiscard]] bool is_watched() const { return watched_ && watched_->address == actor_->address; }
   [[nodiscard]] bool is_comparison_due();
+  void begin_user_code();
   void compare_image();
   void compare_guards();
   void look_up_owner();

@@ -31,9 +31,10 @@ struct Careless {
   SampleState data;
   mutable std::int64_t reads = 0;
 
-  void start(Context&) {
+  void start(Context& cx) {
     items.resize(3);
     for (std::int16_t n = 0; n < 3; ++n) data.add(n);
+    if (cx.self().key == 0) dangle(items.back().n, [&] { items.pop_back(); });
   }
   void on(const Do& m, Context& cx) {
     const std::string_view what = m.text()->string_view();
@@ -127,6 +128,16 @@ TEST_CASE("checked mode names the actor, message and field of an untracked write
                     std::string(each.what), " ", variant, ": ", failures);
     }
   }
+}
+
+TEST_CASE("checked mode checks start() and the first handler separately") {
+  const auto first_message = [](std::uint64_t key, const char* what) {
+    return failures_of([&](TestKitCore& kit) { kit.send<Do>(ref<Careless>(key), 0U, 0U, 0U, what); });
+  };
+  CHECK(first_message(1, "overrun").contains(": the handler of lockstep.testing.Do at seq 2 wrote to data.list[1]"));
+  CHECK(
+      first_message(0, "").contains(": start(), before the handler of lockstep.testing.Do at seq 2, wrote to freed "
+                                    "memory that belonged to items[2].n;"));
 }
 
 TEST_CASE("the test kit throws from a query that writes state") {

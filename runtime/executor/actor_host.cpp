@@ -143,6 +143,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
     Context cx(invocation, *actor.arena, actor.header(), stage_);
     if (fresh && actor.type->start != nullptr) actor.type->start(actor.root(), cx);
+    if (fresh && observer_ != nullptr) observer_->started();
     if (delivery.role == MessageRole::plain) {
       handler.handle(actor.root(), delivery.payload.data(), cx);
     } else {

@@ -31,7 +31,9 @@ std::byte* Overflow::at(std::uint64_t offset) const noexcept {
 std::span<std::byte> Overflow::piece_at(std::uint64_t offset) const noexcept {
   const auto extent = std::find_if(extents_.rbegin(), extents_.rend(),
                                    [offset](const Extent& each) { return offset - each.offset < each.used; });
-  LOCKSTEP_ASSERT(extent != extents_.rend(), "a container must belong to the actor whose handler is running");
+  LOCKSTEP_ASSERT(
+      extent != extents_.rend(),
+      "a link must point into the running actor; `replay verify --checked` finds writes that corrupt links");
   return std::span(extent->memory.get(), extent->used).subspan(offset - extent->offset);
 }
 

@@ -137,7 +137,7 @@ class MapTree {
   [[nodiscard]] static Key key_of(Link link) { return Traits::view(entry(link).first); }
   [[nodiscard]] static std::uint8_t label_of(Key key) {
     if constexpr (std::is_scalar_v<K>) {  // Fibonacci hashing gives consecutive keys distinct labels.
-      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15ULL >> 56);
+      return static_cast<std::uint8_t>(static_cast<std::uint64_t>(key) * 0x9E3779B97F4A7C15U >> 56);
     }
     return static_cast<std::uint8_t>(Traits::hash(key) >> 56);
   }

@@ -43,6 +43,7 @@ runtime_sources = files(
   'executor/execution.cpp',
   'executor/executor.cpp',
   'executor/executor_agent.cpp',
+  'executor/idle_hashes.cpp',
   'executor/actor_messages.cpp',
   'executor/backlog.cpp',
   'executor/session_manager.cpp',

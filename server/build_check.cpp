@@ -42,7 +42,8 @@ struct TrialResult {
   std::uint64_t unverified_handlers = 0;  ///< Handler calls in later batches.
 };
 
-/// Replays and compares up to the last recorded hash, and then continues up to batch `tail_index`.
+/// Replays and compares up to the end of the hash log. Unless `tail_index` is 0, then compares the idle hashes and
+/// continues up to that batch.
 Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& genesis,
                                  const StateMachine::ReplayPlan& plan, std::uint64_t tail_index) {
   auto hashes = LOCKSTEP_TRY(hashes_up_to(env.disk(), env.config.data, plan.journal_end.index));
@@ -58,12 +59,28 @@ Result<TrialResult> trial_replay(const NodeEnvironment& env, const Genesis& gene
 
   const auto execution = LOCKSTEP_TRY(trial_execution(env, genesis, plan.start));
   auto reader = LOCKSTEP_TRY(JournalReader::open(env.disk(), env.config.data, settings.from.index + 1));
-  const auto verified = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
-  if (verified.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(verified.final_state));
-  settings.from = verified.end;
-  settings.last_index = tail_index;
-  const auto all = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
-  return TrialResult{verified.end.index, all.handlers - verified.handlers};
+  ReplayResult run = LOCKSTEP_TRY(replay_journal(reader, *execution, env.clock, settings));
+  if (run.end.index != 0) LOCKSTEP_TRY(recorded.compare_end(run.final_state));
+  if (tail_index == 0) return TrialResult{run.end.index};
+  const auto continue_to = [&](std::uint64_t index) {
+    settings.from = run.end;
+    settings.last_index = index;
+    return replay_journal(reader, *execution, env.clock, settings);
+  };
+
+  ReplayResult verified = run;
+  const auto idle = LOCKSTEP_TRY(IdleHashes::open(env.disk(), env.config.data, genesis.shards));
+  const std::set<std::uint64_t> batches = idle.batches();
+  const bool is_within_journal = *batches.rbegin() <= plan.journal_end.index;
+  for (const std::uint64_t batch : batches) {
+    if (!is_within_journal || batch <= run.end.index) continue;
+    run = LOCKSTEP_TRY(continue_to(batch));
+    if (const auto shard = idle.find_difference(batch, execution->shard_digests()))
+      return fail(ErrorCode::diverged, fmt::format("shard {} differs after batch {}", *shard, batch));
+    if (batch == *batches.begin()) verified = run;  // Every shard is compared at this batch or a later one.
+  }
+  run = LOCKSTEP_TRY(continue_to(tail_index));
+  return TrialResult{verified.end.index, run.handlers - verified.handlers};
 }
 
 Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,
@@ -95,7 +112,7 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
         fmt::format("{0}: cannot verify this build: build {1} recorded no hashes for batches {2} to {3}, because {4}. "
                     "Start build {1}, stop it with SIGTERM once it is idle or halted, and start this build again. If "
                     "build {1} is lost, pass `--trust-build {5}`; results that clients have seen may then change",
-                    config.data, previous, trial->verified_index + 1, tail_index,
+                    config.data, previous, trial->verified_index + 1, plan.journal_end.index,
                     env.is_member() ? "it crashed or had not yet applied them" : "it did not shut down cleanly", own));
   if (trial->verified_index < plan.journal_end.index && tail_index == 0)
     log(LogLevel::warning, "node", "{}: executing batches {} to {} without verification, because {}", config.data,

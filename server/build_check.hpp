@@ -2,10 +2,11 @@
 #pragma once
 
 /// Prevents a rebuilt program from changing results that clients have already seen. The hard state names the build that
-/// last executed the journal. Any other build must first pass a trial replay, which writes nothing:
+/// last executed the journal. Any other build must first pass a trial replay, which records no hashes:
 ///
 /// * It must reproduce every recorded hash after the starting snapshot.
-/// * The batches after the last recorded hash must run no handler. A clean shutdown leaves no such batches.
+/// * The batches after the last recorded hash must run no handler. A clean shutdown leaves no such batches, and
+///   neither does killing an idle node (runtime/executor/idle_hashes.hpp).
 ///
 /// The second rule does not apply if the last build halted, so that a fixed build can execute the fatal batch. It also
 /// does not apply to the build that the operator names in `trusted_build`. During a rolling upgrade it covers only

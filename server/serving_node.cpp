@@ -47,8 +47,10 @@ class ServingNode final : public Node {
   }
   void start() override {
     started_ = true;
-    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) {
       state_->execution().traps(i).report_to(&trap_log_.sink(i));
+      state_->execution().agent(i).hash_when_idle(*idle_hashes_);
+    }
     trap_log_.start();
     for (auto& runner : runners_) runner->start();
   }
@@ -85,6 +87,7 @@ class ServingNode final : public Node {
   Result<void> journal_closed_;  // Result of closing the journal. Set on runners_[0]'s thread; read after joining it.
 
   // Declaration order matters: each field uses those above it. All threads stop before any field is destroyed.
+  std::optional<IdleHashes> idle_hashes_;
   TrapLog trap_log_{env_.layout.executors()};
   std::unique_ptr<StateMachine> state_;
   std::unique_ptr<CommitLog> log_;
@@ -96,6 +99,7 @@ class ServingNode final : public Node {
 };
 
 Result<void> ServingNode::prepare() {
+  idle_hashes_ = LOCKSTEP_TRY(IdleHashes::open(env_.disk(), config_.data, state_->genesis().shards));
   for (std::uint32_t i = 0; i < config_.perimeters; ++i) {
     make_perimeter(i);
     LOCKSTEP_TRY(listen(*perimeters_.back(), config_.listen, CodecKind::native, native_));

@@ -139,9 +139,13 @@ std::map<std::uint64_t, std::int64_t> Execution::sessions() {
 }
 
 Checkpoint Execution::end(const BatchHeader& last) {
+  return combine(last, genesis_digest(genesis_), shard_digests());
+}
+
+std::vector<ShardDigests> Execution::shard_digests() {
   std::vector<ShardDigests> shards(genesis_.shards);
   for (const auto& executor : executors_) executor->digest_shards(shards);
-  return combine(last, genesis_digest(genesis_), shards);
+  return shards;
 }
 
 }  // namespace lockstep

@@ -93,6 +93,8 @@ class Execution {
 
   /// Computes the state hash after batch `last`, even if no checkpoint is due. All executors must be idle.
   [[nodiscard]] Checkpoint end(const BatchHeader& last);
+  /// Computes the hashes of each shard. All executors must be idle.
+  [[nodiscard]] std::vector<ShardDigests> shard_digests();
 
  private:
   /// Returns the memory that the constructor allocates for batches and rings.

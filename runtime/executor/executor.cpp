@@ -315,10 +315,7 @@ int Executor::serve_queries() {
 }
 
 void Executor::digest_shards(std::span<ShardDigests> shards) {
-  for (const std::uint32_t number : host_.owned()) {
-    Shard& shard = host_.shard(number);
-    shards[number] = {shard.state_digest(), shard.effects};
-  }
+  for_each_digest([&](std::uint32_t number, const ShardDigests& digests) { shards[number] = digests; });
 }
 
 void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns) {

@@ -81,6 +81,12 @@ class Executor {
 
   /// Writes the digests of the owned shards into `shards`, indexed by shard number. Call between batches.
   void digest_shards(std::span<ShardDigests> shards);
+  /// Calls visit(number, digests) for each owned shard. Call between batches.
+  template <class Visit>
+  void for_each_digest(Visit&& visit) {
+    for (const std::uint32_t number : host_.owned())
+      visit(number, ShardDigests{host_.shard(number).state_digest(), host_.shard(number).effects});
+  }
 
   /// Calls visit(number, last_activity_ns) for each session in this executor's shards. Call only between batches.
   template <class Visit>

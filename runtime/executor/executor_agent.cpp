@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/executor_agent.hpp"
 
+#include <algorithm>
+
 namespace lockstep {
 
-int ExecutorAgent::do_work(const Now&) {
+int ExecutorAgent::do_work(const Now& now) {
   int done = executor_.serve_queries() + executor_.capture();
   const std::uint64_t committed = pool_.committed().read();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {
@@ -16,7 +18,15 @@ int ExecutorAgent::do_work(const Now&) {
     pool_.executed(index_).publish(++executed_);
     ++done;
   }
+  if (done == 0 && now.steady_ns >= next_hash_ns_ && wants_idle_hash()) record_idle_hashes(now.steady_ns);
   return done;
+}
+
+void ExecutorAgent::record_idle_hashes(std::int64_t now_ns) {
+  executor_.for_each_digest(
+      [&](std::uint32_t shard, const ShardDigests& digests) { idle_hashes_->record(shard, executed_, digests); });
+  hashed_ = executed_;
+  next_hash_ns_ = std::max(next_hash_ns_, now_ns - hash_burst * hash_interval_ns) + hash_interval_ns;
 }
 
 }  // namespace lockstep

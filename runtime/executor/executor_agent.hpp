@@ -9,6 +9,7 @@
 #include "runtime/core/agent.hpp"
 #include "runtime/core/batch_pool.hpp"
 #include "runtime/executor/executor.hpp"
+#include "runtime/executor/idle_hashes.hpp"
 
 namespace lockstep {
 
@@ -19,15 +20,29 @@ class ExecutorAgent final : public Agent {
 
   [[nodiscard]] std::string_view name() const override { return "executor"; }
   int do_work(const Now& now) override;
+  [[nodiscard]] std::int64_t deadline_ns() const override { return wants_idle_hash() ? next_hash_ns_ : INT64_MAX; }
+  /// Makes the agent record its shards' hashes in `hashes` when it is idle. Call before its thread starts.
+  void hash_when_idle(IdleHashes& hashes) { idle_hashes_ = &hashes; }
 
  private:
   /// Limits the batches executed per poll, so that other components on the same thread are not starved.
   static constexpr int batches_per_poll = 4;
+  /// Limits idle hashing to one per interval on average, with bursts of hash_burst.
+  static constexpr std::int64_t hash_interval_ns = 100'000'000;
+  static constexpr std::int64_t hash_burst = 64;
+
+  [[nodiscard]] bool wants_idle_hash() const {
+    return idle_hashes_ != nullptr && hashed_ != executed_ && executed_ == pool_.committed().read();
+  }
+  void record_idle_hashes(std::int64_t now_ns);
 
   Executor& executor_;
   BatchPool& pool_;
   std::uint32_t index_;
   std::uint64_t executed_;
+  IdleHashes* idle_hashes_ = nullptr;
+  std::uint64_t hashed_ = 0;  // Last batch recorded in idle_hashes_.
+  std::int64_t next_hash_ns_ = 0;
 };
 
 }  // namespace lockstep

@@ -6,6 +6,7 @@ import glob
 import os
 import re
 import signal
+import struct
 import sys
 import tempfile
 
@@ -24,10 +25,16 @@ def always_set(variable):
     return variable, b"PATH".ljust(len(variable), b"\0")
 
 
+def idle_hash_batches(data):
+    with open(data + "/idlehashes", "rb") as file:
+        assert file.read(16) == b"LKSTIDLE" + struct.pack("<Q", 1)
+        return {batch for batch, _ in struct.iter_unpack("<QQ", file.read())}
+
+
 def written(ending):
     """Returns a new directory in which the old program has acknowledged `total`."""
     data = tempfile.mkdtemp(dir=work)
-    with serve(poison, data, *with_resp) as node:
+    with serve(poison, data, *with_resp, "--executors", "3") as node:
         redis = Redis(node.port("resp"))
         assert [redis.ask("ADD", host_value) for _ in range(3)][-1] == total
         if ending == "snapshot":
@@ -35,7 +42,9 @@ def written(ending):
         if ending == "crashed":
             redis.send(Redis.encode("ADD", crash_value))
             node.finish(status=-signal.SIGSEGV)
-        elif ending != "killed":
+        elif ending == "killed":
+            node.wait("all shards are hashed", lambda: idle_hash_batches(data) == {node.status()["batch_sealed"]})
+        else:
             node.stop()
     return data
 
@@ -59,8 +68,15 @@ def after_a_clean_shutdown():
     assert served_total(changed, written("snapshot")) == total
 
 
-def after_a_kill():
+def after_a_kill_while_idle():
     data = written("killed")
+    refuses(changed, data, 1, "computes different results")
+    assert served_total(rebuilt, data) == total
+
+
+def after_a_kill_without_hashes():
+    data = written("killed")
+    os.unlink(data + "/idlehashes")
     refuses(changed, data, 4, f"--trust-build {new_build}")
     refuses(changed, data, 4, "cannot verify this build", "--trust-build", old_build)
     run(poison, "journal", "cut", data, "--range=1..end", "-o", data + "-backup")
@@ -106,6 +122,7 @@ def cluster_member():
         cluster.wait_converged()
         member = (cluster.leader() + 1) % 3
         cluster.kill(member)
+        os.unlink(cluster.data(member) + "/idlehashes")
         refuses(changed, cluster.data(member), 4, "cannot verify this build", "--config", cluster.config(member))
         cluster.start(member)
         cluster.wait_converged()
@@ -133,6 +150,7 @@ with tempfile.TemporaryDirectory() as work:
     changed = patched_build(poison, old_build, work + "/changed", always_set(b"POISON_HOST_DIFFERS"))
     fixed = patched_build(poison, old_build, work + "/fixed", always_set(b"POISON_FIXED"))
     renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
-    run_cases(after_a_clean_shutdown, after_a_kill, hot_fix_after_a_halt, changed_message)
+    run_cases(after_a_clean_shutdown, after_a_kill_while_idle, after_a_kill_without_hashes, hot_fix_after_a_halt,
+              changed_message)
     if with_cluster:
         run_cases(cluster_member, peer_with_a_changed_message)

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The file `idlehashes` holds a hash of each shard from the last time that its executor was idle. If the process is
+/// killed, a new build can use these hashes to verify the batches after the last checkpoint. The file is memory-mapped
+/// and never synced, so recording makes no system call. Deleting the file loses no data.
+///
+/// Executors may call record() concurrently, each for its own shards. All other calls are for startup.
+
+#include <cstdint>
+#include <memory>
+#include <optional>
+#include <set>
+#include <span>
+#include <string>
+
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
+#include "runtime/core/checkpoint.hpp"
+
+namespace lockstep {
+
+class IdleHashes {
+ public:
+  /// Maps the file. A missing file, or one of another version, starts without hashes.
+  [[nodiscard]] static Result<IdleHashes> open(Disk& disk, const std::string& directory, std::uint32_t shards);
+
+  void record(std::uint32_t shard, std::uint64_t batch, const ShardDigests& digests);
+  /// Returns the batches after which the shards were hashed. A shard without a hash contributes 0.
+  [[nodiscard]] std::set<std::uint64_t> batches() const;
+  /// Returns a shard that was hashed after `batch` with a different result than in `shards`, if there is one.
+  [[nodiscard]] std::optional<std::uint32_t> find_difference(std::uint64_t batch,
+                                                             std::span<const ShardDigests> shards) const;
+
+ private:
+  /// The file is a 16-byte header and one Entry per shard.
+  struct Entry {
+    std::uint64_t batch;
+    std::uint64_t hash;  ///< XXH3-64 of the shard's state hash and effects hash.
+  };
+  static_assert(sizeof(Entry) == 16);
+
+  IdleHashes() = default;
+
+  std::shared_ptr<std::byte[]> memory_;
+  std::span<Entry> entries_;
+};
+
+}  // namespace lockstep

@@ -143,6 +143,8 @@ TEST_CASE("nested buffers and FlexBuffers are verified") {
   CHECK(printed<Envelope>(foreign_envelope(nullptr, &hello)) == "rejected");
   std::vector<std::uint8_t> key{'k', 0, 2, flexbuffers::FBT_KEY << 2, 1};
   CHECK(printed<Envelope>(foreign_envelope(nullptr, &key)) == R"({"extra": "k"})");
+  const std::vector<std::uint8_t> misaligned{0, 'k', 0, 2, flexbuffers::FBT_KEY << 2 | 1, 1};
+  CHECK(printed<Envelope>(foreign_envelope(nullptr, &misaligned)) == "rejected");
   key[1] = 'x';
   CHECK(printed<Envelope>(foreign_envelope(nullptr, &key)) == "rejected");
 }
@@ -197,6 +199,17 @@ TEST_CASE("every accepted mutation of a message survives JSON and forwarding") {
     if (check_round_trip(mutated(valid, seed))) ++accepted;
   }
   CHECK(accepted > 200);
+}
+
+TEST_CASE("both verifiers accept the same messages of a simple type") {
+  REQUIRE(type_of<Label>().is_simple);
+  CHECK_FALSE(type_of<Options>().is_simple);
+  const Bytes valid = encoded<Label>("text", std::uint8_t{1});
+  for (unsigned seed = 0; seed < 5000; ++seed) {
+    CAPTURE(seed);
+    const Bytes payload = mutated(valid, seed);
+    REQUIRE(verify<Label>(payload) == fbs::verify_message(type_of<Label>(), payload));
+  }
 }
 
 TEST_CASE("a mutated schema is either rejected or safe to print with") {

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <algorithm>
 #include <stdexcept>
 
 #include "lockstep/test_kit.hpp"
 #include "replay/inline_replayer.hpp"
 #include "replay/memory_journal.hpp"
+#include "runtime/executor/actor_host.hpp"
 #include "test_messages_generated.h"
 
 namespace lockstep::periodic_timer_test {
@@ -99,6 +101,33 @@ TEST_CASE("a periodic timer keeps its phase after a late firing and after downti
   CHECK(next_deadline_at(1150) == 1207);
   CHECK(next_deadline_at(9'000'050) == 9'000'107);
   CHECK(next_deadline_at(INT64_MAX - 1) == INT64_MAX);
+}
+
+TEST_CASE("a periodic timer survives a skipped firing and a restore from its actor's image") {
+  const Application& app = application<Ticker>();
+  const Genesis genesis{};
+  const Address ticker = ref<Ticker>(1).address();
+  const Home home = home_of(ticker, genesis.shards);
+  const auto skip_firing = [&](ActorHost& host) {
+    const std::int64_t now_ns = host.earliest_deadline_ns();
+    REQUIRE(now_ns != INT64_MAX);
+    std::ignore = host.reject(host.take_timer(host.timers().pop(), now_ns).value(), home, TrapKind::skipped);
+    return host.earliest_deadline_ns();
+  };
+  ActorHost original(app, genesis, 0, 1);
+  MessageBuilder builder(64);
+  std::ignore = original.deliver(
+      {.target = ticker, .message_type = message_id<Bump>, .payload = builder.encode<Bump>(100)}, home, 1);
+  CHECK(skip_firing(original) == 200);
+
+  const auto image = original.shard(home.shard).find(ticker, home.hash)->arena->image();
+  const auto fill = [&](std::span<std::byte> to) -> Result<void> {
+    std::ranges::copy(image, to.begin());
+    return {};
+  };
+  ActorHost restored(app, genesis, 0, 1);
+  REQUIRE(restored.restore_arena(home.shard, ticker.type, ticker.key, image.size(), fill));
+  CHECK(skip_firing(restored) == 300);
 }
 
 }  // namespace lockstep::periodic_timer_test

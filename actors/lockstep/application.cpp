@@ -30,7 +30,7 @@ Application::Application(std::span<const ActorType> actors, std::span<const std:
 
 bool Application::verify(const Handler& handler, std::span<const std::byte> payload) const {
   const fbs::Object* const type = types_.find(handler.message_type);
-  return type != nullptr ? fbs::verify_message(*type, payload) : handler.verify(payload);
+  return type == nullptr || type->is_simple ? handler.verify(payload) : fbs::verify_message(*type, payload);
 }
 
 const ActorType* Application::actor(std::uint32_t actor_type) const {

@@ -48,6 +48,14 @@ bool is_valid_table(const Object& object) {
   return true;
 }
 
+/// Returns true for a few scalars, structs and strings, which cannot exceed max_message_expansion even if they overlap.
+bool has_simple_fields(const Object& object) {
+  return object.fields.size() <= max_message_expansion / 2 &&
+         std::ranges::all_of(object.fields, [](const Field& field) {
+           return (field.type.is_inline() || field.type.kind == Kind::string) && !field.is_vector && !field.deprecated;
+         });
+}
+
 /// Fills in one Object or Enum for each declaration of a schema. Methods return false or nullopt for an invalid schema.
 class SchemaLoader {
  public:
@@ -62,6 +70,7 @@ class SchemaLoader {
       for (const reflection::Field* field : *schema.objects()->Get(i)->fields()) {
         if (!load_field(*field, objects_[i])) return false;
       }
+      objects_[i].is_simple = has_simple_fields(objects_[i]);
     }
     return std::ranges::all_of(objects_, [](const Object& object) {
       return object.type.is_inline() ? is_valid_struct(object, 0) : is_valid_table(object);

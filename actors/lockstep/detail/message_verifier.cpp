@@ -52,8 +52,10 @@ class FlexVerifier {
     if (buffer_.size() < 3) return false;
     const std::size_t type_at = buffer_.size() - 2;
     const std::size_t width = read(type_at + 1, 1);
-    return is_width(width) && buffer_.visit(type_at - width, width, width) &&
-           value(type_at - width, width, read(type_at, 1), depth);
+    if (!is_width(width) || !buffer_.visit(type_at - width, width, width)) return false;
+    if (!value(type_at - width, width, read(type_at, 1), depth)) return false;
+    // The library's verifier runs when a field is forwarded, so it must agree. The checks above bound its running time.
+    return flexbuffers::VerifyBuffer(reinterpret_cast<const std::uint8_t*>(buffer_.at(0)), buffer_.size());
   }
 
  private:

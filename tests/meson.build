@@ -19,6 +19,7 @@ unit_tests = {
   'replay': [replay_tests, [replay_dep, drawing_dep, fakes_dep]],
   'server': [server_tests, [server_dep, fakes_dep]],
   'tools': [tools_tests, [tools_dep, fakes_dep]],
+  'bank': [bank_tests, [bank_dep, replay_dep]],
   'matching_engine': [matching_engine_tests, [matching_dep, replay_dep, fakes_dep]],
   # Concurrent code from all folders. ThreadSanitizer builds only this program.
   'threads': [[threads_tests, io_test_support], [tools_dep, fakes_dep, bank_dep, kv_dep]],

@@ -38,3 +38,6 @@ groups:
         for: 5m
       - alert: LockstepActorLogFailed
         expr: lockstep_actor_log_failed == 1
+      - alert: LockstepCallsStuck
+        expr: lockstep_calls_stuck > 0
+        for: 5m

@@ -76,6 +76,16 @@ def check_readme_example():
     run(*compiler.split(), *STRICT.split(), "-fsyntax-only", *flags, work / "bank.cpp")
 
 
+def check_actors_guide():
+    """Saves the guide's files and runs its first commands, which build and run its test."""
+    guide = (source / "docs/guides/actors.md").read_text()
+    for name, code in re.findall(r"```\w+\n// (\S+)\n(.*?)```", guide, re.DOTALL):
+        (work / name).write_text(code)
+    commands = re.search(r"(?m)(^    .+\n)+", guide)[0].replace("g++", f"{compiler} {STRICT}").replace("-O2", "")
+    for command in commands.splitlines():
+        run("env", "-C", work, "sh", "-c", command, PKG_CONFIG_PATH=pkg_config_path)
+
+
 with tempfile.TemporaryDirectory(prefix="lockstep-sdk-") as directory:
     work = Path(directory)
     # The staged files are not at their configured prefix, so this also checks that an installation can be moved.
@@ -87,3 +97,4 @@ with tempfile.TemporaryDirectory(prefix="lockstep-sdk-") as directory:
     check_cmake()
     check_meson_subproject()
     check_readme_example()
+    check_actors_guide()

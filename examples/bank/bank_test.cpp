@@ -1,0 +1,97 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "bank.hpp"
+
+#include <doctest/doctest.h>
+
+#include <lockstep/test_kit.hpp>
+
+namespace bank::bank_test {
+
+using lockstep::ref;
+using lockstep::TrapKind;
+
+/// A Branch with a chosen arena size. The extra message Total{accounts, amount} opens many accounts at once.
+template <std::uint64_t bytes>
+struct SeededBranch {
+  static constexpr auto name = Branch::name;
+  static constexpr std::uint64_t arena_bytes = bytes;
+  using Accepts = lockstep::Accepts<Total, Transfer, GetTotal>;
+  using Receives = Branch::Receives;
+  using Calls = Branch::Calls;
+  using Schema = Branch::Schema;
+
+  Branch branch;
+
+  void on(const Total& m, lockstep::Context& cx) {
+    for (std::uint64_t i = 0; i < m.accounts(); ++i)
+      branch.accounts[cx.self().key + branch.accounts.size() * branches] = m.amount();
+  }
+  void start(lockstep::Context& cx) { branch.start(cx); }
+  void on(const Transfer& m, lockstep::Context& cx) { branch.on(m, cx); }
+  void on(const Credit& m, lockstep::Context& cx) { branch.on(m, cx); }
+  void on(const Accrue& m, lockstep::Context& cx) { branch.on(m, cx); }
+  void on(const GetTotal& m, lockstep::Query& q) const { branch.on(m, q); }
+  void answered(const Credit& m, const Credited& answer, lockstep::Context& cx) { branch.answered(m, answer, cx); }
+  void failed(const Credit& m, TrapKind trap, lockstep::Context& cx) { branch.failed(m, trap, cx); }
+};
+
+void expect_total(lockstep::TestKitCore& kit, std::uint64_t branch, std::int64_t amount) {
+  kit.query<GetTotal>(ref<Branch>(branch));
+  kit.expect<Total>([&](const Total& m) { CHECK(m.amount() == amount); });
+}
+
+void expect_rejected(lockstep::TestKitCore& kit, Reason why) {
+  kit.expect<Rejected>([&](const Rejected& m) { CHECK(m.reason() == why); });
+}
+
+TEST_CASE("clients cannot send Credit or Accrue, or create an extra branch") {
+  for (const std::uint32_t message : {lockstep::message_id<Credit>, lockstep::message_id<Accrue>})
+    CHECK_FALSE(lockstep::application<Branch>().find(lockstep::name_id(Branch::name), message)->from_clients);
+  lockstep::TestKit<Branch> kit;
+  kit.send<Deposit>(ref<Branch>(branches), branches, 1);
+  kit.expect_trap(TrapKind::invalid_key);
+}
+
+TEST_CASE("a transfer moves money only if the amount is valid and fits the destination account") {
+  lockstep::TestKit<Branch> kit;
+  kit.send<Deposit>(ref<Branch>(1), 1U, 1000);
+  kit.expect<Balance>();
+  kit.send<Deposit>(ref<Branch>(2), 2U, largest_balance - 400);
+  kit.expect<Balance>();
+  for (const auto& [amount, why] : {std::pair{INT64_MIN, Reason::BadAmount}, {-1, Reason::BadAmount}, {INT64_MAX, Reason::BadAmount},
+                                    {1001, Reason::InsufficientFunds}, {401, Reason::TooRich}}) {
+    kit.send<Transfer>(ref<Branch>(1), 1U, 2U, amount);
+    expect_rejected(kit, why);
+  }
+  kit.send<Transfer>(ref<Branch>(1), 1U, 2U, 400);
+  kit.expect<Transferred>();
+  expect_total(kit, 1, 600);
+  expect_total(kit, 2, largest_balance);
+}
+
+TEST_CASE("a transfer to a full branch is refunded") {
+  using Small = SeededBranch<8192>;
+  lockstep::TestKit<Small> kit;
+  kit.send<Total>(ref<Small>(1), 1U, 1000, 0U);
+  while (kit.traps().empty()) {
+    kit.expect_no_reply();
+    kit.send<Total>(ref<Small>(2), 1U, 0, 0U);
+  }
+  kit.expect_trap(TrapKind::arena_exhausted);
+  kit.send<Transfer>(ref<Small>(1), 1U, 2 + 10'000 * branches, 400);
+  expect_rejected(kit, Reason::CreditFailed);
+  expect_total(kit, 1, 1000);
+  expect_total(kit, 2, 0);
+}
+
+TEST_CASE("each of 600,000 accounts in one branch earns interest once a day") {
+  using Large = SeededBranch<Branch::arena_bytes>;
+  lockstep::TestKit<Large> kit;
+  kit.send<Total>(ref<Large>(1), 600'000U, 1'000'000, 0U);
+  kit.expect_no_reply();
+  kit.advance(49h);
+  expect_total(kit, 1, 600'000 * std::int64_t{1'000'100});
+  kit.expect_no_traps();
+}
+
+}  // namespace bank::bank_test

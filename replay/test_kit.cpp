@@ -9,6 +9,7 @@
 #include <cstring>
 #include <exception>
 #include <optional>
+#include <set>
 
 #include "base/clock.hpp"
 #include "replay/inline_replayer.hpp"
@@ -147,7 +148,15 @@ struct TestKitCore::Core {
   void run(const BatchView& batch) {
     live.run(batch, [this] { collect(); });
     collect();
+    if (live.next_due_ns() != NextDue::messages_deferred) finish_unanswered();
     check_writes();
+  }
+  std::uint64_t open_request() { return *unanswered.insert(++requests).first; }
+  /// Gives an empty reply to each open request, as a node does once all actor messages are delivered.
+  void finish_unanswered() {
+    for (const std::uint64_t request : unanswered)
+      received.emplace_back(object_bytes(ReplyFrame{.request = request, .outcome = Outcome::no_reply}));
+    unanswered.clear();
   }
   void check_writes() {
     if (checker.has_finding()) fail(take_untracked_write());
@@ -158,7 +167,8 @@ struct TestKitCore::Core {
   }
   void collect() {
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
-      received.emplace_back(frame);
+      // A client gets only the first result of a request.
+      if (unanswered.erase(frame_at<ReplyFrame>(frame).request) != 0) received.emplace_back(frame);
       replies.release();
     }
   }
@@ -225,6 +235,7 @@ struct TestKitCore::Core {
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
   std::uint64_t requests = 0;
+  std::set<std::uint64_t> unanswered;
   bool together = false;
   int exceptions = std::uncaught_exceptions();
 };
@@ -240,15 +251,15 @@ TestKitCore::~TestKitCore() {
 void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
   if (!core_->verified(to, message_type, payload)) return;
   core_->journal.add(
-      {.target = to, .message_type = message_type, .session = client_session, .request = ++core_->requests}, payload,
-      core_->clock.real_ns());
+      {.target = to, .message_type = message_type, .session = client_session, .request = core_->open_request()},
+      payload, core_->clock.real_ns());
   if (!core_->together) core_->run(core_->journal.seal(core_->clock.real_ns()));
 }
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
   if (!core_->verified(to, message_type, payload)) return;
   const QueryFrame query{.route = client_session,
-                         .request = ++core_->requests,
+                         .request = core_->open_request(),
                          .key = to.key,
                          .actor_type = to.type,
                          .message_type = message_type,

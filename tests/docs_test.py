@@ -52,7 +52,8 @@ class DocsTest(unittest.TestCase):
             self.fail("\n" + "\n".join(missing))
 
     def test_links(self):
-        self.check(PAGES, r"(?m)(?:\]\(|^\[.+\]: )(?!https?:)([^\s)]+)", link_exists)
+        # "[](" and "[&](" start C++ lambdas.
+        self.check(PAGES, r"(?m)(?:(?<![\[&])\]\(|^\[.+\]: )(?!https?:)([^\s)]+)", link_exists)
 
     def test_repository_paths(self):
         self.check(PAGES, rf"`((?:{'|'.join(FOLDERS)})/[\w./-]*)`", path_exists)

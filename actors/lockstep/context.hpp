@@ -181,6 +181,7 @@ class Context {
   /// Deletes this actor, with its state and timers, if the handler succeeds. The handler continues to run, and its
   /// replies and sends are delivered. Further messages to this address in the same batch trap with `no_actor`. A
   /// message in a later batch can create a new actor at the address. The journal keeps the actor's past requests.
+  /// The handler traps with `open_calls` if a call of this actor is open when it returns.
   void stop() { header_.stopped = 1; }
 
   /// Writes a line, prefixed with the sequence number and actor, to the file set by `[log] actor_file` or replay's

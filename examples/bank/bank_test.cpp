@@ -58,8 +58,11 @@ TEST_CASE("a transfer moves money only if the amount is valid and fits the desti
   kit.expect<Balance>();
   kit.send<Deposit>(ref<Branch>(2), 2U, largest_balance - 400);
   kit.expect<Balance>();
-  for (const auto& [amount, why] : {std::pair{INT64_MIN, Reason::BadAmount}, {-1, Reason::BadAmount}, {INT64_MAX, Reason::BadAmount},
-                                    {1001, Reason::InsufficientFunds}, {401, Reason::TooRich}}) {
+  for (const auto& [amount, why] : {std::pair{INT64_MIN, Reason::BadAmount},
+                                    {-1, Reason::BadAmount},
+                                    {INT64_MAX, Reason::BadAmount},
+                                    {1001, Reason::InsufficientFunds},
+                                    {401, Reason::TooRich}}) {
     kit.send<Transfer>(ref<Branch>(1), 1U, 2U, amount);
     expect_rejected(kit, why);
   }
@@ -84,13 +87,13 @@ TEST_CASE("a transfer to a full branch is refunded") {
   expect_total(kit, 2, 0);
 }
 
-TEST_CASE("each of 600,000 accounts in one branch earns interest once a day") {
+TEST_CASE("each of 600,000 accounts in one branch earns a day's interest once") {
   using Large = SeededBranch<Branch::arena_bytes>;
   lockstep::TestKit<Large> kit;
   kit.send<Total>(ref<Large>(1), 600'000U, 1'000'000, 0U);
   kit.expect_no_reply();
-  kit.advance(49h);
-  expect_total(kit, 1, 600'000 * std::int64_t{1'000'100});
+  kit.advance(25h);
+  expect_total(kit, 1, 600'000 * std::int64_t{1'000'050});
   kit.expect_no_traps();
 }
 

@@ -149,6 +149,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
     } else {
       calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
+    if (actor.header().stopped != 0) CallManager::require_none_open(calls_of(actor));
     // The answer to a call is also a send, but does not count here.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
       detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);

@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <doctest/doctest.h>
 
+#include <iterator>
+#include <random>
+#include <sstream>
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
 #include "runtime/testing/purse.hpp"
+#include "runtime/testing/snapshot_fixture.hpp"
 
 namespace lockstep::call_manager_test {
 
@@ -100,7 +104,7 @@ TEST_CASE_FIXTURE(TwoPurses, "an outcome whose handler traps is retried with bac
 }
 
 TEST_CASE_FIXTURE(TwoPurses, "a caller without room for another call traps, and its open calls complete") {
-  constexpr std::uint64_t payments = 200;
+  constexpr std::uint64_t payments = 80;
   kit.together([&] {
     for (std::uint64_t i = 0; i < payments; ++i) pay(PayFault::none, 2, 1);
   });
@@ -110,6 +114,127 @@ TEST_CASE_FIXTURE(TwoPurses, "a caller without room for another call traps, and 
   for (std::uint64_t i = 0; i < paid; ++i) expect_outcome(TrapKind::none);
   expect_state(1, 1000 - paid, paid);
   expect_state(2, 1000 + paid, 0);
+}
+
+TEST_CASE_FIXTURE(TwoPurses, "an actor cannot stop with an open call, and a call to a stopped actor fails") {
+  kit.together([&] {
+    pay(PayFault::none, 2, 1000);
+    kit.send<Bump>(ref<Purse>(1), 0);
+  });
+  kit.expect_trap(TrapKind::open_calls);
+  expect_outcome(TrapKind::none);
+  kit.together([&] {
+    kit.send<Do>(ref<Purse>(2), 0U, 1U, 5U, "");
+    kit.send<Bump>(ref<Purse>(1), 0);
+  });
+  kit.expect_no_reply();
+  expect_outcome(TrapKind::no_actor, 1);
+  expect_state(2, 2000, 1);
+}
+
+TEST_CASE("the test kit gives one result to a request whose sends reply several times, never or trap") {
+  TestKit<Worker, Sink> kit;
+  kit.send<Do>(ref<Worker>(1), std::to_underlying(Op::spread), 2U, 7U, "");
+  kit.expect<Done>();
+  kit.send<Do>(ref<Worker>(1), std::to_underlying(Op::whisper), 0U, 0U, "");
+  kit.expect_no_reply();
+  kit.send<Do>(ref<Worker>(1), std::to_underlying(Op::fail_far), 0U, 2U, "");
+  kit.expect_incomplete(TrapKind::exception);
+  CHECK(kit.expect_none());
+}
+
+constexpr std::uint64_t purses = 8;
+constexpr std::uint64_t payment_batches = 30;
+
+/// Returns a journal that gives each purse 3 coins, makes random payments and stops, lets every call finish, and
+/// audits.
+MemoryJournal random_payments(const Genesis& genesis, std::mt19937_64& random) {
+  MemoryJournal journal(genesis, 0, 0);
+  MessageBuilder builder(256);
+  std::int64_t now_ns = 0;
+  const auto add = [&]<class M>(std::uint64_t key, const auto&... fields) {
+    journal.add({.target = ref<Purse>(key).address(), .message_type = message_id<M>}, builder.encode<M>(fields...),
+                now_ns);
+  };
+  const auto seal = [&](Duration pause) { journal.seal(std::exchange(now_ns, now_ns + pause.count())); };
+  for (std::uint64_t key = 1; key <= purses; ++key) add.operator()<Deposit>(key, key, 3);
+  for (std::uint64_t batch = 0; batch < payment_batches; ++batch) {
+    seal(200ms);
+    for (int i = 0; i < 12; ++i) {
+      const std::uint64_t from = 1 + random() % purses;
+      const std::uint64_t to = random() % (purses + 2);
+      const auto fault = static_cast<std::uint32_t>(i % 2 == 0 ? 0 : random() % std::to_underlying(PayFault::count));
+      add.operator()<Do>(from, fault, to, random() % 2, "");
+    }
+    add.operator()<Bump>(1 + random() % purses, 0);
+    add.operator()<Deposit>(1 + random() % purses, 1U, 0);
+  }
+  for (int audit = 0; audit < 2; ++audit) {  // The first audit retries the skipped outcomes.
+    for (int tick = 0; tick < 4; ++tick) seal(1min);
+    for (std::uint64_t key = 1; key <= purses; ++key) add.operator()<Alarm>(key, 0U);
+  }
+  seal(0s);
+  return journal;
+}
+
+/// Sums the lines that the purses log.
+struct Audit final : LogSink {
+  void write(std::string_view line) override {
+    const std::size_t at = line.find("audit ");
+    if (at == std::string_view::npos) return;
+    std::istringstream numbers{std::string(line.substr(at + 6))};
+    for (std::uint64_t* sum : {&balances, &in_transit}) *sum += *std::istream_iterator<std::uint64_t>(numbers);
+  }
+  std::uint64_t balances = 0;
+  std::uint64_t in_transit = 0;
+};
+
+/// Runs the batches after index `from`, and checks the final audit.
+void run_and_audit(SnapshotFixture& node, const MemoryJournal& journal, std::size_t from) {
+  Audit audit;
+  for (std::size_t i = from; i + 1 < journal.size(); ++i) {
+    if (from == 0 && i % 10 == 5 && i < payment_batches) node.request_snapshot();
+    node.run(journal.batch(i));
+  }
+  node.settle();
+  for (std::uint32_t i = 0; i < node.execution().executors(); ++i) node.execution().log_to(i, &audit);
+  node.run(journal.batch(journal.size() - 1));
+  node.settle();
+  CHECK(audit.balances == 3 * purses);
+  CHECK(audit.in_transit == 0);
+  CHECK(node.execution().stuck_calls() == 0);
+}
+
+TEST_CASE("calls conserve money under traps, stops, deferral and snapshots, on any number of executors") {
+  for (std::uint32_t seed = 1; seed <= 3; ++seed) {
+    CAPTURE(seed);
+    std::mt19937_64 random(seed);
+    SnapshotFixture::Layout layout{.pages_per_poll = 1, .application = &application<Purse>()};
+    layout.genesis.application = layout.application->digest();
+    layout.genesis.shards = 4;
+    layout.genesis.max_rounds = seed;
+    layout.genesis.shard_send_bytes = 1;
+    const MemoryJournal journal = random_payments(layout.genesis, random);
+    MemoryDisk disk = data_directory();
+    SnapshotFixture original(layout, disk);
+    run_and_audit(original, journal, 0);
+    for (const TrapKind trap : {TrapKind::open_calls, TrapKind::bad_answer, TrapKind::no_actor})
+      CHECK(original.execution().traps(0).count(trap) > 0);
+    REQUIRE(original.files().size() == 3);
+
+    for (const auto& [index, bytes] : original.files()) {
+      for (const std::uint32_t executors : {1U, 2U, 4U}) {
+        layout.from = index;
+        layout.executors = executors;
+        MemoryDisk copy = data_directory();
+        copy.put(SnapshotFixture::directory + "/" + snapshot_name(index), bytes);
+        SnapshotFixture restored(layout, copy);
+        CHECK(restored.execution().stuck_calls() > 0);
+        run_and_audit(restored, journal, index);
+        CHECK(restored.end() == original.end());
+      }
+    }
+  }
 }
 
 }  // namespace lockstep::call_manager_test

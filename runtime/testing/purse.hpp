@@ -35,7 +35,7 @@ enum class PayFault : std::uint32_t {
 struct Purse {
   static constexpr auto name = "purse";
   static constexpr std::uint64_t arena_bytes = 16384;
-  using Accepts = lockstep::Accepts<Deposit, Do, Look, Alarm>;
+  using Accepts = lockstep::Accepts<Deposit, Do, Look, Alarm, Bump>;
   using Receives = lockstep::Receives<Pass>;
   using Calls = lockstep::Calls<Call<Pass, Do, 96>>;
   using Creates = lockstep::Creates<Deposit>;
@@ -54,6 +54,7 @@ struct Purse {
     cx.answer<Count>(m.amount());
   }
   void on(const Do& m, Context& cx) {
+    if (balance < m.b()) return;
     balance -= m.b();
     in_transit += m.b();
     cx.call<Pass>(ref<Purse>(m.a()), m.op(), m.a(), m.b());
@@ -81,9 +82,13 @@ struct Purse {
     balance += m.b();
     finish(m, trap, cx);
   }
+  /// Stops the purse if it is empty.
+  void on(const Bump&, Context& cx) const {
+    if (balance == 0) cx.stop();
+  }
   void on(const Alarm&, Context& cx) {
     cx.retry_skipped_calls();
-    cx.log("{} {}", balance, in_transit);
+    cx.log("audit {} {}", balance, in_transit);
   }
   void on(const Look&, Query& q) const { q.reply<Done>(static_cast<std::uint32_t>(outcomes), in_transit, balance); }
 

@@ -31,6 +31,7 @@ endif
 root_dep = declare_dependency(include_directories: ['.', 'base/include'])
 thread_dep = dependency('threads')
 cli11_dep = dependency('CLI11')
+dw_dep = dependency('libdw')
 flatbuffers_dep = dependency('flatbuffers')
 fmt_dep = dependency('fmt')
 httplib_dep = dependency('cpp-httplib')

@@ -37,7 +37,8 @@ std::uint64_t write_journal(MemoryDisk& disk, const Size& size) {
   const HardState identity = load_hard_state(disk, directory).value();
   REQUIRE(HashLog::open(disk, directory, identity.cluster_id, identity.replica_id, history.size()));
   // Mark one message as skipped. Without any, read_skips() would return without scanning the journal.
-  REQUIRE(append_skip(disk, directory, history.back().first_seq, history.back().first_seq, 0, options));
+  const InvocationId skipped{history.back().index, 0, 1};
+  REQUIRE(append_skip(disk, directory, skipped, {skipped}, 0, options));
   return history.size() + 1;
 }
 
@@ -77,7 +78,7 @@ Peaks measure(const Size& size) {
     const auto info = must(inspect_journal(disk, directory, InspectDepth::records));
     REQUIRE(info.last.index == batches);
   });
-  peaks.skips = peak_of([&] { REQUIRE(read_skips(disk, directory)->size() == 1); });
+  peaks.skips = peak_of([&] { REQUIRE(read_skips(disk, directory)->all.size() == 1); });
   peaks.start = peak_of([&] {
     const auto recovered = must(recover(disk, {.directory = directory}));
     REQUIRE(recovered.position.index == batches);

@@ -123,6 +123,8 @@ bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   } else if (header.kind == RecordKind::session_open) {  // Never print the session secret.
     good = verify<control::SessionOpen>(record.payload);
     body = json_text(nlohmann::json{{"resumes", header.session != 0}});
+  } else if (const auto skipped = skipped_by(record)) {
+    body = json_text(nlohmann::json{{"invocation", skipped->text()}});
   } else if (header.kind == RecordKind::session_close) {
     good = verify<control::SessionClose>(record.payload);
     if (good) {

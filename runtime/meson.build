@@ -17,6 +17,7 @@ runtime_sources = files(
   'cluster/repair/repair_responder.cpp',
   'cluster/repair/repair_source.cpp',
   'cluster/replicator.cpp',
+  'cluster/skip_agreement.cpp',
   'cluster/snapshot/snapshot_fetch.cpp',
   'cluster/snapshot/snapshot_frames.cpp',
   'cluster/snapshot/snapshot_manifest.cpp',
@@ -37,7 +38,9 @@ runtime_sources = files(
   'core/runner.cpp',
   'executor/actor_directory.cpp',
   'executor/actor_host.cpp',
+  'executor/backtrace.cpp',
   'executor/call_manager.cpp',
+  'executor/crash_handler.cpp',
   'executor/crash_markers.cpp',
   'executor/effect_router.cpp',
   'executor/execution.cpp',
@@ -46,8 +49,11 @@ runtime_sources = files(
   'executor/idle_hashes.cpp',
   'executor/actor_messages.cpp',
   'executor/backlog.cpp',
+  'executor/invocation_monitor.cpp',
+  'executor/query_quarantine.cpp',
   'executor/session_manager.cpp',
   'executor/shard.cpp',
+  'executor/signal_stack.cpp',
   'executor/snapshot_capture.cpp',
   'executor/trap_log.cpp',
   'executor/trap_reporter.cpp',
@@ -103,7 +109,7 @@ runtime_wrapped_sources = files(
   'executor/session_table.cpp',
   'sequencer/sequencer.cpp',
 )
-runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep]
+runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep]
 runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources,
   dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
@@ -129,6 +135,7 @@ runtime_tests = files(
   'executor/crash_markers_test.cpp',
   'executor/executor_test.cpp',
   'executor/handler_log_test.cpp',
+  'executor/query_quarantine_test.cpp',
   'executor/session_manager_test.cpp',
   'executor/session_table_test.cpp',
   'executor/trap_log_test.cpp',

@@ -34,7 +34,7 @@ Result<std::unique_ptr<Execution>> trial_execution(const NodeEnvironment& env, c
                          {.executors = env.layout.executors(),
                           .slabs = env.config.batch_slabs,
                           .max_batch_bytes = env.config.max_batch_bytes,
-                          .skips = std::move(skips)});
+                          .skips = std::move(skips.all)});
 }
 
 struct TrialResult {

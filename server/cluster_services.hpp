@@ -58,6 +58,8 @@ class ClusterServices {
     PeerHello hello;             ///< Handshake sent to peers. The caller fills in application, schema_id and genesis.
     JournalPosition committed;
     bool is_log_only = false;  ///< True if the member stores the log but does not execute it.
+    Skips skips = {};
+    CrashHistory crashes = {};
   };
   /// Listens for peers and creates the replicator. `config` must match the one passed to make().
   [[nodiscard]] Result<void> join(const NodeConfig& config, const Parts& parts);

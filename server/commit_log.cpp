@@ -160,7 +160,9 @@ Result<void> ReplicatedLog::join(const NodeEnvironment& env, StateMachine& state
                                       .snapshots = snapshots,
                                       .hello = peer_hello(env.application, state.genesis()),
                                       .committed = committed,
-                                      .is_log_only = is_log_only}));
+                                      .is_log_only = is_log_only,
+                                      .skips = state.skips(),
+                                      .crashes = state.crash_history()}));
   if (!is_log_only)
     state.checkpoints().set_listener(
         [this](const Checkpoint& checkpoint) { replicator().take_checkpoint(checkpoint); });

@@ -140,7 +140,10 @@ std::vector<Key> make_config_keys() {
       flag("threads", "pin", &NodeConfig::pin, "Pin each thread to its own CPU."),
       integer(
           "threads", "handler_timeout_ms", [](auto& c) -> auto& { return c.handler_timeout_ms; }, 0, 86'400'000,
-          "Abort the process if a handler runs longer than this. 0 disables the limit."),
+          "Abort the process if a handler runs longer than this. 0 also disables query_timeout_ms."),
+      integer(
+          "threads", "query_timeout_ms", [](auto& c) -> auto& { return c.query_timeout_ms; }, 1, 86'400'000,
+          "Fail a query that runs longer than this or than handler_timeout_ms."),
       integer(
           "limits", "max_connections", [](auto& c) -> auto& { return c.max_connections; }, 1, 1'000'000,
           "Maximum number of client connections."),

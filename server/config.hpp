@@ -38,6 +38,7 @@ struct NodeConfig {
   std::int64_t spin_us = -1;                  ///< Time an idle thread polls before sleeping; -1 is automatic.
   bool pin = false;                           ///< Pin each thread to its own CPU, in order.
   std::uint32_t handler_timeout_ms = 10'000;  ///< Abort the process if a handler runs longer; 0 for no limit.
+  std::uint32_t query_timeout_ms = 1000;      ///< Fail a query that runs longer.
 
   std::uint32_t max_connections = 4096;
   std::uint32_t max_frame_bytes = 0;        ///< Maximum size of a request or query; 0 uses message_bytes.

@@ -6,6 +6,7 @@ server_sources = files(
   'admin/http_server.cpp',
   'admin/membership_endpoint.cpp',
   'admin/prometheus_text.cpp',
+  'admin/skip_endpoint.cpp',
   'build_check.cpp',
   'cluster_services.cpp',
   'commit_log.cpp',

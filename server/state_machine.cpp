@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <utility>
 
 #include "base/log.hpp"
@@ -31,44 +32,63 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   if (!run) return std::unexpected(run.error());
   replayed_ = *run;
   if (halted_before_) return {};
-  // Reset the per-message crash counts. A cluster member keeps the counts of messages that it has yet to execute.
-  crash_markers_->forget(env_.is_member() ? replayed_.end.seq : UINT64_MAX);
+  // Reset the crash counts. A cluster member keeps the counts of invocations that it has yet to execute.
+  crash_markers_->forget(env_.is_member() ? replayed_.end.index : UINT64_MAX);
   make_snapshots(plan.start.position.index);
   return open_actor_log();
 }
 
-/// Builds the executor options. Sets halted_before_ if a message keeps crashing the program and has not been skipped.
+/// Sets halted_before_ if an invocation keeps crashing the program and has not been skipped.
+void StateMachine::review_crashes(const ReplayPlan& plan) {
+  const auto text_of = [&](const InvocationInfo& each) {
+    return fmt::to_string(describe_invocation(env_.application, each));
+  };
+  for (const InvocationInfo& each : crash_markers_->interrupted())
+    log(LogLevel::info, "node", "the previous process was killed during {}; this is not counted as a crash",
+        text_of(each));
+  crash_markers_->forget(plan.start.position.index);
+  crash_markers_->truncate(plan.journal_end.index);
+  const auto poison = crash_markers_->poison(skips_.all);
+  if (!poison || fence_) return;
+  const InvocationId& id = poison->invocation.id;
+  // A member whose journal lacks the batch will receive it from the leader.
+  if (!env_.is_member() && id.batch > plan.journal_end.index) return;
+  halted_before_ = poison;
+  log(LogLevel::error, "node",
+      "{}: the program crashed {} times in {}; halting before its batch. Queries read the earlier state and requests "
+      "are rejected. {}",
+      config_.data, poison->count, text_of(poison->invocation),
+      env_.is_member()
+          ? fmt::format("This member still stores the log and votes. Either stop it, run `lockstep cluster unfence "
+                        "--data {}` and restart with a fixed program, or leave all members running and run: lockstep "
+                        "skip {} --admin {}",
+                        config_.data, id.text(),
+                        config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin)
+          : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or run: lockstep "
+                        "skip {2} --data {0}",
+                        config_.data, CrashMarkers::file_name, id.text()));
+}
+
+CrashHistory StateMachine::crash_history() const {
+  CrashHistory history{.executed_batch =
+                           std::max({crash_markers_->executed_batch(), hash_log_->last_index(), replayed_.end.index})};
+  if (halted_before_) history.poison = halted_before_->invocation.id;
+  return history;
+}
+
 Result<Execution::Options> StateMachine::execution_options(const ReplayPlan& plan) {
   Disk& disk = env_.disk();
   crash_markers_.emplace(LOCKSTEP_TRY(CrashMarkers::open(disk, config_.data)));
-  auto skips = LOCKSTEP_TRY(read_skips(disk, config_.data));
-
-  const auto poison = crash_markers_->poison(skips);
-  // Halt only if the crashing message is still to be executed. A member may yet receive it from the leader.
-  const bool is_ahead =
-      poison && poison->seq > plan.start.position.seq && (env_.is_member() || poison->seq <= plan.journal_end.seq);
-  if (is_ahead && !fence_) {
-    halted_before_ = poison;
-    log(LogLevel::error, "node",
-        "{}: the program crashed {} times executing seq {}; halting before its batch. Queries read the earlier state "
-        "and requests are rejected. {}",
-        config_.data, poison->count, poison->seq,
-        env_.is_member()
-            ? fmt::format("This member still stores the log and votes. Stop it, run `lockstep cluster unfence "
-                          "--data {}` and restart with a fixed program",
-                          config_.data)
-            : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or skip "
-                          "the message: lockstep skip {2} --data {0}",
-                          config_.data, CrashMarkers::file_name, poison->seq));
-  }
+  skips_ = LOCKSTEP_TRY(read_skips(disk, config_.data));
+  review_crashes(plan);
   if (config_.handler_timeout_ms != 0)
     watchdog_ = std::make_unique<Watchdog>(std::span(crash_markers_->slots(), env_.layout.executors()),
-                                           config_.handler_timeout_ms);
+                                           config_.handler_timeout_ms, config_.query_timeout_ms);
   return Execution::Options{.executors = env_.layout.executors(),
                             .perimeters = config_.perimeters,
                             .slabs = config_.batch_slabs,
                             .max_batch_bytes = config_.max_batch_bytes,
-                            .skips = std::move(skips),
+                            .skips = skips_.all,
                             .crash_markers = crash_markers_->slots(),
                             .capture = {.quota_bytes = config_.snapshot_quota_bytes / env_.layout.executors()}};
 }
@@ -117,8 +137,8 @@ Result<ReplayResult> StateMachine::replay(const ReplayPlan& plan) {
   options.own_threads = env_.layout.own_threads();
   options.from = start.position;
   options.perimeters = config_.perimeters;
-  options.stop_before_seq = halted_before_ ? halted_before_->seq : 0;
   options.last_index = plan.commit_index;
+  if (halted_before_) options.last_index = std::min(options.last_index, halted_before_->invocation.id.batch - 1);
   options.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
     LOCKSTEP_TRY(fence_if_diverged(checkpoint, roots.compare(checkpoint)));
     checkpoints_->remember(checkpoint);

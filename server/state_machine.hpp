@@ -12,6 +12,7 @@
 
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
+#include "journal/repair/skips.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
@@ -50,6 +51,9 @@ class StateMachine {
   [[nodiscard]] const JournalPosition& replay_end() const { return replayed_.end; }
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
   [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
+  [[nodiscard]] const Skips& skips() const { return skips_; }
+  /// Call before the executors start.
+  [[nodiscard]] CrashHistory crash_history() const;
 
   [[nodiscard]] Execution& execution() { return *execution_; }
   [[nodiscard]] CheckpointAgent& checkpoints() { return *checkpoints_; }
@@ -64,6 +68,7 @@ class StateMachine {
 
   Result<void> restore(ReplayPlan& plan);
   Result<Execution::Options> execution_options(const ReplayPlan& plan);
+  void review_crashes(const ReplayPlan& plan);
   Result<void> open_hash_log(std::uint64_t last_index);
   Result<ReplayResult> replay(const ReplayPlan& plan);
   Result<void> fence_after_mismatch(ReplayPlan& plan, const Error& difference);
@@ -79,6 +84,7 @@ class StateMachine {
   ReplayResult replayed_;
   std::optional<cluster::Fence> fence_;
   std::optional<CrashMarkers::Crashes> halted_before_;
+  Skips skips_;
 
   // Declaration order matters: each field may refer to those above it.
   std::optional<CrashMarkers> crash_markers_;

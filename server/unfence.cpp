@@ -101,7 +101,7 @@ Result<Unfenced> unfence(Disk& disk, const std::string& directory) {
                 fmt::format("{}: nothing to unfence: the member is neither fenced nor halted", directory));
   Unfenced unfenced;
   unfenced.from_snapshot = state.snapshot_index;
-  if (poison) unfenced.crashed_at = poison->seq;
+  if (poison) unfenced.crashed_at = poison->invocation.id.text();
   if (differed) {
     const Fence fence = evidence.fence.value_or(Fence{evidence.undecided_at, {}});
     unfenced.diverged_at = fence.batch;

@@ -21,7 +21,7 @@ namespace lockstep::cluster {
 
 struct Unfenced {
   std::uint64_t diverged_at = 0;    ///< Batch at which the state diverged, or 0.
-  std::uint64_t crashed_at = 0;     ///< Sequence number of the message that kept crashing the program, or 0.
+  std::string crashed_at;           ///< ID of the invocation that kept crashing the program, or empty.
   std::uint64_t from_snapshot = 0;  ///< Batch of the snapshot to replay from, or 0.
   bool is_compared = false;         ///< True if the next start will check its state against the majority's hash.
   std::string evidence;             ///< Folder to which the mismatching state was moved, or empty.

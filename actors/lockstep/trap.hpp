@@ -27,6 +27,9 @@ enum class TrapKind : std::uint16_t {
   bad_answer = 13,       ///< The answer to a call was missing, repeated, too large or of the wrong type.
   invalid_key = 14,      ///< The key is outside the actor type's `Keys`.
   open_calls = 15,       ///< The actor stopped while one of its calls was open.
+  query_crashed = 17,    ///< The query handler raised a fatal signal or called exit().
+  query_timeout = 18,    ///< The query handler exceeded its time limit.
+  query_suspended = 19,  ///< The node refused the query, because its handler has crashed or timed out too often.
   message_flood = 20,    ///< The messages that one request or timer caused exceeded cascade_bytes.
 };
 
@@ -52,6 +55,9 @@ inline constexpr TrapKindInfo trap_kinds[] = {
     {TrapKind::bad_answer, "bad_answer", "missing or invalid answer to a call"},
     {TrapKind::invalid_key, "invalid_key", "actor key is outside Keys"},
     {TrapKind::open_calls, "open_calls", "actor has open calls"},
+    {TrapKind::query_crashed, "query_crashed", "query handler crashed"},
+    {TrapKind::query_timeout, "query_timeout", "query handler exceeded its time limit"},
+    {TrapKind::query_suspended, "query_suspended", "query handler is suspended after repeated failures"},
     {TrapKind::message_flood, "message_flood", "one request or timer caused too many messages"},
 };
 

@@ -80,4 +80,14 @@ bool is_skip(const BatchView& batch) {
   return batch.header->record_count == 1 && record && record->header->kind == RecordKind::skip;
 }
 
+std::optional<InvocationId> skipped_by(const RecordView& record) {
+  if (record.header->kind != RecordKind::skip || record.payload.size() != sizeof(InvocationId)) return std::nullopt;
+  return *reinterpret_cast<const InvocationId*>(record.payload.data());
+}
+
+std::optional<InvocationId> skipped_by(const BatchView& batch) {
+  const auto record = batch.header->record_count == 1 ? RecordCursor(batch.payload).next() : std::nullopt;
+  return record ? skipped_by(*record) : std::nullopt;
+}
+
 }  // namespace lockstep

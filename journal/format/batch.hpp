@@ -20,6 +20,7 @@
 #include <optional>
 #include <span>
 
+#include "journal/format/invocation_id.hpp"
 #include "journal/format/record.hpp"
 #include "lockstep/detail/digest.hpp"
 
@@ -111,5 +112,8 @@ class RecordCursor {
 
 /// Returns true if the batch's only record is an operator's instruction to skip a message.
 [[nodiscard]] bool is_skip(const BatchView& batch);
+/// These functions return the invocation that a valid skip record names, and nullopt for any other input.
+[[nodiscard]] std::optional<InvocationId> skipped_by(const RecordView& record);
+[[nodiscard]] std::optional<InvocationId> skipped_by(const BatchView& batch);
 
 }  // namespace lockstep

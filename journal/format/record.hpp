@@ -30,7 +30,7 @@ enum class RecordKind : std::uint8_t {
   genesis = 2,        ///< The initial configuration of the state machine; always record 1.
   session_open = 3,   ///< A client session starts.
   session_close = 4,  ///< A client session ends or expires.
-  skip = 5,           ///< An operator's instruction not to execute the message with a given sequence number.
+  skip = 5,           ///< An operator's instruction not to run an invocation (payload: InvocationId).
   barrier = 6,        ///< A no-op. When alone in a batch, it starts a leader's term (payload: u64 term).
   membership = 7,     ///< The new cluster membership. Only record 1 (genesis) can share its batch.
 };

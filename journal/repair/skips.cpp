@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <utility>
 
+#include "journal/disk/owned_file.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/write/append_record.hpp"
@@ -14,19 +15,17 @@
 namespace lockstep {
 namespace {
 
-bool holds(const BatchHeader& batch, std::uint64_t seq) {
-  return batch.first_seq <= seq && seq < batch.first_seq + batch.record_count;
-}
+constexpr std::string_view skip_file_prefix = "skip-";
 
-/// Information read from the journal to decide whether a message can be skipped and to record the decision.
+/// Information read from the journal to decide whether an invocation can be skipped and to record the decision.
 struct SkipContext {
-  std::uint64_t batch = 0;  ///< Index of the batch that contains the message, or 0.
+  bool has_batch = false;
+  bool is_skipped = false;
   std::uint64_t snapshot_index = 0;
-  bool skipped = false;  ///< The message is already marked as skipped.
   std::vector<std::byte> schema;
 };
 
-Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, std::uint64_t seq) {
+Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, const InvocationId& id) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
   SkipContext found;
   std::uint64_t schema_id = 0;
@@ -34,97 +33,115 @@ Result<SkipContext> read_skip_context(Disk& disk, const std::string& directory, 
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
-    const BatchHeader& header = *batch->header;
-    if (holds(header, seq)) found.batch = header.index;
-    schema_id = header.schema_id;
-    RecordCursor records(batch->payload);
-    while (const auto record = records.next())
-      found.skipped = found.skipped || (record->header->kind == RecordKind::skip && record->header->key == seq);
+    found.has_batch = found.has_batch || batch->header->index == id.batch;
+    found.is_skipped = found.is_skipped || skipped_by(*batch) == id;
+    schema_id = batch->header->schema_id;
   }
   const auto schema = reader.schema(schema_id);
   found.schema.assign(schema.begin(), schema.end());
   return found;
 }
 
-Result<void> check_skippable(Disk& disk, const std::string& directory, std::uint64_t seq,
-                             std::optional<std::uint64_t> poison_seq, const SkipContext& found) {
-  if (found.batch == 0)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: the journal does not contain seq {}; run `lockstep journal info` to see its range",
-                            directory, seq));
-  if (found.skipped) return fail(ErrorCode::usage, fmt::format("{}: seq {} is already skipped", directory, seq));
-  // A message included in the snapshot was executed, even if a power cut lost the state hashes that would show this.
-  if (found.batch <= found.snapshot_index)
-    return fail(ErrorCode::usage,
-                fmt::format("{}: seq {} was executed and cannot be skipped: it is included in the snapshot of batch {}",
-                            directory, seq, found.snapshot_index));
+/// Returns the last batch that has a recorded state hash, or 0.
+Result<std::uint64_t> last_hashed_batch(Disk& disk, const std::string& directory) {
+  const auto unknown = [](const std::string& reason) {
+    return fail(ErrorCode::incomplete,
+                reason + "; cannot determine which batches were executed; start the node once to rebuild the hash log");
+  };
   if (!LOCKSTEP_TRY(has_hash_log(disk, directory)))
-    return fail(
-        ErrorCode::incomplete,
-        fmt::format(
-            "{} has no {}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
-            directory, hash_log_name, seq));
+    return unknown(fmt::format("{} has no {}", directory, hash_log_name));
   const auto roots = LOCKSTEP_TRY(read_hash_log(disk, directory));
-  if (roots.torn_bytes != 0)
-    return fail(
-        ErrorCode::incomplete,
-        fmt::format("{}; cannot determine whether seq {} was executed; start the node once to rebuild the hash log",
-                    describe_torn(roots, directory), seq));
-  if (!roots.entries.empty() && roots.entries.back().last_seq >= seq)
+  if (roots.torn_bytes != 0) return unknown(describe_torn(roots, directory));
+  return roots.entries.empty() ? 0 : roots.entries.back().index;
+}
+
+Result<void> check_skippable(Disk& disk, const std::string& directory, const InvocationId& id, CrashHistory history,
+                             const SkipContext& found) {
+  if (!found.has_batch)
     return fail(ErrorCode::usage,
-                fmt::format("{}: seq {} was executed and cannot be skipped: a state hash is recorded at seq {}",
-                            directory, seq, roots.entries.back().last_seq));
-  if (poison_seq != seq)
-    return fail(
-        ErrorCode::usage,
-        fmt::format("{}: no repeated crash is recorded for seq {}; {}", directory, seq,
-                    poison_seq ? fmt::format("the node crashed twice on seq {}, which can be skipped", *poison_seq)
-                               : "a message can be skipped only after it has crashed the node twice"));
-  return {};
+                fmt::format("{}: the journal does not contain batch {}; run `lockstep journal info` to see its range",
+                            directory, id.batch));
+  if (found.is_skipped)
+    return fail(ErrorCode::usage, fmt::format("{}: invocation {} is already skipped", directory, id.text()));
+  const std::uint64_t hashed = LOCKSTEP_TRY(last_hashed_batch(disk, directory));
+  history.executed_batch = std::max({history.executed_batch, found.snapshot_index, hashed});
+  return history.require_skippable(directory, id);
 }
 
 }  // namespace
 
-Result<std::vector<std::uint64_t>> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
-  std::vector<std::uint64_t> skips;
+Result<void> CrashHistory::require_skippable(const std::string& directory, const InvocationId& id) const {
+  if (has_executed(id))
+    return fail(ErrorCode::usage,
+                fmt::format("{}: invocation {} was executed and cannot be skipped; run a program that "
+                            "does not crash on it",
+                            directory, id.text()));
+  if (poison == id) return {};
+  return fail(ErrorCode::usage,
+              fmt::format("{}: no repeated crash is recorded for invocation {}; {}", directory, id.text(),
+                          poison ? fmt::format("the node crashed twice on {}, which can be skipped", poison->text())
+                                 : "an invocation can be skipped only after it has crashed the node twice"));
+}
+
+Result<Skips> read_skips(Disk& disk, const std::string& directory, bool force_scan) {
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
-  if (!force_scan && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
+  Skips skips{.first_batch = reader.position().index + 1};
+  const auto names = LOCKSTEP_TRY(disk.list(directory));
+  for (const std::string_view name : names) {
+    if (!name.starts_with(skip_file_prefix)) continue;
+    const auto id = InvocationId::parse(name.substr(skip_file_prefix.size()));
+    if (id && id->batch >= skips.first_batch) skips.unrecorded.push_back(*id);
+  }
+  skips.all = skips.unrecorded;
+  if (!force_scan && skips.all.empty() && (reader.hard_state().flags & hard_state_has_skips) == 0) return skips;
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     if (!batch) break;
-    RecordCursor records(batch->payload);
-    while (const auto record = records.next())
-      if (record->header->kind == RecordKind::skip) skips.push_back(record->header->key);
+    if (!is_skip(*batch)) continue;
+    const auto id = skipped_by(*batch);
+    if (!id)
+      return fail(ErrorCode::incompatible,
+                  fmt::format("{}: the skip record at seq {} has an unsupported format; use the version that wrote it",
+                              directory, batch->header->first_seq));
+    skips.all.push_back(*id);
+    std::erase(skips.unrecorded, *id);
   }
-  std::ranges::sort(skips);
-  const auto repeated = std::ranges::unique(skips);
-  skips.erase(repeated.begin(), repeated.end());
+  std::ranges::sort(skips.all);
+  skips.all.erase(std::ranges::unique(skips.all).begin(), skips.all.end());
   return skips;
 }
 
-Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, std::uint64_t seq,
-                                  std::optional<std::uint64_t> poison_seq, std::int64_t now_ns,
-                                  const JournalOptions& options, std::vector<Finding>* findings) {
+Result<void> store_skip(Disk& disk, const std::string& directory, const InvocationId& id) {
+  const std::string path = fmt::format("{}/{}{}", directory, skip_file_prefix, id.text());
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::append));
+  LOCKSTEP_TRY(disk.sync(file.id()));
+  return disk.sync_directory(directory);
+}
+
+Result<std::uint64_t> append_skip(Disk& disk, const std::string& directory, const InvocationId& id,
+                                  const CrashHistory& history, std::int64_t now_ns, const JournalOptions& options,
+                                  std::vector<Finding>* findings) {
   SkipContext found;
   const auto validate = [&](bool) -> Result<void> {
     const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
     if (state.replica_id != 0)
-      return fail(ErrorCode::usage, fmt::format("{} belongs to member {} of a cluster; only a standalone node can skip "
-                                                "messages; deploy a fixed program to all members",
-                                                directory, state.replica_id));
-    found = LOCKSTEP_TRY(read_skip_context(disk, directory, seq));
-    return check_skippable(disk, directory, seq, poison_seq, found);
+      return fail(ErrorCode::usage,
+                  fmt::format("{} belongs to member {} of a cluster; start the members and run "
+                              "`lockstep skip {} --admin ADDRESS` with the admin address of a halted member",
+                              directory, state.replica_id, id.text()));
+    found = LOCKSTEP_TRY(read_skip_context(disk, directory, id));
+    return check_skippable(disk, directory, id, history, found);
   };
   auto recovered =
       LOCKSTEP_TRY(recover(disk, {.directory = directory, .create = false, .before_changes = validate}, findings));
 
-  // Set the flag before appending the record, because replay looks for skipped messages only if the flag is set.
+  // Set the flag before appending the record, because replay looks for skip records only if the flag is set.
   HardState flagged = recovered.hard_state.value();
   flagged.flags |= hard_state_has_skips;
   LOCKSTEP_TRY(recovered.hard_state.store(flagged));
 
-  const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(recovered), {.kind = RecordKind::skip, .key = seq}, {},
-                                                now_ns, found.schema, options));
+  const auto batch = LOCKSTEP_TRY(append_record(disk, std::move(recovered), {.kind = RecordKind::skip},
+                                                std::as_bytes(std::span(&id, 1)), now_ns, found.schema, options));
   return batch.first_seq;
 }
 

@@ -13,6 +13,10 @@
 
 namespace lockstep::skips_test {
 
+InvocationId first_in(std::uint64_t batch) {
+  return {batch, 0, 1};
+}
+
 /// Writes ten batches of two records each (seqs 1 to 20).
 std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
   std::vector<BatchHeader> history;
@@ -29,10 +33,12 @@ std::vector<BatchHeader> write_ten_batches(MemoryDisk& disk) {
 TEST_CASE("skipped messages are recorded in the journal and read back") {
   MemoryDisk disk;
   const auto history = write_ten_batches(disk);
-  CHECK(read_skips(disk, "/j").value().empty());
-  CHECK(must(append_skip(disk, "/j", 17, 17, history.back().last_time_ns + 5, small_journal)) == 21);
-  CHECK(append_skip(disk, "/j", 4, 4, 0, small_journal).value() == 22);  // Time 0 is raised to the last timestamp.
-  CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{4, 17});
+  CHECK(read_skips(disk, "/j").value().all.empty());
+  CHECK(must(append_skip(disk, "/j", first_in(9), {first_in(9)}, history.back().last_time_ns + 5, small_journal)) ==
+        21);
+  CHECK(append_skip(disk, "/j", first_in(2), {first_in(2)}, 0, small_journal).value() ==
+        22);  // Time 0 is raised to the last timestamp.
+  CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(2), first_in(9)});
 
   auto reader = must(JournalReader::open(disk, "/j", 12));
   const auto last = must(reader.next());
@@ -41,11 +47,32 @@ TEST_CASE("skipped messages are recorded in the journal and read back") {
   CHECK(last->header->last_time_ns == history.back().last_time_ns + 5);
 }
 
+TEST_CASE("an invocation ID has exactly one text form") {
+  CHECK(InvocationId::parse("812.0.3") == InvocationId{812, 0, 3});
+  CHECK(InvocationId{812, 0, 3}.text() == "812.0.3");
+  for (const char* text :
+       {"", "812", "812.3", "1..1", "1.2.3.4", "0.1.1", "1.1.0", "01.1.1", "1.-1.1", "1.4294967296.1"})
+    CHECK_FALSE(InvocationId::parse(text));
+}
+
+TEST_CASE("a skip file applies at once, and is unrecorded until the journal has its record") {
+  MemoryDisk disk;
+  write_ten_batches(disk);
+  REQUIRE(store_skip(disk, "/j", first_in(9)));
+  MemoryDisk after = disk.after_power_cut(1);
+  CHECK(read_skips(after, "/j")->all == std::vector{first_in(9)});
+  CHECK(read_skips(after, "/j")->unrecorded == std::vector{first_in(9)});
+  REQUIRE(append_skip(disk, "/j", first_in(9), {first_in(9)}, 0, small_journal));
+  CHECK(read_skips(disk, "/j")->all == std::vector{first_in(9)});
+  CHECK(read_skips(disk, "/j")->unrecorded.empty());
+}
+
 TEST_CASE("skipping a message is rejected on a cluster member's journal") {
   MemoryDisk disk;
   REQUIRE(recover(disk, {.directory = "/m", .replica_id = 2, .cluster = true, .seed = 1}));
   const MemoryDisk before = disk.copy();
-  check_error(append_skip(disk, "/m", 1, 1, 0, small_journal), ErrorCode::usage, "member 2 of a cluster");
+  check_error(append_skip(disk, "/m", first_in(1), {first_in(1)}, 0, small_journal), ErrorCode::usage,
+              "member 2 of a cluster");
   CHECK(disk.has_files_of(before));
 }
 
@@ -54,19 +81,19 @@ TEST_CASE("inspection reports and recovery corrects a hard state that does not r
   const auto history = write_ten_batches(disk);
   const auto bytes = disk.bytes("/j/hardstate");
   const std::vector<std::byte> older(bytes.begin(), bytes.end());
-  REQUIRE(append_skip(disk, "/j", 17, 17, 0, small_journal));
+  REQUIRE(append_skip(disk, "/j", first_in(9), {first_in(9)}, 0, small_journal));
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
   disk.put("/j/hardstate", older);
-  CHECK(read_skips(disk, "/j").value().empty());
-  CHECK(read_skips(disk, "/j", true).value() == std::vector<std::uint64_t>{17});
+  CHECK(read_skips(disk, "/j").value().all.empty());
+  CHECK(read_skips(disk, "/j", true).value().all == std::vector{first_in(9)});
   REQUIRE(cut_slice(disk, {.from = "/j", .to = "/slice", .first_seq = 1}));
-  CHECK(read_skips(disk, "/slice").value() == std::vector<std::uint64_t>{17});
+  CHECK(read_skips(disk, "/slice").value().all == std::vector{first_in(9)});
   const auto info = must(inspect_journal(disk, "/j", InspectDepth::blocks));
   REQUIRE(info.findings.size() == 1);
   CHECK(info.findings[0].file == "/j/hardstate");
   CHECK(info.valid());
   REQUIRE(recover(disk, {.directory = "/j"}));
-  CHECK(read_skips(disk, "/j").value() == std::vector<std::uint64_t>{17});
+  CHECK(read_skips(disk, "/j").value().all == std::vector{first_in(9)});
   CHECK(inspect_journal(disk, "/j", InspectDepth::blocks)->findings.empty());
 }
 
@@ -74,22 +101,24 @@ TEST_CASE("a missing or already skipped message cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
   const MemoryDisk before = disk.copy();
-  for (const std::uint64_t seq : {0U, 21U, 1000U}) {
-    CHECK(must_fail(append_skip(disk, "/j", seq, seq, 0, small_journal)).message.contains("does not contain seq"));
+  for (const std::uint64_t batch : {0U, 11U, 1000U}) {
+    CHECK(must_fail(append_skip(disk, "/j", first_in(batch), {first_in(batch)}, 0, small_journal))
+              .message.contains("does not contain batch"));
   }
   CHECK(disk.has_files_of(before));
-  REQUIRE(append_skip(disk, "/j", 9, 9, 0, small_journal));
-  CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal).error().message.find("already skipped") != std::string::npos);
-  CHECK_FALSE(append_skip(disk, "/nowhere", 9, 9, 0, small_journal));
+  REQUIRE(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal));
+  CHECK(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal).error().message.find("already skipped") !=
+        std::string::npos);
+  CHECK_FALSE(append_skip(disk, "/nowhere", first_in(5), {first_in(5)}, 0, small_journal));
 }
 
 TEST_CASE("a message that did not crash the node cannot be skipped") {
   MemoryDisk disk;
   write_ten_batches(disk);
-  check_error(append_skip(disk, "/j", 9, std::nullopt, 0, small_journal), ErrorCode::usage);
-  const auto another = must_fail(append_skip(disk, "/j", 9, 11, 0, small_journal));
-  CHECK(another.message.find("the node crashed twice on seq 11") != std::string::npos);
-  CHECK(read_skips(disk, "/j")->empty());
+  check_error(append_skip(disk, "/j", first_in(5), {}, 0, small_journal), ErrorCode::usage);
+  const auto another = must_fail(append_skip(disk, "/j", first_in(6), {first_in(5)}, 0, small_journal));
+  CHECK(another.message.find("the node crashed twice on 5.0.1") != std::string::npos);
+  CHECK(read_skips(disk, "/j")->all.empty());
 }
 
 TEST_CASE("an executed message cannot be skipped") {
@@ -103,15 +132,17 @@ TEST_CASE("an executed message cannot be skipped") {
     entry.last_seq = 12;
     REQUIRE(log.append(entry));
   }
-  CHECK(append_skip(disk, "/j", 12, 12, 0, small_journal).error().message.find("was executed") != std::string::npos);
-  CHECK(append_skip(disk, "/j", 13, 13, 0, small_journal));
+  CHECK(append_skip(disk, "/j", first_in(6), {first_in(6)}, 0, small_journal).error().message.find("was executed") !=
+        std::string::npos);
+  CHECK(append_skip(disk, "/j", first_in(7), {first_in(7)}, 0, small_journal));
 }
 
 TEST_CASE("skipping a message is rejected if the state hash log is missing") {
   MemoryDisk disk;
   write_ten_batches(disk);
   REQUIRE(disk.remove("/j/hashlog"));
-  check_error(append_skip(disk, "/j", 9, 9, 0, small_journal), ErrorCode::incomplete, "start the node once");
+  check_error(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal), ErrorCode::incomplete,
+              "start the node once");
 }
 
 TEST_CASE("skipping a message is rejected until the torn tail of the state hash log is truncated") {
@@ -122,10 +153,10 @@ TEST_CASE("skipping a message is rejected until the torn tail of the state hash 
   std::vector<std::byte> log(valid.begin(), valid.end());
   log.insert(log.end(), corruption.begin(), corruption.end());
   disk.put("/j/hashlog", log);
-  check_error(append_skip(disk, "/j", 9, 9, 0, small_journal), ErrorCode::incomplete);
+  check_error(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal), ErrorCode::incomplete);
   const auto identity = load_hard_state(disk, "/j").value();
   CHECK(HashLog::open(disk, "/j", identity.cluster_id, identity.replica_id, 10)->torn_bytes() == sizeof(HashEntry));
-  CHECK(append_skip(disk, "/j", 9, 9, 0, small_journal));
+  CHECK(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal));
 }
 
 TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty hash log") {
@@ -138,8 +169,9 @@ TEST_CASE("a message covered by a snapshot cannot be skipped, even with an empty
     state.snapshot_chain = history[4].chain;
     REQUIRE(recovered.hard_state.store(state));
   }
-  CHECK(must_fail(append_skip(disk, "/j", 10, 10, 0, small_journal)).message.contains("the snapshot of batch 5"));
-  CHECK(append_skip(disk, "/j", 11, 11, 0, small_journal));
+  CHECK(must_fail(append_skip(disk, "/j", first_in(5), {first_in(5)}, 0, small_journal))
+            .message.contains("was executed"));
+  CHECK(append_skip(disk, "/j", first_in(6), {first_in(6)}, 0, small_journal));
 }
 
 TEST_CASE("after a power cut, a message counts as skipped exactly if the record that skips it reached the journal") {
@@ -148,11 +180,11 @@ TEST_CASE("after a power cut, a message counts as skipped exactly if the record 
     const auto history = write_ten_batches(disk);
     const std::uint64_t before = disk.operations();
     disk.fail_at(step, MemoryDisk::Fault::power_cut, 0);
-    const bool done = append_skip(disk, "/j", 8, 8, 0, small_journal).has_value();
+    const bool done = append_skip(disk, "/j", first_in(4), {first_in(4)}, 0, small_journal).has_value();
     MemoryDisk after = disk.after_power_cut(step);
-    const auto skips = must(read_skips(after, "/j"));
+    const auto skips = must(read_skips(after, "/j")).all;
     CHECK(skips.size() <= 1);
-    if (done) CHECK(skips == std::vector<std::uint64_t>{8});
+    if (done) CHECK(skips == std::vector{first_in(4)});
     std::uint64_t found = 0;
     auto reader = JournalReader::open(after, "/j", 11);
     if (reader)

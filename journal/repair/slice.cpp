@@ -35,7 +35,6 @@ class SliceWriter {
   Result<void> begin_segment(std::uint64_t schema_id);
   Result<void> end_segment();
   Result<void> copy_roots();
-  Result<void> count_skip(const BatchView& batch);
   Result<void> write_hard_state();
 
   Disk& disk_;
@@ -126,15 +125,6 @@ Result<void> SliceWriter::end_segment() {
   return finished;
 }
 
-Result<void> SliceWriter::count_skip(const BatchView& batch) {
-  RecordCursor records(batch.payload);
-  while (const auto record = records.next())
-    if (record->header->kind == RecordKind::skip && record->header->key > slice_.before.seq &&
-        record->header->key <= position_.seq)
-      ++slice_.skips_left_out;
-  return {};
-}
-
 Result<void> SliceWriter::write_batches() {
   position_ = reader_->position();
   slice_.before = position_;
@@ -147,7 +137,8 @@ Result<void> SliceWriter::write_batches() {
     ended = ended || header.first_seq > request_.last_seq;
     if (ended && !has_skips_) break;
     if (ended) {
-      LOCKSTEP_TRY(count_skip(*batch));
+      const auto skipped = skipped_by(*batch);
+      if (skipped && skipped->batch > slice_.before.index && skipped->batch <= position_.index) ++slice_.skips_left_out;
       continue;
     }
     const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);

@@ -28,7 +28,7 @@ struct Slice {
   JournalPosition last;
   std::optional<std::uint64_t> snapshot;  ///< Batch index of the copied snapshot.
   std::uint64_t segments = 0;
-  std::uint64_t skips_left_out = 0;  ///< Number of copied messages whose "skip this message" record was not copied.
+  std::uint64_t skips_left_out = 0;  ///< Number of skipped invocations in the slice whose skip record was not copied.
 };
 
 /// Copies a range of a journal into a new data directory. Fails with ErrorCode::usage if the range is empty, or if it

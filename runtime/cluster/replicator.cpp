@@ -42,7 +42,10 @@ Replicator::Replicator(Parts parts, consensus::StoredState stored, const Journal
       catch_up_({parts_.pool, parts_.sequencer, parts_.disk, parts_.directory, repair_}),
       appender_({parts_.engine, parts_.writer, parts_.pool, parts_.sequencer, parts_.peers, parts_.directory, state_,
                  roster_, snapshots_, repair_, catch_up_},
-                committed) {}
+                committed),
+      skips_({parts_.engine, parts_.pool, parts_.sequencer, parts_.peers, parts_.disk, parts_.directory,
+              parts_.leadership, state_, parts_.agreement.self()},
+             parts_.skips, parts_.crashes) {}
 
 int Replicator::do_work(const Now& now) {
   state_.set_time(now);
@@ -53,7 +56,8 @@ int Replicator::do_work(const Now& now) {
                                   .removal = &roster_,
                                   .checkpoints = &divergence_,
                                   .snapshots = &snapshots_,
-                                  .repair = &repair_});
+                                  .repair = &repair_,
+                                  .skips = &skips_});
   if (state_.is_working()) done += advance(now);
   parts_.peers.flush();
   return done;
@@ -72,6 +76,7 @@ int Replicator::work_on_log(const Now& now) {
     deadline_ns_ = parts_.writer.deadline_ns();
     return done;
   }
+  done += skips_.poll();
   done += submit_sealed();
   return done + report_durable();
 }
@@ -170,6 +175,8 @@ int Replicator::publish_commit(const Now& now) {
   const std::uint64_t committed = appender_.committed_here();
   parts_.writer.set_commit_index(committed);
   if (committed > pool.committed().read() && !divergence_.is_fenced()) {
+    skips_.note_committed(committed);
+    if (state_.has_ended()) return moved + 1;
     pool.committed().publish(committed);
     if (parts_.is_log_only) pool.executed(0).publish(committed);
     appender_.note_committed(committed);

@@ -37,6 +37,7 @@
 #include "runtime/cluster/membership/peer_roster.hpp"
 #include "runtime/cluster/repair/repair_responder.hpp"
 #include "runtime/cluster/run_state.hpp"
+#include "runtime/cluster/skip_agreement.hpp"
 #include "runtime/cluster/snapshot/snapshot_transfer.hpp"
 #include "runtime/cluster/status_publisher.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
@@ -63,6 +64,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
     MembershipChanger& changer;
     SnapshotControl* snapshots = nullptr;  ///< Shared with the snapshot writer. Null disables snapshots.
     bool is_log_only = false;              ///< The member stores the log and votes, but does not apply batches.
+    Skips skips = {};                      ///< The skips that the executors apply.
+    CrashHistory crashes = {};
   };
 
   /// `stored` is the Raft state read from disk; in a new cluster it includes batch 1, not yet written.
@@ -81,6 +84,11 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   void transfer_leadership() { transfer_.request(); }
   /// Returns true while this node is the leader and a transfer is pending. Thread-safe.
   [[nodiscard]] bool is_transferring_leadership() const;
+
+  /// See SkipAgreement::request(). Thread-safe.
+  [[nodiscard]] std::future<Result<void>> request_skip(const InvocationId& id, bool ignore_unreachable) {
+    return skips_.request(id, ignore_unreachable);
+  }
 
   /// Returns true while appends are paused because the disk has no space for the next segment.
   [[nodiscard]] bool lacks_space() const { return publisher_.lacks_space(); }
@@ -138,6 +146,7 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
   RepairResponder repair_;
   CatchUpReader catch_up_;
   LogAppender appender_;
+  SkipAgreement skips_;
 };
 
 }  // namespace lockstep::cluster

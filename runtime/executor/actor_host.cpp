@@ -20,8 +20,9 @@ ActorCalls calls_of(const Actor& actor) {
 }  // namespace
 
 ActorHost::ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index,
-                     std::uint32_t executors)
+                     std::uint32_t executors, InvocationMonitor& monitor)
     : application_(application),
+      monitor_(monitor),
       genesis_(genesis),
       log_(std::make_unique_for_overwrite<std::byte[]>(genesis.handler_write_bytes)),
       barrier_({log_.get(), genesis.handler_write_bytes}),
@@ -129,6 +130,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
       std::byte* const block = actor.arena->at(actor.arena->allocate(first_block_bytes(*actor.type)));
       actor.arena->before_write(block, first_block_bytes(*actor.type));
       ::new (static_cast<void*>(block)) ActorHeader{.self = actor.address, .born = batch_};
+      monitor_.set_starting(true);
       actor.type->construct(actor.root());
     }
     actor.header().last_now_ns = std::max(actor.header().last_now_ns, delivery.stamp_ns);
@@ -142,8 +144,11 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .log = log_sink_,
                                 .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
     Context cx(invocation, *actor.arena, actor.header(), stage_);
-    if (fresh && actor.type->start != nullptr) actor.type->start(actor.root(), cx);
-    if (fresh && observer_ != nullptr) observer_->started();
+    if (fresh) {
+      if (actor.type->start != nullptr) actor.type->start(actor.root(), cx);
+      monitor_.set_starting(false);
+      if (observer_ != nullptr) observer_->started();
+    }
     if (delivery.role == MessageRole::plain) {
       handler.handle(actor.root(), delivery.payload.data(), cx);
     } else {
@@ -183,7 +188,7 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   const auto user_code = [&] {
     const QueryStep step(*actor.arena);
     Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
-    handler.reply(actor.root(), query.payload.data(), context);
+    monitor_.run_query({handler, actor.root(), query.payload.data(), context}, query.session);
   };
   const TrapKind trap = traps_.guard(user_code, TrapReporter::Code::query);
   if (observer_ != nullptr) [[unlikely]]

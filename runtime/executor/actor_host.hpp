@@ -22,6 +22,7 @@
 #include "runtime/core/genesis.hpp"
 #include "runtime/executor/call_manager.hpp"
 #include "runtime/executor/delivery.hpp"
+#include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/invocation_observer.hpp"
 #include "runtime/executor/shard.hpp"
 #include "runtime/executor/timer_index.hpp"
@@ -31,8 +32,10 @@ namespace lockstep {
 
 class ActorHost {
  public:
-  /// Creates the shards assigned to executor `index` by executor_of(). `application` must outlive this object.
-  ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors);
+  /// Creates the shards assigned to executor `index` by executor_of(). `application` and `monitor` must outlive this
+  /// object.
+  ActorHost(const Application& application, const Genesis& genesis, std::uint32_t index, std::uint32_t executors,
+            InvocationMonitor& monitor);
 
   /// Runs the handler for `delivery` in shard `home.shard`. Returns the handler's output in order, or one failure
   /// report if it failed. The result is already included in the shard's output hash and is valid until the next call.
@@ -99,6 +102,7 @@ class ActorHost {
   static void hash_effects(Shard& shard, std::span<const std::byte> effects);
 
   const Application& application_;
+  InvocationMonitor& monitor_;
   Genesis genesis_;
   LogSink* log_sink_ = nullptr;
   std::unique_ptr<std::byte[]> log_;  // Uninitialised, so that only the used part takes physical memory.

@@ -1,37 +1,55 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Records the sequence number that an executor is running, in memory that survives a process crash (see
-/// crash_markers.hpp). Costs three plain stores per handler call. The executor thread writes; any thread may read.
-///
-///      0     8          16       128
-///     +-----+----------+--------+
-///     | seq | handlers | zeroes |
-///     +-----+----------+--------+
+/// Records what an executor is running. A node keeps its markers in memory that survives a process crash (see
+/// crash_markers.hpp). Only the executor's thread and its signal handlers use the fields that are not atomic.
 
 #include <atomic>
 #include <cstddef>
 #include <cstdint>
 
+#include "journal/format/invocation_id.hpp"
+
 namespace lockstep {
 
-struct alignas(128) CrashMarker {
-  std::atomic<std::uint64_t> seq{0};       ///< Sequence number being executed, or 0 between handler calls.
-  std::atomic<std::uint64_t> handlers{0};  ///< Completed handler calls.
+enum class InvocationKind : std::uint32_t {
+  request,
+  message,  ///< A message or call from another actor.
+  timer,
+  answered,  ///< The handler for the answer to a call.
+  failed,    ///< The handler for a failed call.
+  query,
+};
 
-  // Relaxed ordering suffices: stores are visible in program order after a crash, and the watchdog only checks for
-  // progress. The fences prevent compiler reordering.
-  void enter(std::uint64_t cause_seq) {
-    seq.store(cause_seq, std::memory_order_relaxed);
-    std::atomic_signal_fence(std::memory_order_seq_cst);
-  }
-  void leave() {
-    std::atomic_signal_fence(std::memory_order_seq_cst);
-    seq.store(0, std::memory_order_relaxed);
-    handlers.store(handlers.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed);
-  }
+struct InvocationInfo {
+  InvocationId id = {};  ///< Zero for a query.
+  std::uint64_t key = 0;
+  std::uint64_t cause_seq = 0;
+  std::uint32_t actor_type = 0;
+  std::uint32_t message_type = 0;
+  InvocationKind kind = InvocationKind::request;
+  std::uint32_t is_starting = 0;  ///< 1 while the constructor or start() of a new actor runs.
+};
+static_assert(sizeof(InvocationInfo) == 48 && offsetof(InvocationInfo, actor_type) == 32);
+
+/// Selects the time limit that the watchdog applies.
+enum class TimeLimit : std::uint32_t { handler, query, reduced_query };
+
+/// The atomics are relaxed. The watchdog only samples them, and the signal handler checks `steps` again.
+struct alignas(128) CrashMarker {
+  InvocationInfo invocation;
+  std::atomic<std::uint64_t> steps{0};         ///< Incremented before and after user code, so odd while it runs.
+  std::atomic<std::uint64_t> overdue_step{0};  ///< The value of `steps` that the watchdog last found overdue.
+  std::uint64_t next_batch = 0;                ///< The executor has completed all earlier batches. 0 if unused.
+  std::atomic<TimeLimit> limit{TimeLimit::handler};
+  std::atomic<std::int32_t> thread{0};  ///< Kernel ID of the executor's thread.
+  std::uint32_t has_crashed = 0;        ///< 1 if `invocation` itself ended the process.
+  std::uint32_t zero[11] = {};
+
+  void step() { steps.store(steps.load(std::memory_order_relaxed) + 1, std::memory_order_relaxed); }
 };
 static_assert(sizeof(CrashMarker) == 128 && std::atomic<std::uint64_t>::is_always_lock_free);
-static_assert(offsetof(CrashMarker, handlers) == 8);
+static_assert(offsetof(CrashMarker, steps) == 48 && offsetof(CrashMarker, next_batch) == 64);
+static_assert(offsetof(CrashMarker, has_crashed) == 80);
 
 }  // namespace lockstep

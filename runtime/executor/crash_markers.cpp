@@ -10,7 +10,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::uint64_t crash_markers_magic = 0x4d555243'4b434f4c;  // ASCII "LOCKCRUM"
-constexpr std::uint32_t crash_markers_version = 1;
+constexpr std::uint32_t crash_markers_version = 2;
 
 }  // namespace
 
@@ -18,12 +18,14 @@ struct CrashMarkers::File {
   std::uint64_t magic = crash_markers_magic;
   std::uint32_t version = crash_markers_version;
   std::uint32_t zero = 0;
-  Crashes crashes[7] = {};
+  std::uint64_t executed_batch = 0;
+  Crashes crashes[executors_limit] = {};  ///< Newest first.
+  std::uint64_t padding[13] = {};
   CrashMarker slots[executors_limit] = {};
 };
 
 Result<CrashMarkers> CrashMarkers::open(Disk& disk, const std::string& directory) {
-  static_assert(sizeof(File) == 8320 && offsetof(File, crashes) == 16 && offsetof(File, slots) == 128);
+  static_assert(sizeof(File) == 11904 && offsetof(File, crashes) == 24 && offsetof(File, slots) == 3712);
   auto memory = LOCKSTEP_TRY(disk.map_shared(directory + "/" + file_name, sizeof(File)));
   CrashMarkers crash_markers(std::move(memory));
   crash_markers.initialize();
@@ -45,7 +47,16 @@ Result<CrashMarkers> CrashMarkers::inspect(Disk& disk, const std::string& direct
 
 void CrashMarkers::initialize() {
   if (file().magic != crash_markers_magic || file().version != crash_markers_version) new (memory_.get()) File;
-  count_crashes();
+  const bool has_crashed =
+      std::ranges::any_of(file().slots, [](const CrashMarker& slot) { return slot.has_crashed != 0; });
+  std::uint64_t next_batch = UINT64_MAX;
+  for (CrashMarker& slot : file().slots) {
+    if (slot.next_batch != 0) next_batch = std::min(next_batch, slot.next_batch);
+    if (slot.has_crashed != 0 && slot.invocation.id.is_valid()) count_crash(slot.invocation);
+    if (!has_crashed && slot.steps.load(std::memory_order_relaxed) % 2 == 1) interrupted_.push_back(slot.invocation);
+    new (&slot) CrashMarker;
+  }
+  if (next_batch != UINT64_MAX) file().executed_batch = std::max(file().executed_batch, next_batch - 1);
 }
 
 CrashMarkers::File& CrashMarkers::file() const {
@@ -56,32 +67,35 @@ CrashMarker* CrashMarkers::slots() {
   return file().slots;
 }
 
-/// Counts one crash for each message that was running when the previous process died. This includes harmless messages
-/// on other executors, but those are unlikely to be running in a second crash. A full table evicts its oldest entry.
-void CrashMarkers::count_crashes() {
-  for (CrashMarker& slot : file().slots) {
-    const std::uint64_t seq = slot.seq.exchange(0, std::memory_order_relaxed);
-    if (seq == 0) continue;
-    auto* entry = std::ranges::find(file().crashes, seq, &Crashes::seq);
-    if (entry == std::end(file().crashes)) *--entry = {seq, 0};
-    ++entry->count;
-    std::rotate(file().crashes, entry, entry + 1);
-  }
+/// Adds one to the count of `invocation`. A full table evicts its oldest entry.
+void CrashMarkers::count_crash(const InvocationInfo& invocation) {
+  auto* entry =
+      std::ranges::find(file().crashes, invocation.id, [](const Crashes& each) { return each.invocation.id; });
+  if (entry == std::end(file().crashes)) *--entry = {invocation, 0};
+  ++entry->count;
+  std::rotate(file().crashes, entry, entry + 1);
 }
 
-std::optional<CrashMarkers::Crashes> CrashMarkers::poison(std::span<const std::uint64_t> skipped) const {
+std::optional<CrashMarkers::Crashes> CrashMarkers::poison(std::span<const InvocationId> skipped) const {
   std::optional<Crashes> lowest;
   for (const Crashes& crashes : file().crashes) {
-    if (crashes.count < crashes_before_halt || std::ranges::binary_search(skipped, crashes.seq)) continue;
-    if (!lowest || crashes.seq < lowest->seq) lowest = crashes;
+    if (crashes.count < crashes_before_halt || std::ranges::binary_search(skipped, crashes.invocation.id)) continue;
+    if (!lowest || crashes.invocation.id < lowest->invocation.id) lowest = crashes;
   }
   return lowest;
 }
 
-void CrashMarkers::forget(std::uint64_t last_seq) {
-  std::ranges::fill(std::ranges::remove_if(
-                        file().crashes, [&](std::uint64_t seq) { return seq <= last_seq; }, &Crashes::seq),
-                    Crashes{});
+void CrashMarkers::forget(std::uint64_t last_batch) {
+  const auto is_executed = [&](const Crashes& each) { return each.invocation.id.batch <= last_batch; };
+  std::ranges::fill(std::ranges::remove_if(file().crashes, is_executed), Crashes{});
+}
+
+std::uint64_t CrashMarkers::executed_batch() const {
+  return file().executed_batch;
+}
+
+void CrashMarkers::truncate(std::uint64_t last_batch) {
+  file().executed_batch = std::min(file().executed_batch, last_batch);
 }
 
 }  // namespace lockstep

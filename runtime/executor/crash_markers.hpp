@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Detects poison messages. Recovery replays the journal, so a message that crashes its handler would crash every
-/// restart. Crashes are therefore counted per sequence number. After `crashes_before_halt` crashes, the node halts
-/// before that message.
+/// Counts crashes per invocation. Recovery replays the journal, so an invocation that crashes would crash every
+/// restart. After `crashes_before_halt` crashes, the node halts before the batch of that invocation.
 ///
 /// The markers are in a memory-mapped file in the data directory. The file survives a process crash but may be stale
-/// after a power failure. An invalid file is reset.
+/// after a power failure. A file that is invalid or has another version is reset.
 ///
-///      0       8         12     16                  128        256
-///     +-------+---------+------+-------------------+----------+----------+--
-///     | magic | version | zero | crashes: 7 × 16 B | marker 0 | marker 1 | ... 64
-///     +-------+---------+------+-------------------+----------+----------+--
+///      0       8         12     16         24                   3712       3840
+///     +-------+---------+------+----------+--------------------+----------+----------+--
+///     | magic | version | zero | executed | crashes: 64 × 56 B | marker 0 | marker 1 | ... 64
+///     +-------+---------+------+----------+--------------------+----------+----------+--
 ///
 /// Single-threaded, except that each executor writes its own marker.
 
@@ -19,6 +18,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <vector>
 
 #include "base/error.hpp"
 #include "journal/disk/disk.hpp"
@@ -33,19 +33,26 @@ class CrashMarkers {
   static constexpr const char* file_name = "breadcrumbs";
 
   struct Crashes {
-    std::uint64_t seq = 0;
+    InvocationInfo invocation = {};
     std::uint64_t count = 0;
   };
 
-  /// Maps the file and counts one crash for each message that was running when the previous process died.
+  /// Maps the file and counts one crash for each invocation that ended the previous process.
   [[nodiscard]] static Result<CrashMarkers> open(Disk& disk, const std::string& directory);
   /// Like open(), but works on an in-memory copy and never modifies the file.
   [[nodiscard]] static Result<CrashMarkers> inspect(Disk& disk, const std::string& directory);
 
-  /// Returns the earliest message that has crashed the node repeatedly and is not in `skipped` (sorted), if any.
-  [[nodiscard]] std::optional<Crashes> poison(std::span<const std::uint64_t> skipped = {}) const;
-  /// Clears the crash counts up to `last_seq`, after those records have executed successfully.
-  void forget(std::uint64_t last_seq = UINT64_MAX);
+  /// Returns the earliest invocation that has crashed the node repeatedly and is not in `skipped` (sorted), if any.
+  [[nodiscard]] std::optional<Crashes> poison(std::span<const InvocationId> skipped = {}) const;
+  /// Clears the crash counts up to `last_batch`, after those batches have executed successfully.
+  void forget(std::uint64_t last_batch = UINT64_MAX);
+
+  /// Returns the invocations that were running when the previous process was ended from outside, as by SIGKILL.
+  [[nodiscard]] std::span<const InvocationInfo> interrupted() const { return interrupted_; }
+  /// Returns the last batch that an earlier process completed on all its executors.
+  [[nodiscard]] std::uint64_t executed_batch() const;
+  /// Lowers executed_batch() to the end of the journal, because the indexes of lost batches are used again.
+  void truncate(std::uint64_t last_batch);
 
   /// Returns an array of executors_limit markers, valid for the lifetime of this object.
   [[nodiscard]] CrashMarker* slots();
@@ -55,9 +62,10 @@ class CrashMarkers {
   explicit CrashMarkers(std::shared_ptr<std::byte[]> memory) : memory_(std::move(memory)) {}
   [[nodiscard]] File& file() const;
   void initialize();
-  void count_crashes();
+  void count_crash(const InvocationInfo& invocation);
 
   std::shared_ptr<std::byte[]> memory_;
+  std::vector<InvocationInfo> interrupted_;
 };
 
 }  // namespace lockstep

@@ -5,15 +5,21 @@
 
 #include "base/testing/results.hpp"
 #include "journal/disk/posix_disk.hpp"
+#include "journal/testing/golden.hpp"
 #include "journal/testing/scratch_directory.hpp"
 
 namespace lockstep::crash_markers_test {
 
-/// Simulates a crash while `executor` runs `seq` by leaving its marker set.
-void crash_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t seq) {
+void mark_crashed(CrashMarker& marker, std::uint64_t batch) {
+  marker.invocation.id = {batch, 0, 1};
+  marker.has_crashed = 1;
+}
+
+/// Simulates a crash of `executor` in the first invocation of `batch`.
+void crash_at(const ScratchDirectory& scratch, std::uint32_t executor, std::uint64_t batch) {
   PosixDisk disk;
   auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
-  crash_markers.slots()[executor].enter(seq);
+  mark_crashed(crash_markers.slots()[executor], batch);
 }
 
 std::optional<CrashMarkers::Crashes> poison_after(const ScratchDirectory& scratch) {
@@ -28,21 +34,21 @@ TEST_CASE("a message that crashes the node twice is reported as a poison message
   CHECK_FALSE(poison_after(scratch));
   crash_at(scratch, 3, 42);
   const auto poison = must(poison_after(scratch));
-  CHECK(poison.seq == 42);
+  CHECK(poison.invocation.id.batch == 42);
   CHECK(poison.count == 2);
   CHECK(poison_after(scratch)->count == 2);  // Reopening does not add a crash.
 }
 
 TEST_CASE("a message that the operator chose to skip is not reported as a poison message") {
   const ScratchDirectory scratch;
-  for (const std::uint64_t seq : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, seq);
+  for (const std::uint64_t batch : {7U, 9U, 9U, 7U}) crash_at(scratch, 0, batch);
   PosixDisk disk;
   auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
-  CHECK(crash_markers.poison()->seq == 7);
-  const std::uint64_t skipped[] = {3, 7};
+  CHECK(crash_markers.poison()->invocation.id.batch == 7);
+  const InvocationId skipped[] = {{3, 0, 1}, {7, 0, 1}};
   REQUIRE(crash_markers.poison(skipped));
-  CHECK(crash_markers.poison(skipped)->seq == 9);
-  const std::uint64_t both[] = {7, 9};
+  CHECK(crash_markers.poison(skipped)->invocation.id.batch == 9);
+  const InvocationId both[] = {{7, 0, 1}, {9, 0, 1}};
   CHECK_FALSE(crash_markers.poison(both));
 }
 
@@ -57,29 +63,51 @@ TEST_CASE("inspection counts crashes without modifying the file") {
   CHECK_FALSE(CrashMarkers::inspect(disk, scratch.path() + "/nowhere"));
 }
 
-TEST_CASE("an exit between handler calls does not count as a crash") {
+TEST_CASE("an invocation that is running when the process is killed does not count as a crash") {
   const ScratchDirectory scratch;
   for (int start = 0; start < 3; ++start) {
     PosixDisk disk;
     auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
-    crash_markers.slots()[0].enter(7);
-    crash_markers.slots()[0].leave();
+    CHECK(crash_markers.interrupted().size() == (start == 0 ? 0 : 1));
+    crash_markers.slots()[0].invocation.id = {7, 0, 1};
+    crash_markers.slots()[0].step();
   }
   CHECK_FALSE(poison_after(scratch));
 }
 
+TEST_CASE("the executed batch is the highest that all executors of one process completed") {
+  const ScratchDirectory scratch;
+  PosixDisk disk;
+  for (const std::uint64_t slowest : {8U, 3U}) {
+    auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
+    crash_markers.slots()[0].next_batch = 20;
+    crash_markers.slots()[1].next_batch = slowest;
+  }
+  CHECK(CrashMarkers::inspect(disk, scratch.path())->executed_batch() == 7);
+}
+
+TEST_CASE("the crash marker file matches its golden file") {
+  const ScratchDirectory scratch;
+  crash_at(scratch, 0, 5);
+  crash_at(scratch, 1, 6);
+  PosixDisk disk;
+  const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 11904));
+  const std::span<const std::byte> bytes(memory.get(), 11904);
+  CHECK(dump(bytes) == golden("runtime/executor/golden/crash_markers.hex", bytes));
+}
+
 TEST_CASE("crashes are counted per message and the earliest message with repeated crashes is reported") {
   const ScratchDirectory scratch;
-  for (std::uint64_t seq = 1; seq <= 20; ++seq) crash_at(scratch, 0, seq);
+  for (std::uint64_t batch = 1; batch <= 20; ++batch) crash_at(scratch, 0, batch);
   CHECK_FALSE(poison_after(scratch));
   for (int i = 0; i < 2; ++i) {
     PosixDisk disk;
     auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
-    crash_markers.slots()[0].enter(90);
-    crash_markers.slots()[1].enter(80);
+    mark_crashed(crash_markers.slots()[0], 90);
+    mark_crashed(crash_markers.slots()[1], 80);
   }
   REQUIRE(poison_after(scratch));
-  CHECK(poison_after(scratch)->seq == 80);
+  CHECK(poison_after(scratch)->invocation.id.batch == 80);
 }
 
 TEST_CASE("forget() clears crash counts") {
@@ -94,15 +122,15 @@ TEST_CASE("forget() clears crash counts") {
   CHECK_FALSE(poison_after(scratch));
 }
 
-TEST_CASE("forget(seq) keeps the crash counts of messages later than seq") {
+TEST_CASE("forget(batch) keeps the crash counts of messages later than batch") {
   const ScratchDirectory scratch;
-  for (const std::uint64_t seq : {7U, 5U, 7U}) {
-    crash_at(scratch, 0, seq);
+  for (const std::uint64_t batch : {7U, 5U, 7U}) {
+    crash_at(scratch, 0, batch);
     PosixDisk disk;
     auto crash_markers = must(CrashMarkers::open(disk, scratch.path()));
     crash_markers.forget(6);
   }
-  CHECK(poison_after(scratch)->seq == 7);
+  CHECK(poison_after(scratch)->invocation.id.batch == 7);
 }
 
 TEST_CASE("a corrupt crash marker file is reset") {
@@ -111,7 +139,7 @@ TEST_CASE("a corrupt crash marker file is reset") {
   crash_at(scratch, 0, 5);
   {
     PosixDisk disk;
-    const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 8320));
+    const auto memory = must(disk.map_shared(scratch.file(CrashMarkers::file_name), 11904));
     memory[3] ^= std::byte{1};
   }
   CHECK_FALSE(poison_after(scratch));

@@ -22,6 +22,7 @@ struct Delivery {
   std::uint64_t request = 0;
   std::uint32_t origin = 0;  ///< Shard that received the client's request.
   MessageRole role = MessageRole::plain;
+  bool is_timer = false;
   TrapKind failure = TrapKind::none;  ///< The callee's trap, if this is the outcome of a failed call.
   std::uint64_t call = 0;             ///< Id of the call within the calling actor, unless `role` is plain.
 

@@ -82,8 +82,9 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
     }
     parts.collector = &collector_;
     parts.due = &due_[i];
-    parts.skips = options.skips;
-    parts.crash_marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr;
+    parts.monitor = {.skips = options.skips,
+                     .marker = options.crash_markers != nullptr ? options.crash_markers + i : nullptr,
+                     .quarantine = &quarantine_};
     if (options.capture.quota_bytes != 0) {
       captures_.push_back(std::make_unique<SnapshotCapture>(snapshots_, options.capture));
       parts.capture = captures_.back().get();

@@ -33,8 +33,8 @@ class Execution {
     std::uint32_t perimeters = 0;  ///< Number of client I/O threads; 0 disables replies and queries.
     std::uint32_t slabs = 16;      ///< Number of batch buffers; a power of two.
     std::uint32_t max_batch_bytes = 1U << 20;
-    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers to skip (journal/repair/skips.hpp).
-    CrashMarker* crash_markers = nullptr;   ///< Optional array where each executor records the message it is running.
+    std::vector<InvocationId> skips = {};  ///< Sorted invocations to skip (journal/repair/skips.hpp).
+    CrashMarker* crash_markers = nullptr;  ///< Optional array where each executor records the message it is running.
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
@@ -109,6 +109,7 @@ class Execution {
   std::vector<NextDue> due_;
   std::vector<std::unique_ptr<ByteRing>> replies_;
   std::vector<std::unique_ptr<ByteRing>> queries_;
+  QueryQuarantine quarantine_;
   SnapshotControl snapshots_;
   std::vector<std::unique_ptr<Executor>> executors_;
   std::vector<std::unique_ptr<SnapshotCapture>> captures_;  // Refer to the executors' shards until destroyed.

@@ -7,10 +7,21 @@
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
+namespace {
+
+InvocationKind invocation_kind(const Delivery& delivery) {
+  if (delivery.sender.type == 0) return InvocationKind::request;
+  if (delivery.is_outcome())
+    return delivery.failure == TrapKind::none ? InvocationKind::answered : InvocationKind::failed;
+  return delivery.is_timer ? InvocationKind::timer : InvocationKind::message;
+}
+
+}  // namespace
 
 Executor::Executor(const Options& options)
     : options_(options),
-      host_(*options.application, options.genesis, options.index, options.executors),
+      monitor_(*options.application, options.genesis.shards, options.monitor),
+      host_(*options.application, options.genesis, options.index, options.executors, monitor_),
       session_manager_(host_, options.genesis),
       backlog_(options.genesis),
       router_({.index = options.index,
@@ -40,6 +51,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
+  monitor_.begin_batch(batch_.index);
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
   due_.clear();
@@ -104,6 +116,7 @@ void Executor::run_timers() {
 void Executor::run_timer(const TimerIndex::Entry& entry) {
   std::optional<Delivery> timer = host_.take_timer(entry, batch_.first_time_ns);
   if (!timer) return;
+  timer->is_timer = true;
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
@@ -123,9 +136,6 @@ bool Executor::run_records() {
         router_.post({session_manager_.apply_record(*record)});
         break;
       case RecordKind::skip:
-        LOCKSTEP_ASSERT(is_skipped(record->header->key),
-                        "a message that the journal records as skipped must be listed in Options::skips");
-        break;
       case RecordKind::genesis:
       case RecordKind::barrier:
       case RecordKind::membership:
@@ -259,6 +269,7 @@ bool Executor::checkpoint() {
 }
 
 void Executor::finish() {
+  monitor_.end_batch();
   phase_ = Phase::idle;
   executed_ns_ = batch_.last_time_ns;
   executed_seq_ = batch_.first_seq - 1 + batch_.record_count;
@@ -345,16 +356,14 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
 /// Runs the handler and returns its effects.
 std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Home& home) {
   ++progress_;
-  if (is_skipped(delivery.cause_seq)) return host_.reject(delivery, home, TrapKind::skipped);
-  if (options_.crash_marker != nullptr) options_.crash_marker->enter(delivery.cause_seq);
+  const InvocationId id = monitor_.next_id(home.shard);
+  if (monitor_.is_skipped(id)) return host_.reject(delivery, home, TrapKind::skipped);
+  monitor_.enter({id, delivery.target.key, delivery.cause_seq, delivery.target.type, delivery.message_type,
+                  invocation_kind(delivery)});
   const std::span<const std::byte> effects = host_.deliver(delivery, home, batch_.index);
-  if (options_.crash_marker != nullptr) options_.crash_marker->leave();
+  monitor_.leave();
   ++handlers_run_;
   return effects;
-}
-
-bool Executor::is_skipped(std::uint64_t seq) const {
-  return !options_.skips.empty() && std::ranges::binary_search(options_.skips, seq);
 }
 
 /// Returns an empty reply, because the client expects a reply to every request.

@@ -28,8 +28,8 @@
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
-#include "runtime/executor/crash_marker.hpp"
 #include "runtime/executor/effect_router.hpp"
+#include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/session_manager.hpp"
 #include "runtime/executor/snapshot_capture.hpp"
 #include "runtime/ring/byte_ring.hpp"
@@ -50,8 +50,7 @@ class Executor {
     CheckpointCollector* collector = nullptr;
     NextDue* due = nullptr;
     SnapshotCapture* capture = nullptr;
-    CrashMarker* crash_marker = nullptr;
-    std::vector<std::uint64_t> skips = {};  ///< Sorted sequence numbers of messages that the operator chose to skip.
+    InvocationMonitor::Options monitor = {};
   };
 
   explicit Executor(const Options& options);
@@ -137,11 +136,11 @@ class Executor {
   void publish_due();
 
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home);
-  [[nodiscard]] bool is_skipped(std::uint64_t seq) const;
   void deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns);
   [[nodiscard]] std::span<const std::byte> empty_reply(std::uint64_t route, std::uint64_t request);
 
   Options options_;
+  InvocationMonitor monitor_;
   ActorHost host_;
   SessionManager session_manager_;
   Backlog backlog_;

@@ -2,29 +2,22 @@
 #include "runtime/executor/watchdog.hpp"
 
 #include <pthread.h>
+#include <unistd.h>
 
-#include <chrono>
-#include <cstdlib>
+#include <algorithm>
+#include <csignal>
 #include <vector>
 
-#include "base/log.hpp"
+#include "runtime/executor/crash_handler.hpp"
+#include "runtime/executor/query_quarantine.hpp"
 
 namespace lockstep {
-namespace {
 
-/// An executor's last observed position, and the number of consecutive checks without progress.
-struct Seen {
-  std::uint64_t seq = 0;
-  std::uint64_t handlers = 0;
-  std::uint32_t stalled_checks = 0;
-};
-
-constexpr std::uint32_t checks_per_timeout = 4;
-
-}  // namespace
-
-Watchdog::Watchdog(std::span<const CrashMarker> executors, std::uint32_t timeout_ms)
-    : executors_(executors), timeout_ms_(timeout_ms), thread_([this] { watch(); }) {}
+Watchdog::Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms)
+    : executors_(executors),
+      handler_timeout_(std::chrono::milliseconds(handler_timeout_ms)),
+      query_timeout_(std::chrono::milliseconds(std::min(query_timeout_ms, handler_timeout_ms))),
+      thread_([this] { watch(); }) {}
 
 Watchdog::~Watchdog() {
   {
@@ -35,25 +28,35 @@ Watchdog::~Watchdog() {
   thread_.join();
 }
 
+Watchdog::Interval Watchdog::duration_of(TimeLimit limit) const {
+  constexpr Interval reduced = std::chrono::milliseconds(50);
+  if (limit == TimeLimit::handler) return handler_timeout_;
+  return limit == TimeLimit::query ? query_timeout_ : std::min(query_timeout_, reduced);
+}
+
 void Watchdog::watch() {
+  constexpr int checks_per_limit = 4;
+  struct Seen {
+    std::uint64_t steps = 0;
+    Interval stalled{0};
+  };
   pthread_setname_np(pthread_self(), "watchdog");
   std::vector<Seen> seen(executors_.size());
-  const auto pause = std::chrono::milliseconds(timeout_ms_) / checks_per_timeout;
+  Interval probation{0};  // While positive, queries may run with the reduced limit, so checks must be frequent.
   std::unique_lock guard(mutex_);
-  while (!ended_.wait_for(guard, pause, [this] { return end_; })) {
+  for (;;) {
+    const Interval pause =
+        duration_of(probation.count() > 0 ? TimeLimit::reduced_query : TimeLimit::query) / checks_per_limit;
+    if (ended_.wait_for(guard, pause, [this] { return end_; })) return;
+    probation -= pause;
     for (std::size_t i = 0; i < seen.size(); ++i) {
-      const Seen now{executors_[i].seq.load(std::memory_order_relaxed),
-                     executors_[i].handlers.load(std::memory_order_relaxed), 0};
-      const bool same = now.seq != 0 && now.seq == seen[i].seq && now.handlers == seen[i].handlers;
-      const std::uint32_t stalled_checks = same ? seen[i].stalled_checks + 1 : 0;
-      seen[i] = now;
-      seen[i].stalled_checks = stalled_checks;
-      if (stalled_checks < checks_per_timeout) continue;
-      log(LogLevel::error, "watchdog",
-          "executor {} has been in one handler for {} ms at seq {}; aborting; raise handler_timeout_ms in [threads] if "
-          "the handler needs more time",
-          i, timeout_ms_, now.seq);
-      std::abort();
+      CrashMarker& marker = executors_[i];
+      const std::uint64_t steps = marker.steps.load(std::memory_order_relaxed);
+      seen[i] = {steps, steps % 2 == 1 && steps == seen[i].steps ? seen[i].stalled + pause : Interval(0)};
+      if (seen[i].stalled < duration_of(marker.limit.load(std::memory_order_relaxed))) continue;
+      marker.overdue_step.store(steps, std::memory_order_relaxed);
+      tgkill(getpid(), marker.thread.load(std::memory_order_relaxed), timeout_signal);
+      probation = 2 * QueryQuarantine::probation_factor * query_timeout_;
     }
   }
 }

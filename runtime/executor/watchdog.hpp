@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Aborts the process if a handler exceeds its timeout. A hang thus counts as a crash: after the same message has
-/// caused two, the restarted node stops executing just before that message.
+/// Interrupts user code that exceeds its time limit. The crash handler then treats the hang like a crash. Has no
+/// effect without install_crash_handler().
 ///
-/// A dedicated thread samples each executor's current message from its CrashMarker, which must outlive the watchdog.
+/// A dedicated thread samples each executor's CrashMarker, which must outlive the watchdog. The watchdog counts its own
+/// pauses instead of reading a clock, so the time that a process spends suspended does not count.
 
+#include <chrono>
 #include <condition_variable>
 #include <cstdint>
 #include <mutex>
@@ -18,17 +20,21 @@ namespace lockstep {
 
 class Watchdog {
  public:
-  /// A hung handler is detected within 1.25 times `timeout_ms`.
-  Watchdog(std::span<const CrashMarker> executors, std::uint32_t timeout_ms);
+  /// A hang is detected within 1.25 times its limit. `handler_timeout_ms` also limits queries.
+  Watchdog(std::span<CrashMarker> executors, std::uint32_t handler_timeout_ms, std::uint32_t query_timeout_ms);
   ~Watchdog();
   Watchdog(const Watchdog&) = delete;
   Watchdog& operator=(const Watchdog&) = delete;
 
  private:
-  void watch();
+  using Interval = std::chrono::microseconds;
 
-  std::span<const CrashMarker> executors_;
-  std::uint32_t timeout_ms_;
+  void watch();
+  [[nodiscard]] Interval duration_of(TimeLimit limit) const;
+
+  std::span<CrashMarker> executors_;
+  Interval handler_timeout_;
+  Interval query_timeout_;
   std::mutex mutex_;
   std::condition_variable ended_;
   bool end_ = false;

@@ -127,6 +127,14 @@ bool Sequencer::seal_control(RecordKind kind, std::span<const std::byte> payload
   return true;
 }
 
+bool Sequencer::seal_skip(const InvocationId& id) {
+  seal_open();
+  if (base_ == nullptr && !open_batch()) return false;
+  append_control(RecordKind::skip, object_bytes(id), time_ns_);
+  seal();
+  return true;
+}
+
 void Sequencer::follow() {
   const BatchHeader& batch = pool_.header(index_ + 1);
   LOCKSTEP_ASSERT(!sequencing_ && batch.index == index_ + 1 && batch.prev_chain == chain_,

@@ -12,6 +12,7 @@
 #include "runtime/core/frames.hpp"
 #include "server/admin/membership_endpoint.hpp"
 #include "server/admin/prometheus_text.hpp"
+#include "server/admin/skip_endpoint.hpp"
 
 namespace lockstep {
 namespace {
@@ -175,7 +176,10 @@ AdminHandlers AdminApi::handlers() const {
                     .hash = [*this] { return hashes(); },
                     .snapshot = [*this](bool request) { return snapshot(request); }};
   if (auto* const member = log_.member())
-    all.cluster = std::bind_front(cluster::handle_membership_request, std::ref(member->changer()));
+    all.cluster = [member](const std::string& verb, const std::map<std::string, std::string>& parameters) {
+      return verb == "skip" ? cluster::handle_skip_request(*member->replicator(), parameters)
+                            : cluster::handle_membership_request(member->changer(), verb, parameters);
+    };
   return all;
 }
 
@@ -232,7 +236,9 @@ std::string AdminApi::status() const {
   if (mode_ == NodeMode::standalone) page["disk_full"] = log_.lacks_space();
   if (const auto& fence = state_.fence()) page["fenced"] = {{"at_batch", fence->batch}};
   if (const auto& poison = state_.halted_before())
-    page["halted"] = {{"before_seq", poison->seq}, {"crashes", poison->count}};
+    page["halted"] = {{"invocation", poison->invocation.id.text()},
+                      {"description", fmt::to_string(describe_invocation(env_.application, poison->invocation))},
+                      {"crashes", poison->count}};
   return json_text(page);
 }
 

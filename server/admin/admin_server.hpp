@@ -2,7 +2,7 @@
 #pragma once
 
 /// The node's admin HTTP server, on loopback. Serves GET /metrics (Prometheus text) and /status, /hash and /snapshot
-/// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership.
+/// (JSON). POST /snapshot requests a snapshot, and POST /cluster/VERB changes the membership or skips an invocation.
 ///
 /// Runs on its own threads, off the message path. Requests are limited in size and time. Unknown paths return 404.
 /// Unsupported parameters return 400, except on /metrics.

@@ -56,7 +56,7 @@ def numbers():
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
     for option in (["replay", "until", "--data", "x"], ["replay", "run", "--data", "x", "--executors"],
-                   ["skip", "--data", "x"], ["journal", "dump", "x", "--limit"], ["journal", "follow", "x", "--limit"],
+                   ["journal", "dump", "x", "--limit"], ["journal", "follow", "x", "--limit"],
                    ["journal", "follow", "x", "--last"], ["hash", "show", "x", "--at"],
                    ["hash", "compare", "x", "y", "--timeout-ms"], ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
                    [*bench, "--requests"], [*bench, "--connections"], [*bench, "--warmup"]):
@@ -403,7 +403,7 @@ def invalid_data_directories():
     reading = [[bank, "replay", "run", "--data"], [bank, "replay", "verify", "--data"],
                [bank, "replay", "until", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
                [lockstep, "journal", "dump"], [lockstep, "journal", "follow"], [lockstep, "journal", "repair"],
-               [lockstep, "journal", "cut", "-o", work + "/never-cut"], [lockstep, "skip", "5", "--data"]]
+               [lockstep, "journal", "cut", "-o", work + "/never-cut"], [lockstep, "skip", "5.0.1", "--data"]]
     for command in reading:
         fails(7, [f"{missing} is not a data directory", "No such file", "specify a node's"], *command, missing)
         fails(7, [f"{a_file} is not a data directory", "Not a directory", "specify a node's"], *command, a_file)

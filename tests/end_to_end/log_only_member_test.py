@@ -73,7 +73,9 @@ def halted_member_votes(cluster):
     killed = kill_leader(cluster)
     assert poison_add(cluster, 1, 40) == 80 + crash_value
     assert poison_total(node) <= 40  # The state before the crashing message.
-    assert unfence(cluster)["crashed_at_seq"] > 40
+    invocation = node.status()["halted"]["invocation"]
+    fails(2, ["has executed it"], lockstep, "skip", invocation, "--admin", cluster.admin(faulty), "--ignore-unreachable")
+    assert unfence(cluster)["crashed_invocation"] == invocation
     cluster.start(killed)
     check_convergence(cluster, 80 + crash_value)
 

@@ -28,6 +28,7 @@ if get_option('cluster')
     'certificates': [bank, lockstep, exactly_once_client],
     'cluster': [bank, lockstep, exactly_once_client],
     'membership': [bank, lockstep, exactly_once_client],
+    'poison_cluster': [poison, lockstep],
     'procedures': [poison, lockstep],
     'force_reconfigure': [bank, lockstep, exactly_once_client],
     'log_only_member': [poison, lockstep],
@@ -35,7 +36,8 @@ if get_option('cluster')
   }
 endif
 # Starting the longest tests first shortens a parallel run.
-long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'procedures', 'quiet_executor']
+long_tests = ['cluster', 'command_line', 'kv_commands', 'log_only_member', 'poison_cluster', 'procedures',
+  'quiet_executor']
 foreach name, programs : end_to_end
   test(name, python, args: [files(name + '_test.py'), programs], suite: 'end_to_end', timeout: 300,
     priority: name in long_tests ? 10 : 0)

@@ -1,78 +1,119 @@
 # SPDX-License-Identifier: Apache-2.0
-"""After a message crashes the program twice, the node halts before it, serves queries and rejects requests. `lockstep skip`
-makes the node and every replay skip the message. A handler that never returns is treated the same way.
+"""After an invocation crashes the program twice, the node halts before it, serves queries and rejects requests.
+`lockstep skip` makes the node and every replay skip that invocation and no other.
 usage: poison_test.py POISON LOCKSTEP"""
 
-import json
-import signal
+import re
 import sys
 import tempfile
+from signal import SIGABRT, SIGFPE, SIGKILL, SIGSEGV
 
 from cluster import write_config
 from node import Node, Redis, run
-from support import any_ports, node_settings, poison_total, run_json, with_resp
+from support import fails, node_settings, poison_probe, poison_total, run_json, with_resp
 
 poison, lockstep = sys.argv[1:]
+fixed = {"POISON_FIXED": "1"}
 
 
-def serve(data):
-    return Node(poison, data, *with_resp, "--config", config)
+def serve(data, executors=2, timeout_ms=100_000, **options):
+    config = write_config(data + ".toml", node_settings, {
+        "threads.handler_timeout_ms": timeout_ms, "threads.executors": executors,
+        "threads.layout": "dedicated" if executors > 1 else "one"})
+    return Node(poison, data, *with_resp, "--config", config, **options)
 
 
-def crash_node(data, value, crash_signal):
-    """Sends valid values and then the poison value. Returns the sequence number of the poison message."""
+def send_fault(node, where, how):
+    redis = Redis(node.port("resp"))
+    redis.send(Redis.encode("FAULT", where, how))
+    return redis
+
+
+def blamed(node, signal, *phrases):
+    """Waits for the crash and returns the ID of the only invocation that the log blames."""
+    node.finish(status=-signal)
+    log = node.log_text()
+    assert all(phrase in log for phrase in phrases) and re.search(r"#\d+ poison::(misbehave|recurse)", log), log
+    invocation, = re.findall(r"invocation (\S+) .* crashed the program", log)
+    return invocation
+
+
+def crash_twice(data, where, how, signal, *phrases):
+    timeout_ms = 500 if how == "loop" else 100_000
+    with serve(data, 3, timeout_ms) as node:
+        _connection = send_fault(node, where, how)
+        invocation = blamed(node, signal, *phrases)
+    with serve(data, 1, timeout_ms, wait=False) as node:
+        assert blamed(node, signal, *phrases) == invocation
+    return invocation
+
+
+def every_handler_can_be_skipped(data):
     with serve(data) as node:
-        redis = Redis(node.port("resp"))
-        assert [redis.ask("ADD", i) for i in (1, 2, 3)] == [1, 3, 6]
-        redis.send(Redis.encode("ADD", value) + Redis.encode("ADD", 10))
-        node.finish(status=-crash_signal)
-    dump = run(lockstep, "journal", "dump", data, "--json")
-    return next(json.loads(line)["seq"] for line in dump.splitlines()
-                if json.loads(line).get("body", {}).get("value") == value)
-
-
-def check(work, value, crash_signal):
-    data = f"{work}/{value}"
-    seq = crash_node(data, value, crash_signal)
-    run(poison, "serve", "--data", data, "--config", config, *any_ports, status=-crash_signal)  # Recovery crashes too.
-
-    with serve(data) as node:  # The third start halts.
-        assert node.status()["halted"] == {"before_seq": seq, "crashes": 2}, node.status()
-        assert f"lockstep skip {seq} --data {data}" in node.log_text(), node.log_text()
-        assert poison_total(node) == 6
-        reply = Redis(node.port("resp")).ask("ADD", 1)
-        assert isinstance(reply, RuntimeError) and "halted" in str(reply), reply
+        assert send_fault(node, "beat", "none").read() == 0
         node.stop()
-    with serve(data) as node:  # Later starts halt too.
-        assert node.status()["halted"]["before_seq"] == seq
-        assert poison_total(node) == 6
-        run(lockstep, "skip", str(seq), "--data", data, status=7)  # The node holds the directory lock.
-        node.stop()
-
-    run(lockstep, "skip", str(seq + 100), "--data", data, status=2)
-    run(lockstep, "skip", str(seq - 1), "--data", data, status=2)  # Already executed.
-    report = run_json(lockstep, "skip", str(seq), "--data", data)
-    assert report["schema"] == "lockstep.skip/1" and report["skipped_seq"] == seq < report["skip_record_seq"], report
-    run(lockstep, "skip", str(seq), "--data", data, status=2)  # Already skipped.
-
+    for case in (("request", "loop", SIGABRT, "(request poison.Fault to faulty/1, seq", "handler_timeout_ms"),
+                 ("message", "recurse", SIGSEGV, "(actor message poison.Strike to faulty/2)", "stack overflow"),
+                 ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
+                 ("start", "exit", SIGABRT, "start() before actor message poison.Strike to faulty/13", "exit()"),
+                 ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()"),
+                 ("answered", "abort", SIGABRT, "(answer for call poison.Work to faulty/1)"),
+                 ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault")):
+        run(lockstep, "skip", crash_twice(data, *case), "--data", data)
     with serve(data) as node:
-        assert "halted" not in node.status()
-        redis = Redis(node.port("resp"))
-        assert redis.ask("ADD", 4) in (10, 20)  # The ADD 10 may or may not have been journaled before the crash.
-        total = poison_total(node)
+        counts = poison_probe(node)
+        assert counts["skipped_calls"] == 1, counts
+        node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > counts["beats"])
         node.stop()
-    for executors in ("1", "3"):
-        verdict = run_json(poison, "replay", "verify", "--data", data, "--executors", executors)
-        assert verdict["verdict"] == "equal" and verdict["traps"] == 1, verdict
+    verdict = run_json(poison, "replay", "verify", "--data", data, "--executors", "4")
+    assert verdict["verdict"] == "equal" and verdict["traps"] == 8, verdict  # Seven skips and one exception.
+
+
+def halted_node_resumes_its_periodic_timer(data):
     with serve(data) as node:
-        assert poison_total(node) == total
-        run(lockstep, "skip", "2", "--data", data, status=7)
+        assert Redis(node.port("resp")).ask("ADD", 6) == 6
+        run(lockstep, "snapshot", "take", node.addresses["admin"])
         node.stop()
-    run(lockstep, "skip", "2", "--data", data, status=2)  # Already executed.
+    invocation = crash_twice(data, "beat", "null", SIGSEGV, "timer poison.Beat")
+    fails(-SIGSEGV, [f"invocation {invocation} "], poison, "replay", "run", "--data", data)  # Starts before the snapshot.
+    skip = [lockstep, "skip", "--data", data]
+    for _ in range(2):
+        with serve(data) as node:
+            assert node.status()["halted"]["invocation"] == invocation, node.status()
+            assert f"lockstep skip {invocation} --data {data}" in node.log_text(), node.log_text()
+            assert poison_total(node) == 6 and poison_probe(node)["beats"] == 3
+            assert "halted" in str(Redis(node.port("resp")).ask("ADD", 1))
+            run(*skip, invocation, status=7)  # The node holds the directory lock.
+            node.stop()
+    fails(2, ["BATCH.SHARD.ORDINAL"], *skip, "5")
+    fails(2, [f"crashed twice on {invocation}"], *skip, invocation + "0")
+    assert run_json(*skip, invocation)["invocation"] == invocation
+    fails(2, ["already skipped"], *skip, invocation)
+    with serve(data, env=fixed) as node:  # Without the fix, the next firing would crash too.
+        node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > 4)
 
 
-with tempfile.TemporaryDirectory() as work:
-    config = write_config(work + "/node.toml", node_settings,
-                          {"threads.handler_timeout_ms": 1000, "threads.layout": "dedicated", "threads.executors": 2})
-    check(work, 666, signal.SIGSEGV)
-    check(work, 667, signal.SIGABRT)
+def killed_invocation_is_not_blamed(data):
+    for attempt, signal in enumerate((SIGKILL, SIGKILL, SIGABRT, SIGABRT)):
+        with serve(data, 1, wait=attempt == 0) as node:
+            _connection = attempt == 0 and send_fault(node, "request", "sleep")
+            node.wait("the handler runs", lambda: "the handler sleeps" in node.log_text() or "halting" in node.log_text())
+            node.process.send_signal(signal)
+            node.finish(status=-signal)
+    with serve(data, env=fixed) as node:
+        assert "halted" not in node.status() and "not counted as a crash" in node.log_text(), node.log_text()
+
+
+def acknowledged_invocation_cannot_be_skipped(data):
+    with serve(data, 1, env=fixed) as node:
+        assert send_fault(node, "request", "null").read() == 0
+    for _ in range(2):
+        with serve(data, wait=False) as node:
+            invocation = blamed(node, SIGSEGV)
+    fails(2, ["was executed"], lockstep, "skip", invocation, "--data", data)
+
+
+for test in (every_handler_can_be_skipped, halted_node_resumes_its_periodic_timer, killed_invocation_is_not_blamed,
+             acknowledged_invocation_cannot_be_skipped):
+    with tempfile.TemporaryDirectory() as work:
+        test(work + "/data")

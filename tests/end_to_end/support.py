@@ -103,3 +103,10 @@ def poison_add(cluster, value, times=1):
             assert "not the leader" in str(total), total
             redis = None
     return total
+
+
+def poison_probe(node, how="none"):
+    """Sends a stale query to the actor in poison/faulty.hpp. Returns its counters, or the text of the error."""
+    done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
+                   "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+    return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr

@@ -242,7 +242,8 @@ Result<std::string> check_vote(const ScenarioState& context, MemoryDisk& left) {
 // Scenario: an offline command appends a journal record that makes replay skip one message.
 
 bool skip_first_record(MemoryDisk& disk) {
-  return append_skip(disk, data_directory, 1, 1, 1'000'000, small_journal).has_value();
+  const InvocationId first{1, 0, 1};
+  return append_skip(disk, data_directory, first, {first}, 1'000'000, small_journal).has_value();
 }
 
 /// Creates the state hash log, which append_skip() requires. Returns false if append_skip() fails even without faults.
@@ -265,7 +266,7 @@ Result<std::string> check_skip(const ScenarioState& context, MemoryDisk& left) {
   auto verdict = check_restart(left, expected);
   if (!verdict || !context.done) return verdict;
   const auto skips = LOCKSTEP_TRY(read_skips(left, data_directory));
-  if (skips.empty()) return violation("append_skip() succeeded, but its record was lost");
+  if (skips.all.empty()) return violation("append_skip() succeeded, but its record was lost");
   return verdict;
 }
 

@@ -23,10 +23,11 @@ using namespace lockstep::testing;
 void halt(SimulatedMembers& members, std::uint32_t member) {
   members.kill(member, SimulatedMembers::Crash::process_crash);
   MemoryDisk disk = members.disk_of(member).copy();
-  auto reader = must(JournalReader::open(disk, "/node", 50));
-  const std::uint64_t poison_seq = reader.position().seq + 1;
-  for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash)
-    CrashMarkers::open(disk, "/node").value().slots()[0].enter(poison_seq);
+  for (std::uint64_t crash = 0; crash < CrashMarkers::crashes_before_halt; ++crash) {
+    auto markers = must(CrashMarkers::open(disk, "/node"));
+    markers.slots()[0].invocation.id = {50, 0, 1};
+    markers.slots()[0].has_crashed = 1;
+  }
   members.replace_disk(member, std::move(disk));
   members.start(member);
 }

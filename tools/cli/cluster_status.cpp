@@ -71,11 +71,11 @@ void read_notes(const json& page, const json& cluster, ClusterRow& row) {
                     "does not execute. Fix the cause, stop it and run: lockstep cluster unfence --data {}",
                     *row.fenced_at, text_in(page, "data")));
   }
-  if (page.contains("halted"))
-    row.notes.push_back(
-        fmt::format("HALTED before a message that crashes the program; the member stores the log and votes. Fix the "
-                    "program, stop the member and run: lockstep cluster unfence --data {}",
-                    text_in(page, "data")));
+  if (const auto halted = page.find("halted"); halted != page.end())
+    row.notes.push_back(fmt::format(
+        "HALTED before {}, which crashes the program; the member stores the log and votes. Run: lockstep skip {} "
+        "--admin {}. Or fix the program, stop the member and run: lockstep cluster unfence --data {}",
+        text_in(*halted, "description"), text_in(*halted, "invocation"), row.admin, text_in(page, "data")));
   if (is_set(cluster, "disk_full")) row.notes.emplace_back("no space left for its journal");
   if (is_set(cluster, "recovering"))
     row.notes.emplace_back("recovering: its log may be incomplete; cannot lead or vote normally until caught up");

@@ -26,7 +26,7 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
     print_json_line({{"schema", "lockstep.cluster.unfence/1"},
                      {"data", options.data},
                      {"diverged_at_batch", unfenced->diverged_at},
-                     {"crashed_at_seq", unfenced->crashed_at},
+                     {"crashed_invocation", unfenced->crashed_at},
                      {"from_snapshot", unfenced->from_snapshot},
                      {"compared", unfenced->is_compared},
                      {"evidence", unfenced->evidence}});
@@ -36,8 +36,9 @@ ExitCode cluster_unfence_command(const ClusterUnfenceOptions& options) {
     fmt::print("{}: moved the state that diverged at batch {} to {}{}\n", options.data, unfenced->diverged_at,
                unfenced->evidence,
                unfenced->is_compared ? "; the next start must match the majority's hash at that batch" : "");
-  if (unfenced->crashed_at != 0)
-    fmt::print("{}: seq {}, which crashed the program, will be executed again\n", options.data, unfenced->crashed_at);
+  if (!unfenced->crashed_at.empty())
+    fmt::print("{}: invocation {}, which crashed the program, will be executed again\n", options.data,
+               unfenced->crashed_at);
   fmt::print("{}: the next start replays the journal from {}; fix the program or hardware first\n", options.data,
              unfenced->from_snapshot == 0 ? std::string("the first batch")
                                           : fmt::format("the snapshot of batch {}", unfenced->from_snapshot));

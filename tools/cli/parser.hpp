@@ -6,7 +6,7 @@
 ///
 ///     auto options = std::make_shared<SkipOptions>();
 ///     cli::Command command = parent.add("skip", "Skip a message", [options] { return skip_command(*options); });
-///     command.integer("SEQ", &options->seq, "Sequence number", 1).required();
+///     command.text("INVOCATION", &options->invocation, "ID of the invocation").required();
 
 #include <cstdint>
 #include <functional>

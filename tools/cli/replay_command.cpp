@@ -18,6 +18,7 @@
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "replay/stored_manifest.hpp"
+#include "runtime/executor/crash_handler.hpp"
 #include "runtime/log/actor_log.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "tools/cli/output.hpp"
@@ -150,13 +151,14 @@ Result<Replayed> replay(const Application& application, const ReplayCommandOptio
                             options.data, start.position.seq, start.position.index));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, start.position.index + 1));
 
+  install_crash_handler();
   auto skips = LOCKSTEP_TRY(read_skips(disk, options.data, measured.has_skips));
   auto execution = LOCKSTEP_TRY(
       start.execution(application, *genesis,
                       {.executors = options.executors,
                        .slabs = 16,
                        .max_batch_bytes = std::max<std::uint32_t>(4096, (measured.largest_bytes + 4095) / 4096 * 4096),
-                       .skips = std::move(skips)}));
+                       .skips = std::move(skips.all)}));
   auto actor_log = LOCKSTEP_TRY(open_actor_log(options, *execution));
   if (start.snapshot) LOCKSTEP_TRY(recorded.begin_at(checkpoint_of(start.snapshot->header())));
   Progress progress("replaying", "messages",

@@ -22,6 +22,7 @@
 #include "base/system_error.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/cluster/transport/peer_mesh.hpp"
+#include "runtime/executor/crash_handler.hpp"
 #include "server/config.hpp"
 #include "server/node.hpp"
 #include "tools/cli/output.hpp"
@@ -185,6 +186,7 @@ ExitCode serve_command(const Application& application, const ServeOptions& optio
   if (const auto declared = require_schemas(application); !declared) return report(declared.error());
   const StopSignals signals;
   std::signal(SIGPIPE, SIG_IGN);
+  install_crash_handler();
   std::optional<ReadyFile> ready_file;
   if (!options.ready_file.empty()) {
     auto opened = ReadyFile::open(options.ready_file);

@@ -3,64 +3,115 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <memory>
 #include <nlohmann/json.hpp>
 
 #include "base/clock.hpp"
+#include "base/json_text.hpp"
 #include "base/log.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/directory.hpp"
 #include "journal/repair/skips.hpp"
 #include "runtime/executor/crash_markers.hpp"
+#include "server/admin/admin_client.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
 namespace {
 
 struct SkipOptions {
+  std::string invocation;
   std::string data;
-  std::uint64_t seq = 0;
+  std::vector<std::string> admins;
+  bool ignore_unreachable = false;
   bool json = false;
 };
 
-/// Returns the sequence number of the message that repeatedly crashed the program, if any.
-Result<std::optional<std::uint64_t>> find_poison_seq(Disk& disk, const std::string& directory) {
+Result<CrashHistory> read_crash_history(Disk& disk, const std::string& directory) {
   LOCKSTEP_TRY(require_journal(disk, directory));
   const auto skips = LOCKSTEP_TRY(read_skips(disk, directory));
   const auto crash_markers = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
-  const auto poison = crash_markers.poison(skips);
-  return poison ? std::optional(poison->seq) : std::nullopt;
+  CrashHistory history{.executed_batch = crash_markers.executed_batch()};
+  if (const auto poison = crash_markers.poison(skips.all)) history.poison = poison->invocation.id;
+  return history;
 }
 
-/// Appends a record to a stopped node's journal that excludes one message from execution.
-ExitCode skip_command(const SkipOptions& options) {
+Result<void> skip_on_stopped_node(const InvocationId& id, const SkipOptions& options) {
   PosixDisk disk;
-  const auto poison_seq = find_poison_seq(disk, options.data);
-  if (!poison_seq) return report(poison_seq.error());
+  const auto history = LOCKSTEP_TRY(read_crash_history(disk, options.data));
   std::vector<Finding> findings;
-  const auto seq = append_skip(disk, options.data, options.seq, *poison_seq, SystemClock().real_ns(), {}, &findings);
-  if (!seq) return report(seq.error());
+  const auto seq = LOCKSTEP_TRY(append_skip(disk, options.data, id, history, SystemClock().real_ns(), {}, &findings));
   for (const Finding& finding : findings) log(LogLevel::warning, "journal", "{}", describe(finding));
   if (options.json) {
-    print_json_line({{"schema", "lockstep.skip/1"},
-                     {"data", options.data},
-                     {"skipped_seq", options.seq},
-                     {"skip_record_seq", *seq}});
-    return ExitCode::equal;
+    print_json_line(
+        {{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"data", options.data}, {"skip_record_seq", seq}});
+  } else {
+    fmt::print("{}: invocation {} will be skipped; the skip record is at seq {}\n", options.data, id.text(), seq);
   }
-  fmt::print("{}: seq {} and all its effects will be skipped; the skip record is at seq {}\n", options.data,
-             options.seq, *seq);
-  return ExitCode::equal;
+  return {};
+}
+
+Result<void> skip_through_member(const std::string& admin, const InvocationId& id, const SkipOptions& options) {
+  constexpr int timeout_ms = 5000;
+  const auto at = LOCKSTEP_TRY(parse_admin_address(admin));
+  const std::string path = fmt::format("/cluster/skip?invocation={}{}", id.text(),
+                                       options.ignore_unreachable ? "&ignore_unreachable=yes" : "");
+  const std::string body = LOCKSTEP_TRY(admin_post(at, path, timeout_ms));
+  nlohmann::json page = parse_json(body);
+  if (!page.is_object() || page["schema"] != "lockstep.cluster.skip/1" || !page["message"].is_string())
+    return fail(ErrorCode::incomplete, fmt::format("{}: the reply is not valid lockstep.cluster.skip/1 JSON", admin));
+  if (page["outcome"] != "done")
+    return fail(page["outcome"] == "rejected" ? ErrorCode::usage : ErrorCode::incomplete,
+                fmt::format("{}: {}", admin, page["message"].get<std::string>()));
+  if (options.json) {
+    print_json_line({{"schema", "lockstep.skip/2"}, {"invocation", id.text()}, {"admin", admin}});
+  } else {
+    fmt::print("the cluster skips invocation {}; its members resume without further commands\n", id.text());
+  }
+  return {};
+}
+
+/// Tries each address, because only a halted member can propose the skip.
+ExitCode skip_in_cluster(const InvocationId& id, const SkipOptions& options) {
+  std::vector<Error> errors;
+  for (const std::string& admin : options.admins) {
+    const auto done = skip_through_member(admin, id, options);
+    if (done) return ExitCode::equal;
+    errors.push_back(done.error());
+  }
+  ExitCode code = ExitCode::usage;
+  for (const Error& error : errors) code = std::max(code, report(error));
+  return code;
+}
+
+ExitCode skip_command(const SkipOptions& options) {
+  const auto id = InvocationId::parse(options.invocation);
+  if (!id)
+    return report(
+        {ErrorCode::usage, fmt::format("invalid invocation '{}'; copy BATCH.SHARD.ORDINAL, such as 812.5.1, from "
+                                       "the log of the halted node",
+                                       options.invocation)});
+  if (options.data.empty() == options.admins.empty())
+    return report({ErrorCode::usage, "specify either --data for a stopped standalone node, or --admin for a cluster"});
+  if (options.data.empty()) return skip_in_cluster(*id, options);
+  const auto done = skip_on_stopped_node(*id, options);
+  return done ? ExitCode::equal : report(done.error());
 }
 
 }  // namespace
 
 void add_skip(cli::Command parent) {
   auto options = std::make_shared<SkipOptions>();
-  cli::Command command = parent.add("skip", "Permanently skip a message that crashes the program",
+  cli::Command command = parent.add("skip", "Permanently skip a handler invocation that crashes the program",
                                     [options] { return skip_command(*options); });
-  command.integer("SEQ", &options->seq, "Sequence number reported by the halted node", 1).required();
-  command.text("--data", &options->data, "Data directory of the stopped node").required();
+  command.text("INVOCATION", &options->invocation, "ID reported by the halted node, such as 812.5.1").required();
+  command.text("--data", &options->data, "Data directory of a stopped standalone node");
+  command
+      .list("--admin", &options->admins, "Admin addresses (HOST:PORT) of cluster members; one halted member suffices")
+      .comma_separated();
+  command.flag("--ignore-unreachable", &options->ignore_unreachable,
+               "Proceed if only a majority confirms that it has not executed the invocation");
   command.json_flag(&options->json);
 }
 

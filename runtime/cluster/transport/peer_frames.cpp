@@ -225,6 +225,7 @@ Result<PeerMessage> read_message(consensus::NodeId peer, PeerFrameKind kind, std
     case PeerFrameKind::batch_piece:
     case PeerFrameKind::term_question:
     case PeerFrameKind::term_reply:
+    case PeerFrameKind::skip:
       break;
   }
   return bad("frame kind is not a Raft message");
@@ -239,6 +240,14 @@ Result<ClockBody> read_clock(std::span<const std::byte> body) {
 Result<RemovedBody> read_removed(std::span<const std::byte> body) {
   const auto read = read_body<RemovedBody>(body);
   if (!read) return bad("removal notice has the wrong length");
+  return *read;
+}
+
+Result<SkipBody> read_skip(std::span<const std::byte> body) {
+  const auto read = read_body<SkipBody>(body);
+  if (!read || !read->invocation.is_valid() || read->step < SkipBody::Step::question ||
+      read->step > SkipBody::Step::decided)
+    return bad("skip frame is malformed");
   return *read;
 }
 
@@ -259,7 +268,7 @@ Result<Checkpoint> read_checkpoint(std::span<const std::byte> body) {
 }
 
 bool is_valid(const PeerFrameHeader& header, std::size_t max_body) {
-  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::term_reply &&
+  return header.length <= max_body && header.kind >= PeerFrameKind::hello && header.kind <= PeerFrameKind::skip &&
          header.zero[0] == 0 && header.zero[1] == 0 && header.zero[2] == 0;
 }
 

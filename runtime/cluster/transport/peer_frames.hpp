@@ -34,6 +34,7 @@
 ///                      batch_frames.hpp
 ///     term_question    TermBody: is the receiver still in this term? (read_index.hpp)
 ///     term_reply       TermBody: sent only if the term matches
+///     skip             SkipBody: one step of skipping an invocation (skip_agreement.hpp)
 ///     alive            empty: keepalive
 ///
 /// An entry is sent as its term and its batch (log_entry.hpp). A request that does not fit in one frame is split into
@@ -51,6 +52,7 @@
 #include "base/error.hpp"
 #include "consensus/message.hpp"
 #include "journal/format/format.hpp"
+#include "journal/format/invocation_id.hpp"
 #include "journal/format/stored_batch.hpp"
 #include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/core/checkpoint.hpp"
@@ -82,6 +84,7 @@ enum class PeerFrameKind : std::uint8_t {
   batch_piece = 21,
   term_question = 24,
   term_reply = 25,
+  skip = 26,
 };
 
 struct PeerFrameHeader {
@@ -126,6 +129,14 @@ struct RemovedBody {
   std::uint64_t index = 0;  ///< Index of the membership entry that excludes the receiver.
 };
 static_assert(sizeof(RemovedBody) == 8);
+
+struct SkipBody {
+  enum class Step : std::uint64_t { question = 1, not_executed = 2, executed = 3, decided = 4 };
+
+  InvocationId invocation;
+  Step step{};
+};
+static_assert(sizeof(SkipBody) == 24 && offsetof(SkipBody, step) == 16);
 
 struct PeerProof {
   std::uint8_t mac[32] = {};  ///< HMAC-SHA256 that proves the sender has the cluster key.
@@ -241,6 +252,7 @@ struct PeerMessage {
 
 [[nodiscard]] Result<ClockBody> read_clock(std::span<const std::byte> body);
 [[nodiscard]] Result<RemovedBody> read_removed(std::span<const std::byte> body);
+[[nodiscard]] Result<SkipBody> read_skip(std::span<const std::byte> body);
 /// Decodes a term_question or term_reply.
 [[nodiscard]] Result<TermBody> read_term(std::span<const std::byte> body);
 

@@ -155,6 +155,7 @@ TEST_CASE("version 1 frames match the golden file") {
     write_message(message, history, max_body_bytes(4096), frames);
   write_frame(PeerFrameKind::term_question, object_bytes(TermBody{5, 8}), frames);
   write_frame(PeerFrameKind::term_reply, object_bytes(TermBody{5, 8}), frames);
+  write_frame(PeerFrameKind::skip, object_bytes(SkipBody{{812, 5, 1}, SkipBody::Step::decided}), frames);
   const auto bytes = std::as_bytes(std::span(frames));
   CHECK(dump(bytes) == golden("runtime/cluster/golden/peer_frames.txt", bytes));
 }

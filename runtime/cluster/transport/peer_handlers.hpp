@@ -59,6 +59,14 @@ class RepairHandler {
   virtual void on_batch_piece(consensus::NodeId peer, const BatchPieceView& reply) = 0;
 };
 
+class SkipHandler {
+ public:
+  virtual ~SkipHandler() = default;
+  /// Reports a completed handshake, before any Raft message is sent to the peer.
+  virtual void on_connected(consensus::NodeId peer) = 0;
+  virtual void on_skip(consensus::NodeId peer, const SkipBody& body) = 0;
+};
+
 /// One handler per protocol. If a handler is null, its frames are validated and then dropped.
 struct PeerHandlers {
   RaftHandler* raft = nullptr;
@@ -67,6 +75,7 @@ struct PeerHandlers {
   CheckpointHandler* checkpoints = nullptr;
   SnapshotHandler* snapshots = nullptr;
   RepairHandler* repair = nullptr;
+  SkipHandler* skips = nullptr;
 };
 
 }  // namespace lockstep::cluster

@@ -188,6 +188,7 @@ void PeerMesh::take(Connection& connection, std::span<const std::byte> bytes, co
     if (peer == nullptr) return;
     if (!was_open) {
       finish_handshake(*peer);
+      if (handlers.skips != nullptr) handlers.skips->on_connected(peer->address.node);
       if (handlers.checkpoints != nullptr)
         handlers.checkpoints->on_handshake_done(peer->address.node, link.is_log_only());
     }
@@ -209,6 +210,9 @@ Result<bool> PeerMesh::deliver(consensus::NodeId node, const PeerLink::Frame& fr
     case PeerFrameKind::clock:
       return dispatch(read_clock(frame.body), handlers.leadership,
                       [&](auto& handler, const ClockBody& clock) { handler.on_clock(node, clock); });
+    case PeerFrameKind::skip:
+      return dispatch(read_skip(frame.body), handlers.skips,
+                      [&](auto& handler, const SkipBody& body) { handler.on_skip(node, body); });
     case PeerFrameKind::removed:
       return dispatch(read_removed(frame.body), handlers.removal,
                       [&](auto& handler, const RemovedBody& body) { handler.on_removed(node, body.index); });

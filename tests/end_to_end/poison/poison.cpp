@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 
-/// A test application that sums and logs values. Four special values make its handler misbehave.
+/// A test application that sums and logs values. Three special values make its handler misbehave. See also faulty.hpp.
 
 #include <fmt/format.h>
 #include <lockstep/actor.hpp>
@@ -8,7 +8,6 @@
 #include <lockstep/resp.hpp>
 #include <lockstep/run.hpp>
 
-#include <atomic>
 #include <csignal>
 #include <cstdlib>
 #include <stdexcept>
@@ -16,13 +15,13 @@
 
 #include "poison_bfbs_generated.h"
 #include "poison_generated.h"
+#include "tests/end_to_end/poison/faulty.hpp"
 
 namespace poison {
 
-constexpr std::int64_t host_value = 664;     // The handler computes a different sum if POISON_HOST_DIFFERS is set.
-constexpr std::int64_t trap_value = 665;     // The handler throws.
-constexpr std::int64_t crash_value = 666;    // The handler crashes unless POISON_FIXED is set.
-constexpr std::int64_t endless_value = 667;  // The handler never returns.
+constexpr std::int64_t host_value = 664;   // The handler computes a different sum if POISON_HOST_DIFFERS is set.
+constexpr std::int64_t trap_value = 665;   // The handler throws.
+constexpr std::int64_t crash_value = 666;  // The handler crashes unless POISON_FIXED is set.
 
 struct Adder {
   static constexpr auto name = "adder";
@@ -38,8 +37,6 @@ struct Adder {
     cx.log("adds {} to {}", message.value(), sum);
     if (message.value() == trap_value) throw std::invalid_argument("trap value");
     if (message.value() == crash_value && std::getenv("POISON_FIXED") == nullptr) std::raise(SIGSEGV);
-    for (std::atomic<bool> again{true}; message.value() == endless_value && again.load();) {
-    }
     if (message.value() == host_value && std::getenv("POISON_HOST_DIFFERS") != nullptr) ++sum;
     sum += message.value();
     if (message.value() == dangling_value) {
@@ -52,8 +49,10 @@ struct Adder {
   void on(const Total&, lockstep::Query& query) const { query.reply<Sum>(sum); }
 };
 
-/// Converts the Redis-protocol command `ADD value` into an Add message for the actor.
+/// Converts the Redis-protocol commands `ADD value` and `FAULT where how` into messages.
 void translate(lockstep::resp::Command& command) {
+  if (command.name() == "FAULT" && command.has_arguments(2))
+    return command.ask<Fault>(lockstep::ref<Faulty>(1), command.argument(0), command.argument(1));
   if (command.name() != "ADD" || !command.has_arguments(1)) return;
   if (const auto value = command.integer(0)) command.ask<Add>(lockstep::ref<Adder>(1), *value);
 }
@@ -81,5 +80,5 @@ int print_total(const char* host, const char* port) {
 
 int main(int argc, char** argv) {
   if (argc == 4 && std::string_view(argv[1]) == "total") return poison::print_total(argv[2], argv[3]);
-  return lockstep::run<poison::Adder>(argc, argv, {.resp = &poison::resp_application});
+  return lockstep::run<poison::Adder, poison::Faulty>(argc, argv, {.resp = &poison::resp_application});
 }

@@ -1,0 +1,164 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/cluster/skip_agreement.hpp"
+
+#include <fmt/format.h>
+#include <fmt/ranges.h>
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "base/log.hpp"
+
+namespace lockstep::cluster {
+namespace {
+
+constexpr std::uint64_t skip_answer_timeout_ms = 1000;
+/// Gives the admin server time to send its response before the node reopens.
+constexpr std::uint64_t skip_reopen_delay_ms = 200;
+
+}  // namespace
+
+std::future<Result<void>> SkipAgreement::request(const InvocationId& id, bool ignore_unreachable) {
+  Proposal proposal{id, ignore_unreachable};
+  auto outcome = proposal.outcome.get_future();
+  const std::lock_guard guard(mutex_);
+  if (is_busy_.exchange(true, std::memory_order_relaxed)) {
+    proposal.outcome.set_value(fail(ErrorCode::incomplete, "another skip is in progress; try again"));
+  } else {
+    requested_ = std::move(proposal);
+  }
+  return outcome;
+}
+
+int SkipAgreement::poll() {
+  if (!proposal_ && is_busy_.load(std::memory_order_relaxed)) begin_proposal();
+  if (proposal_) count_answers();
+  if (parts_.state.now_ms() >= reopen_at_ms_) parts_.state.request_reopening();
+  return skips_.unrecorded.empty() ? 0 : append_records();
+}
+
+void SkipAgreement::begin_proposal() {
+  {
+    const std::lock_guard guard(mutex_);
+    proposal_ = std::exchange(requested_, std::nullopt);
+  }
+  if (std::ranges::binary_search(skips_.all, proposal_->id)) return end_proposal({});
+  if (auto allowed = history_.require_skippable(parts_.directory, proposal_->id); !allowed)
+    return end_proposal(allowed);
+  proposal_->deadline_ms = parts_.state.now_ms() + skip_answer_timeout_ms;
+  proposal_->agreed.insert(parts_.self);
+  for (const consensus::NodeId peer : parts_.peers.connected()) send(peer, proposal_->id, SkipBody::Step::question);
+}
+
+void SkipAgreement::count_answers() {
+  const consensus::Membership& members = parts_.engine.membership();
+  std::vector<consensus::NodeId> silent;
+  std::size_t votes = 0;
+  for (const consensus::Member& member : members) {
+    if (!proposal_->agreed.contains(member.id)) {
+      silent.push_back(member.id);
+    } else if (member.role == consensus::MemberRole::voter) {
+      ++votes;
+    }
+  }
+  if (!silent.empty() && parts_.state.now_ms() < proposal_->deadline_ms) return;
+  const bool has_majority = votes > consensus::voter_count(members) / 2;
+  if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
+  end_proposal(fail(ErrorCode::incomplete, fmt::format("node {} did not answer and may have executed invocation {}; {}",
+                                                       fmt::join(silent, " and node "), proposal_->id.text(),
+                                                       has_majority ? "start all members, or pass --ignore-unreachable"
+                                                                    : "start at least a majority of the voters")));
+}
+
+void SkipAgreement::end_proposal(Result<void> outcome) {
+  is_busy_.store(false, std::memory_order_relaxed);
+  proposal_->outcome.set_value(std::move(outcome));
+  proposal_.reset();
+}
+
+void SkipAgreement::on_connected(consensus::NodeId peer) {
+  for (const InvocationId& id : skips_.all) send(peer, id, SkipBody::Step::decided);
+  if (proposal_) send(peer, proposal_->id, SkipBody::Step::question);
+}
+
+void SkipAgreement::on_skip(consensus::NodeId peer, const SkipBody& body) {
+  const InvocationId& id = body.invocation;
+  const bool is_proposed = proposal_ && proposal_->id == id;
+  switch (body.step) {
+    case SkipBody::Step::question:
+      return send(peer, id, has_executed(id) ? SkipBody::Step::executed : SkipBody::Step::not_executed);
+    case SkipBody::Step::not_executed:
+      if (is_proposed) proposal_->agreed.insert(peer);
+      return;
+    case SkipBody::Step::executed:
+      if (!is_proposed) return;
+      return end_proposal(
+          fail(ErrorCode::usage,
+               fmt::format(
+                   "cannot skip invocation {}: node {} has executed it or is executing it; unless that node halts too, "
+                   "fix the halted members and run `lockstep cluster unfence` on them",
+                   id.text(), peer)));
+    case SkipBody::Step::decided:
+      if (is_known(id)) return;
+      if (has_executed(id))
+        return log(LogLevel::warning, "cluster",
+                   "node {} skips invocation {}, which this member has executed; waiting for the skip record", peer,
+                   id.text());
+      static_cast<void>(adopt(id));
+  }
+}
+
+void SkipAgreement::note_committed(std::uint64_t committed) {
+  for (std::uint64_t index = parts_.pool.committed().read() + 1; index <= committed; ++index) {
+    const auto id = skipped_by(parts_.pool.view(index));
+    if (!id) continue;
+    std::erase(skips_.unrecorded, *id);
+    static_cast<void>(adopt(*id));
+  }
+}
+
+/// Stores a decided skip, passes it on and reopens the node. An error also stops the node.
+Result<void> SkipAgreement::adopt(const InvocationId& id) {
+  if (is_known(id)) return {};
+  if (auto stored = store_skip(parts_.disk, parts_.directory, id); !stored) {
+    parts_.state.fail_with(stored.error());
+    return stored;
+  }
+  log(LogLevel::warning, "cluster", "the cluster skips invocation {}; replaying the journal without it", id.text());
+  skips_.all.insert(std::ranges::lower_bound(skips_.all, id), id);
+  for (const consensus::NodeId peer : parts_.peers.connected()) send(peer, id, SkipBody::Step::decided);
+  reopen_at_ms_ = parts_.state.now_ms() + skip_reopen_delay_ms;
+  // Running executors do not know the new skip, so they must not receive another batch.
+  if (!parts_.state.is_log_only()) parts_.state.request_reopening();
+  return {};
+}
+
+/// Appends the missing records once per term of leadership. A duplicate record is harmless.
+int SkipAgreement::append_records() {
+  const consensus::Term term = parts_.engine.status().term;
+  if (term == appended_term_ || !parts_.leadership.sequencing.load(std::memory_order_relaxed)) return 0;
+  int sealed = 0;
+  for (const InvocationId& id : skips_.unrecorded) {
+    if (!parts_.sequencer.seal_skip(id)) return sealed;
+    ++sealed;
+  }
+  appended_term_ = term;
+  return sealed;
+}
+
+/// Returns true if this member already skips `id`, or will never replay its batch.
+bool SkipAgreement::is_known(const InvocationId& id) const {
+  return id.batch < skips_.first_batch || std::ranges::binary_search(skips_.all, id);
+}
+
+bool SkipAgreement::has_executed(const InvocationId& id) const {
+  if (std::ranges::binary_search(skips_.all, id)) return false;
+  return history_.has_executed(id) || (!parts_.state.is_log_only() && id.batch <= parts_.pool.committed().read());
+}
+
+void SkipAgreement::send(consensus::NodeId peer, const InvocationId& id, SkipBody::Step step) {
+  parts_.peers.send(peer, PeerFrameKind::skip, object_bytes(SkipBody{id, step}));
+}
+
+}  // namespace lockstep::cluster

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The call stack of a thread that a signal interrupted. Not thread-safe.
+
+#include <ucontext.h>
+
+#include <array>
+#include <cstddef>
+#include <cstdint>
+#include <string>
+
+namespace lockstep {
+
+class Backtrace {
+ public:
+  /// Loads the unwinder and locates the memory allocator. Call once, before any signal handler uses this class.
+  static void prepare();
+
+  /// Records the frames of the code that the running signal handler interrupted. Does not allocate. A corrupt stack
+  /// can raise SIGSEGV here; the frames recorded until then remain valid.
+  void capture();
+  /// Captures again from the caller if the interrupted address has no unwind information. That happens in linker stubs
+  /// and after a call through an invalid pointer. Modifies `registers`, the ucontext_t of the signal.
+  void retry_from_caller(ucontext_t& registers);
+
+  /// Returns true if the thread was inside malloc(), free() or a related function, and so may hold their locks.
+  [[nodiscard]] bool is_in_allocator() const { return allocator_depth() != 0; }
+  /// Returns true if the thread was inside the allocator or a shared library.
+  [[nodiscard]] bool is_in_library() const { return library_depth() != 0; }
+  /// Makes the interrupted library call raise SIGSEGV when it returns to the program, by zeroing its return address.
+  /// Returns false if that is not possible. Implemented for x86-64 only.
+  bool fault_on_return() const;
+
+  /// Returns the frames, each on a new line: the function, and the source position if there is debug information.
+  /// Allocates memory and reads files.
+  [[nodiscard]] std::string text() const;
+  /// Writes the frames to stderr as addresses, without allocating.
+  void print_addresses() const;
+
+ private:
+  struct Frame {
+    std::uintptr_t address = 0;   ///< The interrupted instruction in frame 0; a return address in the others.
+    std::uintptr_t function = 0;  ///< Entry point of the function.
+    std::uintptr_t stack = 0;     ///< Stack pointer.
+  };
+
+  /// These functions return the number of frames up to and including the outermost such call.
+  [[nodiscard]] std::size_t allocator_depth() const;
+  [[nodiscard]] std::size_t library_depth() const;
+
+  std::array<Frame, 32> frames_{};
+  std::size_t count_ = 0;
+};
+
+}  // namespace lockstep

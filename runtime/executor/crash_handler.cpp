@@ -1,0 +1,216 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/crash_handler.hpp"
+
+#include <dlfcn.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include <array>
+#include <atomic>
+#include <cstdlib>
+#include <iterator>
+#include <mutex>
+#include <utility>
+
+#include "base/log.hpp"
+#include "runtime/executor/signal_stack.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::pair<int, const char*> crash_causes[] = {
+    {SIGSEGV, "segmentation fault"},
+    {SIGBUS, "bus error"},
+    {SIGFPE, "arithmetic fault, such as a division by zero"},
+    {SIGILL, "illegal instruction"},
+    {SIGTRAP, "trap instruction"},
+    {SIGABRT, "call to abort() or std::terminate()"},
+    {timeout_signal, "time limit exceeded"},
+};
+constexpr unsigned report_timeout_s = 20;
+
+std::array<struct sigaction, NSIG> previous_actions;
+std::atomic<bool> has_crash_handler{false};  // Relaxed: it is set before the executor threads start.
+
+constinit thread_local SignalStack* thread_signal_stack = nullptr;
+constinit thread_local volatile bool is_handling_signal = false;
+constinit thread_local sigjmp_buf* volatile nested_fault = nullptr;
+
+/// Runs `step`, which reads memory that the failed code may have corrupted. Returns false if it raises a signal.
+template <class Step>
+bool run_despite_faults(const Step& step) {
+  sigjmp_buf landing;
+  if (sigsetjmp(landing, 0) != 0) {
+    nested_fault = nullptr;
+    return false;
+  }
+  nested_fault = &landing;
+  step();
+  nested_fault = nullptr;
+  return true;
+}
+
+void pass_to_previous_handler(int signal, siginfo_t* info, void* registers) {
+  const struct sigaction& previous = previous_actions[static_cast<std::size_t>(signal)];
+  if ((previous.sa_flags & SA_SIGINFO) != 0) return previous.sa_sigaction(signal, info, registers);
+  sigaction(signal, &previous, nullptr);
+  raise(signal);
+}
+
+[[noreturn]] void report_and_die(CrashContext& context) {
+  context.marker->has_crashed = 1;
+  alarm(report_timeout_s);  // Ends the process if the report deadlocks.
+  const bool is_timeout = context.signal == timeout_signal;
+  fmt::memory_buffer line = describe_invocation(*context.application, context.marker->invocation);
+  fmt::format_to(std::back_inserter(line), " crashed the program: {}{}", context.cause,
+                 is_timeout ? "; raise handler_timeout_ms in [threads] if the handler needs more time" : "");
+  const auto log_with_symbols = [&] {
+    log(LogLevel::error, "executor", "{}{}", fmt::to_string(line), context.backtrace.text());
+  };
+  if (context.is_heap_suspect || !run_despite_faults(log_with_symbols)) {
+    line.push_back('\n');
+    [[maybe_unused]] const auto written = ::write(STDERR_FILENO, line.data(), line.size());
+    context.backtrace.print_addresses();
+  }
+  const int fatal = is_timeout ? SIGABRT : context.signal;
+  std::signal(fatal, SIG_DFL);
+  raise(fatal);
+  std::abort();
+}
+
+/// Records the first failure of an invocation. Returns true if the interrupted library call should return first.
+bool note_failure(CrashContext& context, int signal, const siginfo_t& info, const Backtrace& stack) {
+  const bool is_overflow = signal == SIGSEGV && thread_signal_stack->is_overflow(info.si_addr);
+  context.signal = signal;
+  context.backtrace = stack;
+  if (is_overflow) context.cause = "stack overflow";
+  for (const auto& [number, cause] : crash_causes)
+    if (number == signal && context.cause == nullptr) context.cause = cause;
+  if (!stack.is_in_library()) return false;
+  if (is_overflow) return thread_signal_stack->open_reserve() && stack.fault_on_return();
+  return signal == timeout_signal && stack.fault_on_return();
+}
+
+/// Returns only if the thread must run on until a library call returns.
+void handle_failure(CrashContext& context, int signal, const siginfo_t& info, ucontext_t& registers) {
+  Backtrace stack;
+  run_despite_faults([&] { stack.capture(); });
+  const mcontext_t interrupted = registers.uc_mcontext;
+  if (context.signal == 0) run_despite_faults([&] { stack.retry_from_caller(registers); });
+  registers.uc_mcontext = interrupted;
+  if (context.signal == 0 && note_failure(context, signal, info, stack)) return;
+  // The watchdog repeats its signal. A library call that has still not returned is abandoned, unless it allocates.
+  if (signal == timeout_signal && stack.is_in_allocator() && context.recovery != nullptr) return;
+  context.is_heap_suspect = stack.is_in_allocator();
+  if (context.recovery == nullptr) report_and_die(context);
+  thread_signal_stack->close_reserve();
+  active_crash_context = nullptr;
+  std::atomic_signal_fence(std::memory_order_seq_cst);
+  is_handling_signal = false;
+  siglongjmp(*context.recovery, 1);
+}
+
+bool is_overdue(const CrashMarker& marker) {
+  return marker.overdue_step.load(std::memory_order_relaxed) == marker.steps.load(std::memory_order_relaxed);
+}
+
+void on_crash_signal(int signal, siginfo_t* info, void* registers) {
+  CrashContext* const context = thread_signal_stack != nullptr ? active_crash_context : nullptr;
+  if (signal == timeout_signal) {
+    if (context == nullptr || is_handling_signal || !is_overdue(*context->marker)) return;
+  } else {
+    if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
+    const bool is_external = info->si_code <= 0 && info->si_pid != getpid();
+    if (context == nullptr || is_handling_signal || is_external)
+      return pass_to_previous_handler(signal, info, registers);
+  }
+  is_handling_signal = true;
+  handle_failure(*context, signal, *info, *static_cast<ucontext_t*>(registers));
+  is_handling_signal = false;
+}
+
+/// Turns an attempt by user code to exit into a crash. A child process that user code has forked may exit.
+void crash_if_in_user_code() {
+  CrashContext* const context = active_crash_context;
+  if (context == nullptr || context->marker->thread.load(std::memory_order_relaxed) != gettid()) return;
+  context->cause = "call to exit()";
+  raise(SIGABRT);
+}
+
+[[noreturn]] void exit_through(const char* function, int status) {
+  crash_if_in_user_code();
+  reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, function))(status);
+  std::abort();
+}
+
+/// Searches all actor types, because the outcome of a call has the type of a message that the caller does not handle.
+const char* message_name_of(const Application& application, std::uint32_t message_type) {
+  for (const ActorType& actor : application.actors())
+    if (const Handler* const handler = application.find(actor.id, message_type)) return handler->message_name;
+  return "?";
+}
+
+}  // namespace
+
+void install_crash_handler() {
+  static std::once_flag once;
+  std::call_once(once, [] {
+    Backtrace::prepare();
+    struct sigaction action{};
+    action.sa_sigaction = on_crash_signal;
+    // SA_NODEFER leaves the signal mask unchanged, so sigsetjmp() needs no system call to save it.
+    action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESTART;
+    for (const auto& [signal, cause] : crash_causes)
+      sigaction(signal, &action, &previous_actions[static_cast<std::size_t>(signal)]);
+    has_crash_handler.store(true, std::memory_order_relaxed);
+  });
+}
+
+std::int32_t prepare_thread_for_crashes() {
+  if (!has_crash_handler.load(std::memory_order_relaxed)) return 0;
+  thread_local SignalStack stack;
+  thread_local const std::int32_t thread = gettid();
+  thread_signal_stack = &stack;
+  return thread;
+}
+
+fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation) {
+  constexpr std::array kinds{"request", "actor message", "timer", "answer for call", "failure of call", "query"};
+  const auto kind = static_cast<std::size_t>(invocation.kind);
+  const ActorType* const actor = application.actor(invocation.actor_type);
+  const InvocationId& id = invocation.id;
+  fmt::memory_buffer text;
+  const auto out = std::back_inserter(text);
+  if (id.is_valid()) fmt::format_to(out, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
+  if (invocation.is_starting != 0) fmt::format_to(out, "constructor or start() before ");
+  fmt::format_to(out, "{} {} to {}/{}", kind < kinds.size() ? kinds[kind] : "?",
+                 message_name_of(application, invocation.message_type), actor != nullptr ? actor->name : "?",
+                 invocation.key);
+  if (invocation.kind == InvocationKind::request) fmt::format_to(out, ", seq {}", invocation.cause_seq);
+  if (id.is_valid()) text.push_back(')');
+  return text;
+}
+
+}  // namespace lockstep
+
+// These definitions take precedence over those of the C library. An atexit() handler would run too late for recovery,
+// because exit() first destroys the thread's objects.
+extern "C" {
+
+void exit(int status) noexcept {
+  lockstep::exit_through("exit", status);
+}
+
+void quick_exit(int status) noexcept {
+  lockstep::exit_through("quick_exit", status);
+}
+
+void _Exit(int status) noexcept {
+  lockstep::crash_if_in_user_code();
+  for (;;) syscall(SYS_exit_group, status);  // dlsym() is not signal-safe.
+}
+
+void _exit(int status) {
+  _Exit(status);
+}
+}

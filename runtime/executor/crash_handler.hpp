@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Handles fatal signals, calls to exit() and watchdog timeouts in user code.
+///
+/// A failed query is abandoned with siglongjmp(), because it has changed no state. Any other failure is recorded in the
+/// crash marker and logged with a backtrace, and then ends the process. Only the failing thread's invocation is blamed.
+/// A signal from another process blames no invocation.
+///
+/// Neither the jump nor the log message is safe while the thread holds a lock of the C library. If a timeout or a stack
+/// overflow interrupts a library call, the handler therefore lets that call return first.
+
+#include <fmt/format.h>
+#include <setjmp.h>
+
+#include <csignal>
+#include <cstdint>
+
+#include "lockstep/application.hpp"
+#include "runtime/executor/backtrace.hpp"
+#include "runtime/executor/crash_marker.hpp"
+
+namespace lockstep {
+
+/// The watchdog sends this signal to an overdue thread. Debuggers do not stop for it.
+inline constexpr int timeout_signal = SIGURG;
+
+/// The state that an executor shares with the signal handlers on its thread.
+struct CrashContext {
+  const Application* application = nullptr;
+  CrashMarker* marker = nullptr;
+  sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
+
+  // The failure. The executor resets `signal` and `cause` after a recovery.
+  int signal = 0;
+  const char* cause = nullptr;   ///< A string literal, such as "stack overflow".
+  bool is_heap_suspect = false;  ///< The thread failed inside the allocator, which may still be locked.
+  Backtrace backtrace = {};
+};
+
+/// Set while this thread runs user code.
+inline constinit thread_local CrashContext* active_crash_context = nullptr;
+
+/// Installs the signal handlers for the process. Signals outside user code go to the previous handlers. Later calls do
+/// nothing. Thread-safe.
+void install_crash_handler();
+
+/// Gives the calling thread a signal stack if the handlers are installed. Returns the thread's kernel ID, or 0 if they
+/// are not. Only the first call on a thread makes system calls.
+std::int32_t prepare_thread_for_crashes();
+
+/// Formats an invocation, as in "invocation 812.5.1 (timer bank.Accrue to bank.Branch/3)". Allocates only if the text
+/// exceeds the buffer's 500 inline bytes.
+[[nodiscard]] fmt::memory_buffer describe_invocation(const Application& application, const InvocationInfo& invocation);
+
+}  // namespace lockstep

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/invocation_monitor.hpp"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <cstdlib>
+#include <cstring>
+#include <ctime>
+#include <utility>
+
+#include "base/log.hpp"
+#include "lockstep/trap.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Returns monotonic time with a resolution of a few milliseconds. It is cheap enough to read for every query.
+std::int64_t coarse_now_ns() {
+  timespec now{};
+  clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+  return now.tv_sec * 1'000'000'000 + now.tv_nsec;
+}
+
+}  // namespace
+
+InvocationMonitor::InvocationMonitor(const Application& application, std::uint32_t shards, Options options)
+    : options_(std::move(options)),
+      own_marker_(options_.marker != nullptr ? nullptr : std::make_unique<CrashMarker>()),
+      marker_(options_.marker != nullptr ? *options_.marker : *own_marker_),
+      last_ids_(shards),
+      context_{.application = &application, .marker = &marker_} {
+  marker_.next_batch = 1;
+}
+
+void InvocationMonitor::begin_batch(std::uint64_t batch) {
+  batch_ = batch;
+  batch_has_skips_ = std::ranges::binary_search(options_.skips, batch, {}, &InvocationId::batch);
+  marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
+}
+
+void InvocationMonitor::run_query(const QueryCall& call, std::uint64_t connection) {
+  if (options_.quarantine == nullptr) return call.handler.reply(call.root, call.payload, call.context);
+  const QueryQuarantine::Source source{call.context.self().type * 31 + call.handler.message_type, connection};
+  const std::int64_t started_ns = coarse_now_ns();
+  const bool is_suspect = options_.quarantine->may_have_failed(source.handler);
+  const std::optional<TimeLimit> limit = is_suspect ? options_.quarantine->admit(source, started_ns) : TimeLimit::query;
+  if (!limit) detail::trap(TrapKind::query_suspended, "");
+  const std::int64_t bytes_before = is_suspect ? resident_bytes() : 0;
+  if (try_query(call, *limit)) return;
+  fail_query(source, {.duration_ns = coarse_now_ns() - started_ns,
+                      .leaked_bytes = is_suspect ? resident_bytes() - bytes_before : 0,
+                      .used_full_limit = context_.signal == timeout_signal && limit == TimeLimit::query});
+}
+
+/// Returns false if the crash handler abandoned the query.
+bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
+  marker_.thread.store(prepare_thread_for_crashes(), std::memory_order_relaxed);
+  marker_.limit.store(limit, std::memory_order_relaxed);
+  sigjmp_buf recovery;
+  context_.recovery = &recovery;
+  if (sigsetjmp(recovery, 0) == 0) {
+    enter({.key = call.context.self().key,
+           .actor_type = call.context.self().type,
+           .message_type = call.handler.message_type,
+           .kind = InvocationKind::query});
+    try {
+      call.handler.reply(call.root, call.payload, call.context);
+    } catch (...) {
+      leave_query();
+      if (context_.signal == 0) throw;
+      return false;
+    }
+  }
+  leave_query();
+  return context_.signal == 0;
+}
+
+void InvocationMonitor::leave_query() {
+  leave();
+  context_.recovery = nullptr;
+  marker_.limit.store(TimeLimit::handler, std::memory_order_relaxed);
+}
+
+void InvocationMonitor::fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure) {
+  if (std::exchange(context_.is_heap_suspect, false)) {
+    // If the query left the allocator locked, this allocation blocks and the watchdog ends the process.
+    enter(marker_.invocation);
+    void* volatile block = std::malloc(4096);
+    std::free(block);
+    leave();
+    failure.leaked_bytes = QueryQuarantine::leak_limit_bytes;
+  }
+  const bool is_timeout = std::exchange(context_.signal, 0) == timeout_signal;
+  const char* const cause = std::exchange(context_.cause, nullptr);
+  using enum QueryQuarantine::Report;
+  if (const auto report = options_.quarantine->note_failure(source, failure, coarse_now_ns()); report != nothing)
+    log(LogLevel::error, "executor", "{} was abandoned: {}; {}{}",
+        fmt::to_string(describe_invocation(*context_.application, marker_.invocation)), cause,
+        report == disabled ? "the handler leaks or corrupts memory, and is suspended until the node restarts"
+        : is_timeout       ? "fix the handler or raise query_timeout_ms in [threads]"
+                           : "the node keeps running; fix the handler",
+        context_.backtrace.text());
+  detail::clear_trap();
+  if (is_timeout) detail::trap(TrapKind::query_timeout, "query_timeout_ms");
+  detail::trap(TrapKind::query_crashed, cause);
+}
+
+/// Returns the resident memory of the process, or 0 if it is unknown.
+std::int64_t InvocationMonitor::resident_bytes() {
+  if (!memory_statistics_.is_open()) memory_statistics_.reset(::open("/proc/self/statm", O_RDONLY | O_CLOEXEC));
+  char text[64] = {};
+  if (::pread(memory_statistics_.get(), text, sizeof text - 1, 0) <= 0) return 0;
+  const char* const second_field = std::strchr(text, ' ');
+  return second_field == nullptr ? 0 : std::strtoll(second_field, nullptr, 10) * ::sysconf(_SC_PAGESIZE);
+}
+
+}  // namespace lockstep

@@ -1,0 +1,90 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Surrounds each entry of one executor into user code. Assigns invocation IDs, applies the operator's skips, tells the
+/// crash handler and the watchdog what is running, and recovers from failed queries. Executor thread only.
+
+#include <algorithm>
+#include <atomic>
+#include <cstdint>
+#include <memory>
+#include <vector>
+
+#include "base/descriptor.hpp"
+#include "lockstep/application.hpp"
+#include "runtime/executor/crash_handler.hpp"
+#include "runtime/executor/query_quarantine.hpp"
+
+namespace lockstep {
+
+class InvocationMonitor {
+ public:
+  /// The targets of the pointers must outlive the monitor.
+  struct Options {
+    std::vector<InvocationId> skips = {};   ///< Sorted.
+    CrashMarker* marker = nullptr;          ///< If null, crashes are logged but not counted.
+    QueryQuarantine* quarantine = nullptr;  ///< If null, queries run without protection.
+  };
+
+  InvocationMonitor(const Application& application, std::uint32_t shards, Options options);
+  InvocationMonitor(const InvocationMonitor&) = delete;
+  InvocationMonitor& operator=(const InvocationMonitor&) = delete;
+
+  /// Call on the thread that will execute the batch.
+  void begin_batch(std::uint64_t batch);
+  void end_batch() { marker_.next_batch = batch_ + 1; }
+
+  /// Returns the ID of the shard's next invocation.
+  [[nodiscard]] InvocationId next_id(std::uint32_t shard) {
+    InvocationId& last = last_ids_[shard];
+    last = {batch_, shard, last.batch == batch_ ? last.ordinal + 1 : 1};
+    return last;
+  }
+  [[nodiscard]] bool is_skipped(const InvocationId& id) const {
+    return batch_has_skips_ && std::ranges::binary_search(options_.skips, id);
+  }
+
+  // The fences order these stores with respect to signal handlers on this thread.
+  void enter(const InvocationInfo& invocation) {
+    marker_.invocation = invocation;
+    marker_.step();
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    active_crash_context = &context_;
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+  }
+  void leave() {
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    active_crash_context = nullptr;
+    std::atomic_signal_fence(std::memory_order_seq_cst);
+    marker_.step();
+  }
+  /// Records whether the current invocation is running the constructor or start() of a new actor.
+  void set_starting(bool is_starting) { marker_.invocation.is_starting = is_starting ? 1 : 0; }
+
+  struct QueryCall {
+    const Handler& handler;
+    const std::byte* root;
+    const std::byte* payload;
+    Query& context;
+  };
+  /// Runs a query handler. Traps if the handler crashes, times out or is suspended. After a crash or timeout, the
+  /// destructors of the handler's local variables do not run.
+  void run_query(const QueryCall& call, std::uint64_t connection);
+
+ private:
+  [[nodiscard]] bool try_query(const QueryCall& call, TimeLimit limit);
+  void leave_query();
+  [[noreturn]] void fail_query(const QueryQuarantine::Source& source, QueryQuarantine::Failure failure);
+  [[nodiscard]] std::int64_t resident_bytes();
+
+  Options options_;
+  std::unique_ptr<CrashMarker> own_marker_;
+  CrashMarker& marker_;
+  std::uint64_t batch_ = 0;
+  bool batch_has_skips_ = false;
+  std::vector<InvocationId> last_ids_;  // Indexed by shard.
+  Descriptor memory_statistics_;
+  CrashContext context_;
+};
+
+}  // namespace lockstep

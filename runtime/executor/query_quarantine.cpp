@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "runtime/executor/query_quarantine.hpp"
+
+#include <algorithm>
+
+namespace lockstep {
+namespace {
+
+/// In the long run, the failures of one handler use at most 1/penalty_factor of the time.
+constexpr std::int64_t penalty_factor = 10;
+/// Above this outstanding penalty, connections that caused a failure are refused. Above twice this, all are refused.
+constexpr std::int64_t tolerated_penalty_ns = 2'500'000'000;
+constexpr std::int64_t backtrace_interval_ns = 60'000'000'000;
+
+}  // namespace
+
+std::optional<TimeLimit> QueryQuarantine::admit(const Source& source, std::int64_t now_ns) {
+  const std::lock_guard guard(mutex_);
+  const auto found = handlers_.find(source.handler);
+  if (found == handlers_.end()) return TimeLimit::query;
+  const History& history = found->second;
+  const bool has_failed = std::ranges::count(history.connections, source.connection) != 0;
+  if (history.leaked_bytes >= leak_limit_bytes ||
+      history.penalty_end_ns - now_ns > tolerated_penalty_ns * (has_failed ? 1 : 2))
+    return std::nullopt;
+  return now_ns < history.probation_end_ns ? TimeLimit::reduced_query : TimeLimit::query;
+}
+
+QueryQuarantine::Report QueryQuarantine::note_failure(const Source& source, const Failure& failure,
+                                                      std::int64_t now_ns) {
+  const std::lock_guard guard(mutex_);
+  failed_bits_.fetch_or(std::uint64_t{1} << source.handler % 64, std::memory_order_relaxed);
+  History& history = handlers_[source.handler];
+  if (history.leaked_bytes >= leak_limit_bytes) return Report::nothing;
+  history.connections[history.failures++ % history.connections.size()] = source.connection;
+  if (failure.used_full_limit) {
+    history.probation_end_ns = now_ns + probation_factor * failure.duration_ns;
+  } else {
+    history.penalty_end_ns = std::max(history.penalty_end_ns, now_ns) + penalty_factor * failure.duration_ns;
+  }
+  history.leaked_bytes = std::max<std::int64_t>(0, history.leaked_bytes + failure.leaked_bytes);
+  if (history.leaked_bytes >= leak_limit_bytes) return Report::disabled;
+  if (now_ns < history.next_report_ns) return Report::nothing;
+  history.next_report_ns = now_ns + backtrace_interval_ns;
+  return Report::backtrace;
+}
+
+}  // namespace lockstep

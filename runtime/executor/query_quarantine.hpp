@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Bounds the time and memory that crashing and looping queries can take from a node. Each query handler is tracked
+/// separately, from its first failure. docs/reference/determinism.md ("Failed queries") lists the rules.
+///
+/// Shared by all executors, and thread-safe. A handler that has never failed costs one atomic load per query.
+
+#include <array>
+#include <atomic>
+#include <cstdint>
+#include <map>
+#include <mutex>
+#include <optional>
+
+#include "runtime/executor/crash_marker.hpp"
+
+namespace lockstep {
+
+class QueryQuarantine {
+ public:
+  static constexpr std::int64_t leak_limit_bytes = 256 << 20;
+  /// After a timeout, the reduced time limit applies for this multiple of the time lost.
+  static constexpr std::int64_t probation_factor = 30;
+
+  struct Source {
+    std::uint32_t handler = 0;  ///< A hash of the actor type and the message type.
+    std::uint64_t connection = 0;
+  };
+  struct Failure {
+    std::int64_t duration_ns = 0;
+    std::int64_t leaked_bytes = 0;
+    bool used_full_limit = false;  ///< The query ran until the unreduced time limit.
+  };
+  /// What the caller should log about a failure.
+  enum class Report { nothing, backtrace, disabled };
+
+  /// Returns false if `handler` has never failed. Its queries then run without a call to admit().
+  [[nodiscard]] bool may_have_failed(std::uint32_t handler) const {
+    return (failed_bits_.load(std::memory_order_relaxed) >> handler % 64 & 1U) != 0;
+  }
+  /// Returns the time limit for a query, or nullopt if the query must be refused. `now_ns` is monotonic.
+  [[nodiscard]] std::optional<TimeLimit> admit(const Source& source, std::int64_t now_ns);
+  Report note_failure(const Source& source, const Failure& failure, std::int64_t now_ns);
+
+ private:
+  struct History {
+    std::int64_t probation_end_ns = 0;
+    std::int64_t penalty_end_ns = 0;  ///< Each failure moves this time forward by a multiple of its duration.
+    std::int64_t next_report_ns = 0;
+    std::int64_t leaked_bytes = 0;
+    std::array<std::uint64_t, 64> connections{};  ///< The sources of the latest failures, as a circular buffer.
+    std::uint64_t failures = 0;
+  };
+
+  std::atomic<std::uint64_t> failed_bits_{0};  // Relaxed: it is only a filter for `handlers_`, which the mutex guards.
+  std::mutex mutex_;
+  std::map<std::uint32_t, History> handlers_;
+};
+
+}  // namespace lockstep

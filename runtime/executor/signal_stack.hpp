@@ -1,0 +1,38 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Lets a thread handle its own stack overflow. Provides a separate stack for signal handlers, and protects a reserve
+/// at the end of the thread's stack. If the stack overflows inside malloc(), opening the reserve lets that call return.
+///
+/// Construct, use and destroy the object on one thread.
+
+#include <csignal>
+#include <cstddef>
+#include <memory>
+
+namespace lockstep {
+
+class SignalStack {
+ public:
+  SignalStack();
+  ~SignalStack();
+  SignalStack(const SignalStack&) = delete;
+  SignalStack& operator=(const SignalStack&) = delete;
+
+  /// Returns true if a fault at `address` indicates a stack overflow. This function and the next two are signal-safe.
+  [[nodiscard]] bool is_overflow(const void* address) const;
+  /// Makes the reserve usable. Returns false if it is already open, or if the thread has none, like the main thread.
+  bool open_reserve();
+  void close_reserve();
+
+ private:
+  static constexpr std::size_t handler_stack_bytes = 1U << 20U;  // libdw needs a large stack.
+  static constexpr std::size_t reserve_bytes = 64U << 10U;
+
+  std::unique_ptr<std::byte[]> handler_stack_;
+  stack_t previous_{};
+  void* reserve_ = nullptr;
+  bool is_closed_ = false;
+};
+
+}  // namespace lockstep

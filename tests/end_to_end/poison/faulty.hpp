@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// An actor that fails in a chosen way, in a chosen kind of handler.
+
+#include <unistd.h>
+
+#include <lockstep/actor.hpp>
+
+#include <chrono>
+#include <csignal>
+#include <cstdio>
+#include <cstdlib>
+#include <exception>
+#include <string_view>
+#include <vector>
+
+#include "poison_bfbs_generated.h"
+#include "poison_generated.h"
+
+namespace poison {
+
+// These variables are volatile so that the compiler keeps the faults.
+inline volatile bool forever = true;
+inline volatile int zero = 0;
+inline int* volatile nowhere = nullptr;
+inline void (*volatile no_function)() = nullptr;
+inline void* volatile block = nullptr;
+
+/// Allocates a block that is too large for the per-thread cache, so that malloc() takes a lock.
+inline void churn() {
+  block = std::malloc(5000);
+  std::free(block);
+}
+
+[[gnu::noinline]] inline void recurse(bool allocates) {
+  if (allocates) churn();
+  if (forever) recurse(allocates);
+  zero = 0;
+}
+
+__attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::string_view how) {
+  if (std::getenv("POISON_FIXED") != nullptr) return;
+  if (how == "null") *nowhere = 1;
+  if (how == "jump") no_function();
+  if (how == "divide") zero = 100 / zero, std::raise(SIGFPE);  // Not every processor faults.
+  if (how == "abort") std::abort();
+  if (how == "terminate") std::terminate();
+  if (how == "exit") std::exit(0);
+  if (how == "_exit") _exit(0);
+  if (how.starts_with("recurse")) recurse(how == "recurse_in_malloc");
+  if (how == "leak") {
+    std::vector<char> leaked(100 << 20, 1);
+    block = leaked.data();
+    std::raise(SIGSEGV);
+  }
+  if (how == "sleep") std::fputs("the handler sleeps\n", stderr);
+  while (how == "sleep" && forever) sleep(100);
+  while (how == "loop_in_malloc" && forever) churn();
+  while (how == "loop" && forever) {
+  }
+}
+
+struct Faulty {
+  static constexpr auto name = "faulty";
+  using Accepts = lockstep::Accepts<Fault, Probe>;
+  using Receives = lockstep::Receives<Strike, Work, Beat>;
+  using Sends = lockstep::Sends<Strike>;
+  using Calls = lockstep::Calls<lockstep::Call<Work, Sum>>;
+  using Schema = AddBinarySchema;
+  static constexpr std::uint64_t unstartable_key = 13;
+
+  std::int64_t beats = 0;
+  std::int64_t skipped_calls = 0;
+
+  void start(lockstep::Context& cx) {
+    if (cx.self().key == unstartable_key) misbehave("exit");
+  }
+
+  void on(const Fault& fault, lockstep::Context& cx) {
+    const std::string_view where = fault.where()->string_view();
+    const std::string_view how = fault.how()->string_view();
+    const auto other = lockstep::ref<Faulty>(2);
+    if (where == "request") misbehave(how);
+    if (where == "message") cx.send<Strike>(other, how);
+    if (where == "start") cx.send<Strike>(lockstep::ref<Faulty>(unstartable_key), "none");
+    if (where == "timer") cx.after<Strike>(std::chrono::milliseconds(20), how);
+    if (where == "call" || where == "answered" || where == "failed") cx.call<Work>(other, where, how);
+    if (where == "beat") cx.every<Beat>(std::chrono::milliseconds(20), how);
+    cx.reply<Sum>(0);
+  }
+  void on(const Strike& strike, lockstep::Context&) { misbehave(strike.how()->string_view()); }
+  void on(const Beat& beat, lockstep::Context&) {
+    if (++beats == 4) misbehave(beat.how()->string_view());
+  }
+
+  void on(const Work& work, lockstep::Context& cx) {
+    if (work.where()->string_view() == "call") misbehave(work.how()->string_view());
+    if (work.where()->string_view() == "failed") throw std::exception();
+    cx.answer<Sum>(0);
+  }
+  void answered(const Work& work, const Sum&, lockstep::Context&) { misbehave(work.how()->string_view()); }
+  void failed(const Work& work, lockstep::TrapKind kind, lockstep::Context&) {
+    if (kind != lockstep::TrapKind::skipped) return misbehave(work.how()->string_view());
+    ++skipped_calls;
+  }
+
+  void on(const Probe& probe, lockstep::Query& query) const {
+    misbehave(probe.how()->string_view());
+    query.reply<Counts>(beats, skipped_calls);
+  }
+};
+
+}  // namespace poison

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: Apache-2.0
+"""One `lockstep skip` resumes a halted cluster, and no query can stop a member.
+usage: poison_cluster_test.py POISON LOCKSTEP"""
+
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+
+from cluster import Cluster
+from node import Redis, capture, run, wait_until
+from support import cluster_settings, fails, poison_add, poison_probe, poison_total
+
+poison, lockstep = sys.argv[1:]
+crash_value = 666  # See poison/poison.cpp.
+fixed = {"POISON_FIXED": "1"}
+
+
+def queries_fail_alone(cluster):
+    assert Redis(cluster.nodes[cluster.leader()].port("resp")).ask("FAULT", "request", "none") == 0
+    cluster.wait_converged()
+
+    def probe(node, how):
+        """Retries while the handler is suspended because of earlier failures."""
+        return cluster.wait("the query runs", lambda: "suspended" not in (reply := poison_probe(node, how)) and reply)
+
+    def attack(node):
+        for how in ("null", "divide", "abort", "terminate", "exit", "_exit", "recurse", "recurse_in_malloc"):
+            cluster.wait(f"the query fails: {how}", lambda: "query handler crashed" in probe(node, how))
+        for how in ("loop", "sleep", *["loop_in_malloc"] * 4):
+            assert "time limit" in probe(node, how), how
+        cluster.wait("a valid query works", lambda: isinstance(probe(node, "none"), dict))
+        assert "query poison.Probe to faulty/1 was abandoned" in node.log_text() and "poison::misbehave" in node.log_text()
+
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(attack, cluster.nodes))
+    assert poison_add(cluster, 1) == 1
+    node = cluster.nodes[0]
+    cluster.wait("the leak is detected", lambda: poison_probe(node, "leak") and "until the node restarts" in node.log_text())
+    assert "suspended" in poison_probe(node)
+    cluster.wait("other queries work", lambda: poison_total(node) == 1)
+
+
+def halt(cluster):
+    """Sends the poison value and restarts members until all have halted. Returns the invocation."""
+    redis = Redis(cluster.nodes[cluster.leader()].port("resp"))
+    redis.send(Redis.encode("ADD", crash_value))
+
+    def supervise():
+        for i in cluster.running():
+            if not cluster.nodes[i].running():
+                cluster.wait_exit(i)
+                cluster.launch(i)
+        halted = [cluster.nodes[i].try_status().get("halted") for i in cluster.running()]
+        return all(halted) and {each["invocation"] for each in halted}
+
+    invocation, = wait_until("all members halt", supervise, cluster.logs)
+    return invocation
+
+
+def skip(cluster, invocation, *options):
+    cluster.wait("the skip is decided",
+                 lambda: capture(lockstep, "skip", invocation, "--admin", cluster.admin(0), *options).returncode == 0)
+
+
+def halted_cluster_resumes(cluster):
+    invocation = halt(cluster)
+    fails(None, [f"lockstep skip {invocation} --admin"], lockstep, "cluster", "status", "--admin", *cluster.admins())
+    fails(2, [f"crashed twice on {invocation}"], lockstep, "skip", invocation + "0", "--admin", cluster.admin(0))
+    skip(cluster, invocation)
+    assert poison_add(cluster, 1) == 2
+
+
+def absent_members_agree(cluster):
+    cluster.stop(2)
+    invocation = halt(cluster)
+    fails(5, ["node 3 did not answer"], lockstep, "skip", invocation, "--admin", cluster.admin(0))
+    skip(cluster, invocation, "--ignore-unreachable")
+    assert poison_add(cluster, 1) == 3
+    cluster.start(2)  # This member would crash if it executed the invocation.
+    cluster.env[3] = fixed  # This member would compute a different sum.
+    cluster.add_voter(3, 4)
+    cluster.wait_converged()
+    assert [poison_total(node) for node in cluster.nodes] == [3] * 4
+    cluster.stop_and_verify()
+    assert f'"invocation":"{invocation}"' in run(lockstep, "journal", "dump", cluster.data(3))
+
+
+settings = cluster_settings | {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500}
+with tempfile.TemporaryDirectory() as work, Cluster(poison, work, settings, tool=lockstep, resp=True) as members:
+    queries_fail_alone(members)
+    halted_cluster_resumes(members)
+    absent_members_agree(members)

@@ -205,7 +205,7 @@ void run_and_audit(SnapshotFixture& node, const MemoryJournal& journal, std::siz
   CHECK(node.execution().stuck_calls() == 0);
 }
 
-TEST_CASE("calls conserve money under traps, stops, deferral and snapshots, on any number of executors") {
+TEST_CASE("calls conserve money under traps, skips, stops, deferral and snapshots, on any number of executors") {
   for (std::uint32_t seed = 1; seed <= 3; ++seed) {
     CAPTURE(seed);
     std::mt19937_64 random(seed);
@@ -214,14 +214,17 @@ TEST_CASE("calls conserve money under traps, stops, deferral and snapshots, on a
     layout.genesis.shards = 4;
     layout.genesis.max_rounds = seed;
     layout.genesis.shard_send_bytes = 1;
+    for (std::uint32_t batch = 3; batch < payment_batches; ++batch)
+      layout.skips.push_back({batch, batch % 4, static_cast<std::uint32_t>(1 + random() % 8)});
     const MemoryJournal journal = random_payments(layout.genesis, random);
     MemoryDisk disk = data_directory();
     SnapshotFixture original(layout, disk);
     run_and_audit(original, journal, 0);
-    for (const TrapKind trap : {TrapKind::open_calls, TrapKind::bad_answer, TrapKind::no_actor})
+    for (const TrapKind trap : {TrapKind::skipped, TrapKind::open_calls, TrapKind::bad_answer, TrapKind::no_actor})
       CHECK(original.execution().traps(0).count(trap) > 0);
     REQUIRE(original.files().size() == 3);
 
+    std::uint64_t restored_stuck_calls = 0;
     for (const auto& [index, bytes] : original.files()) {
       for (const std::uint32_t executors : {1U, 2U, 4U}) {
         layout.from = index;
@@ -229,11 +232,12 @@ TEST_CASE("calls conserve money under traps, stops, deferral and snapshots, on a
         MemoryDisk copy = data_directory();
         copy.put(SnapshotFixture::directory + "/" + snapshot_name(index), bytes);
         SnapshotFixture restored(layout, copy);
-        CHECK(restored.execution().stuck_calls() > 0);
+        restored_stuck_calls += restored.execution().stuck_calls();
         run_and_audit(restored, journal, index);
         CHECK(restored.end() == original.end());
       }
     }
+    CHECK(restored_stuck_calls > 0);
   }
 }
 

@@ -27,6 +27,7 @@ class SnapshotFixture {
     std::uint64_t from = 0;  ///< Index of the snapshot to restore, or 0.
     const Application* application = &workload();
     Genesis genesis = workload_genesis();
+    std::vector<InvocationId> skips = {};
   };
 
   explicit SnapshotFixture(const Layout& layout, MemoryDisk& disk)
@@ -36,6 +37,7 @@ class SnapshotFixture {
                    {.executors = layout.executors,
                     .slabs = 8,
                     .max_batch_bytes = 64U << 10U,
+                    .skips = layout.skips,
                     .capture = {.quota_bytes = layout.quota_bytes,
                                 .ring_bytes = 512U << 10U,
                                 .pages_per_poll = layout.pages_per_poll},

@@ -13,6 +13,7 @@
 #include <utility>
 
 #include "base/log.hpp"
+#include "lockstep/detail/uninterruptible.hpp"
 #include "runtime/executor/signal_stack.hpp"
 
 namespace lockstep {
@@ -104,20 +105,25 @@ void handle_failure(CrashContext& context, int signal, const siginfo_t& info, uc
   context.is_heap_suspect = stack.is_in_allocator();
   if (context.recovery == nullptr) report_and_die(context);
   thread_signal_stack->close_reserve();
+  detail::Uninterruptible::reset();
   active_crash_context = nullptr;
   std::atomic_signal_fence(std::memory_order_seq_cst);
   is_handling_signal = false;
   siglongjmp(*context.recovery, 1);
 }
 
-bool is_overdue(const CrashMarker& marker) {
-  return marker.overdue_step.load(std::memory_order_relaxed) == marker.steps.load(std::memory_order_relaxed);
+/// Returns false if the watchdog's signal is stale, or if the next one should be awaited.
+bool should_time_out(CrashContext& context) {
+  constexpr int max_postponements = 8;  // The encoder iterates over the user's ranges, which may be endless.
+  const CrashMarker& marker = *context.marker;
+  if (marker.overdue_step.load(std::memory_order_relaxed) != marker.steps.load(std::memory_order_relaxed)) return false;
+  return !detail::Uninterruptible::is_active() || ++context.postponements > max_postponements;
 }
 
 void on_crash_signal(int signal, siginfo_t* info, void* registers) {
   CrashContext* const context = thread_signal_stack != nullptr ? active_crash_context : nullptr;
   if (signal == timeout_signal) {
-    if (context == nullptr || is_handling_signal || !is_overdue(*context->marker)) return;
+    if (context == nullptr || is_handling_signal || !should_time_out(*context)) return;
   } else {
     if (nested_fault != nullptr) siglongjmp(*nested_fault, 1);
     const bool is_external = info->si_code <= 0 && info->si_pid != getpid();

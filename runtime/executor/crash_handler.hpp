@@ -30,6 +30,7 @@ struct CrashContext {
   const Application* application = nullptr;
   CrashMarker* marker = nullptr;
   sigjmp_buf* recovery = nullptr;  ///< Where to continue after a failure. If null, a failure ends the process.
+  int postponements = 0;           ///< The watchdog's signals that arrived in an Uninterruptible section.
 
   // The failure. The executor resets `signal` and `cause` after a recovery.
   int signal = 0;

@@ -59,6 +59,7 @@ bool InvocationMonitor::try_query(const QueryCall& call, TimeLimit limit) {
   marker_.limit.store(limit, std::memory_order_relaxed);
   sigjmp_buf recovery;
   context_.recovery = &recovery;
+  context_.postponements = 0;
   if (sigsetjmp(recovery, 0) == 0) {
     enter({.key = call.context.self().key,
            .actor_type = call.context.self().type,

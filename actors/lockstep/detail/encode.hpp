@@ -24,6 +24,7 @@
 #include "lockstep/detail/message.hpp"
 #include "lockstep/detail/scalar_table.hpp"
 #include "lockstep/detail/table_encoder.hpp"
+#include "lockstep/detail/uninterruptible.hpp"
 #include "lockstep/trap.hpp"
 
 namespace lockstep {
@@ -97,6 +98,7 @@ class MessageBuilder {
       layout.write(block_.data(), args...);
       return {block_.data(), layout.bytes()};
     } else {
+      const detail::Uninterruptible section;
       fbs::FlatWriter& fbb = builder();
       in_use_ = true;
       detail::TableEncoder(fbb, scratch_, max_bytes_).finish<M>(args...);

@@ -5,11 +5,13 @@
 #include <cstring>
 
 #include "lockstep/detail/assert.hpp"
+#include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
 
 void Overflow::append(std::uint64_t offset, std::uint64_t bytes) {
   constexpr std::uint64_t first_extent_bytes = 16U << 10U;
+  const detail::Uninterruptible section;
   if (extents_.empty()) add_extent(first_extent_bytes);
   if (bytes > extents_.back().size - extents_.back().used) add_extent(std::max(bytes, used_bytes_));
   Extent& last = extents_.back();

@@ -106,6 +106,8 @@ struct Faulty {
   }
 
   void on(const Probe& probe, lockstep::Query& query) const {
+    lockstep::Vector<std::int64_t> temporary;
+    temporary.resize(10'000);
     misbehave(probe.how()->string_view());
     query.reply<Counts>(beats, skipped_calls);
   }

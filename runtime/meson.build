@@ -39,6 +39,7 @@ runtime_sources = files(
   'executor/actor_directory.cpp',
   'executor/actor_host.cpp',
   'executor/backtrace.cpp',
+  'executor/symbolizer.cpp',
   'executor/call_manager.cpp',
   'executor/crash_handler.cpp',
   'executor/crash_markers.cpp',

@@ -15,3 +15,7 @@ if get_option('precompiled')
       compile_args: ['-include', 'base/pch/lib@0@.a.p/@0@.hpp'.format(name)]))
   endforeach
 endif
+
+# Replaces pch_dep for actor code, which `lint`, `replay gdb` and backtraces map to source lines. The libraries need no
+# debug information. g++ cannot combine -g with a header that was precompiled without it.
+debug_info_dep = declare_dependency(compile_args: '-g')

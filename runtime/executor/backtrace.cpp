@@ -1,19 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "runtime/executor/backtrace.hpp"
 
-#include <cxxabi.h>
 #include <dlfcn.h>
-#include <dwarf.h>
-#include <elfutils/libdwfl.h>
 #include <execinfo.h>
 #include <fmt/format.h>
 #include <unistd.h>
 #include <unwind.h>
 
 #include <algorithm>
-#include <cstdlib>
-#include <memory>
 #include <span>
+
+#include "runtime/executor/symbolizer.hpp"
 
 // The linker defines these bounds of the executable's code.
 extern "C" const char __executable_start;  // NOLINT(bugprone-reserved-identifier)
@@ -32,70 +29,13 @@ bool is_in_executable(std::uintptr_t address) {
          address < reinterpret_cast<std::uintptr_t>(&etext);
 }
 
-std::string demangled(const char* name) {
-  if (name == nullptr) return "??";
-  char* const plain = name[0] == '_' ? abi::__cxa_demangle(name, nullptr, nullptr, nullptr) : nullptr;
-  std::string text = plain != nullptr ? plain : name;
-  std::free(plain);
-  return text;
-}
-
-std::string source_position(const char* file, Dwarf_Word line) {
-  return file == nullptr ? "" : fmt::format(" at {}:{}", file, line);
-}
-
-/// Returns the position of the call that the compiler replaced with `inlined`.
-std::string call_position(Dwarf_Die& unit, Dwarf_Die& inlined) {
-  Dwarf_Attribute attribute;
-  Dwarf_Files* files = nullptr;
-  Dwarf_Word file = 0;
-  Dwarf_Word line = 0;
-  if (dwarf_getsrcfiles(&unit, &files, nullptr) != 0 ||
-      dwarf_formudata(dwarf_attr(&inlined, DW_AT_call_file, &attribute), &file) != 0 ||
-      dwarf_formudata(dwarf_attr(&inlined, DW_AT_call_line, &attribute), &line) != 0)
-    return "";
-  return source_position(dwarf_filesrc(files, file, nullptr, nullptr), line);
-}
-
-/// Appends a line for each function that is inlined at `address`. Returns the position in the enclosing function.
-std::string append_inlined(Dwarf_Die& unit, Dwarf_Addr address, std::size_t number, std::string& text) {
-  Dwarf_Line* const row = dwarf_getsrc_die(&unit, address);
-  int line = 0;
-  if (row == nullptr || dwarf_lineno(row, &line) != 0) return "";
-  std::string position = source_position(dwarf_linesrc(row, nullptr, nullptr), static_cast<Dwarf_Word>(line));
-  Dwarf_Die* innermost = nullptr;
-  Dwarf_Die* scopes = nullptr;
-  const int count = dwarf_getscopes(&unit, address, &innermost) > 0 ? dwarf_getscopes_die(innermost, &scopes) : 0;
-  for (Dwarf_Die& scope : std::span(scopes, static_cast<std::size_t>(std::max(count, 0)))) {
-    if (dwarf_tag(&scope) != DW_TAG_inlined_subroutine) continue;
-    Dwarf_Attribute attribute;
-    const char* const name = dwarf_formstring(dwarf_attr_integrate(&scope, DW_AT_linkage_name, &attribute));
-    text += fmt::format("\n    #{} {} [inlined]{}", number, demangled(name != nullptr ? name : dwarf_diename(&scope)),
-                        position);
-    position = call_position(unit, scope);
+void append_stack_frame(Symbolizer& symbolizer, std::uintptr_t address, std::size_t number, std::string& text) {
+  std::vector<SourceFrame> frames = symbolizer.frames(address);
+  for (SourceFrame& frame : frames) {
+    if (&frame != &frames.back()) frame.function += " [inlined]";
+    text += fmt::format("\n    #{} {}", number, frame.text());
   }
-  std::free(innermost);
-  std::free(scopes);
-  return position;
-}
-
-void append_stack_frame(Dwfl* session, Dwarf_Addr address, std::size_t number, std::string& text) {
-  Dwfl_Module* const object = dwfl_addrmodule(session, address);
-  if (object == nullptr) {
-    text += fmt::format("\n    #{} {:#x}", number, address);
-    return;
-  }
-  // Search all compilation units, because clang does not emit the address index that libdw would use.
-  Dwarf_Addr bias = 0;
-  Dwarf_Die* unit = dwfl_module_nextcu(object, nullptr, &bias);
-  while (unit != nullptr && dwarf_haspc(unit, address - bias) != 1) unit = dwfl_module_nextcu(object, unit, &bias);
-  std::string position = unit == nullptr ? "" : append_inlined(*unit, address - bias, number, text);
-  if (position.empty()) {
-    Dwarf_Addr start = 0;
-    const char* const file = dwfl_module_info(object, nullptr, &start, nullptr, nullptr, nullptr, nullptr, nullptr);
-    position = fmt::format(" in {}+{:#x}", file, address - start);
-  }
-  text += fmt::format("\n    #{} {}{}", number, demangled(dwfl_module_addrname(object, address)), position);
+  if (frames.back().file.empty()) text += " in " + symbolizer.object_position(address);
 }
 
 }  // namespace
@@ -158,22 +98,11 @@ std::size_t Backtrace::library_depth() const {
 }
 
 std::string Backtrace::text() const {
-  // Separate debug files are not used, because searching for them can involve the network.
-  static constexpr Dwfl_Callbacks callbacks{
-      .find_elf = dwfl_linux_proc_find_elf,
-      .find_debuginfo = [](Dwfl_Module*, void**, const char*, Dwarf_Addr, const char*, const char*, GElf_Word,
-                           char**) { return -1; },
-      .section_address = nullptr,
-      .debuginfo_path = nullptr};
-  const std::unique_ptr<Dwfl, void (*)(Dwfl*)> session(dwfl_begin(&callbacks), dwfl_end);
-  if (session != nullptr) {
-    dwfl_linux_proc_report(session.get(), getpid());
-    dwfl_report_end(session.get(), nullptr, nullptr);
-  }
+  Symbolizer symbolizer;
   std::string lines;
   for (std::size_t i = 0; i < count_; ++i) {
     // A return address follows the call instruction, and so may belong to the next source line.
-    append_stack_frame(session.get(), frames_[i].address - (i == 0 ? 0 : 1), i, lines);
+    append_stack_frame(symbolizer, frames_[i].address - (i == 0 ? 0 : 1), i, lines);
     if (lines.contains(" lockstep::ActorHost::")) break;  // No outer frame is user code.
   }
   return lines;

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Maps code addresses of this process to functions and source lines, using libdw. Allocates memory and reads files.
+/// Not thread-safe.
+
+#include <cstdint>
+#include <memory>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace lockstep {
+
+/// A position in a function, which may be inlined.
+struct SourceFrame {
+  std::string function = {};  ///< Demangled. Can include a return type, template arguments and parameters.
+  std::string file = {};      ///< Empty without debug information.
+  std::uint32_t line = 0;
+  std::uint32_t column = 0;
+
+  /// Returns true for a function of the standard library, fmt, FlatBuffers or lockstep.
+  [[nodiscard]] bool is_library() const;
+  /// Returns "FUNCTION at FILE:LINE", or only the function.
+  [[nodiscard]] std::string text() const;
+};
+
+/// Returns the readable form of a symbol name.
+[[nodiscard]] std::string demangled(const char* symbol);
+/// Removes the return type, template arguments and parameters from a demangled name.
+[[nodiscard]] std::string qualified_name(std::string_view function);
+
+class Symbolizer {
+ public:
+  Symbolizer();
+  ~Symbolizer();
+
+  /// Returns the functions that are inlined at `address`, innermost first, and then the function that contains them.
+  /// The result is never empty. For a return address, pass the address minus one.
+  [[nodiscard]] std::vector<SourceFrame> frames(std::uintptr_t address);
+  /// Returns "FILE+OFFSET" for the executable or shared library that contains `address`.
+  [[nodiscard]] std::string object_position(std::uintptr_t address) const;
+
+ private:
+  struct Index;
+  std::unique_ptr<Index> index_;
+};
+
+}  // namespace lockstep

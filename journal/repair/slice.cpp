@@ -31,10 +31,12 @@ class SliceWriter {
   Result<void> fill_directory();
   Result<void> choose_start();
   Result<void> select_snapshot();
+  Result<void> start_at(const SnapshotReader& snapshot);
   Result<void> write_batches();
   Result<void> begin_segment(std::uint64_t schema_id);
   Result<void> end_segment();
   Result<void> copy_roots();
+  Result<void> copy_skips();
   Result<void> write_hard_state();
 
   Disk& disk_;
@@ -66,31 +68,35 @@ Result<void> SliceWriter::select_snapshot() {
     const std::string path = request_.from + "/" + snapshot_name(index);
     auto snapshot = SnapshotReader::open(disk_, path);
     if (!snapshot || snapshot->header().seq >= request_.first_seq || !verify_snapshot(disk_, path)) continue;
-    auto reader = JournalReader::open(disk_, request_.from, index + 1);
-    if (!reader || reader->position().chain != snapshot->header().chain) continue;
-    snapshot_ = snapshot->header();
-    snapshot_digest_ = snapshot->digest();
-    reader_.emplace(std::move(*reader));
-    return {};
+    if (start_at(*snapshot)) return {};
   }
   return {};
 }
 
+Result<void> SliceWriter::start_at(const SnapshotReader& snapshot) {
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, snapshot.header().index + 1));
+  if (reader.position().chain != snapshot.header().chain)
+    return fail(ErrorCode::incompatible,
+                fmt::format("the journal in {} does not continue from {}", request_.from, snapshot.path()));
+  snapshot_ = snapshot.header();
+  snapshot_digest_ = snapshot.digest();
+  reader_.emplace(std::move(reader));
+  return {};
+}
+
 Result<void> SliceWriter::choose_start() {
-  if (request_.with_snapshot) LOCKSTEP_TRY(select_snapshot());
-  if (!snapshot_) {
-    reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0)));
+  reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk_, request_.from, 0)));
+  if (request_.write_snapshot) {
+    const std::uint64_t index = LOCKSTEP_TRY(request_.write_snapshot());
+    const auto written = LOCKSTEP_TRY(SnapshotReader::open(disk_, request_.to + "/" + snapshot_name(index)));
+    return start_at(written);
   }
-  const bool unpruned = reader_->hard_state().oldest_segment_id == 1;
-  if (snapshot_ || (unpruned && request_.first_seq <= 1)) return {};
-  if (!request_.with_snapshot)
-    return fail(ErrorCode::usage,
-                fmt::format("a journal copy starting at seq {} needs a snapshot; add --with-snapshot or start at seq 1",
-                            request_.first_seq));
-  if (unpruned) return {};
+  LOCKSTEP_TRY(select_snapshot());
+  if (snapshot_ || reader_->hard_state().oldest_segment_id == 1) return {};
   return fail(ErrorCode::incomplete,
-              fmt::format("{} has no valid snapshot before seq {}, and the start of the journal was pruned",
-                          request_.from, request_.first_seq));
+              fmt::format("{} has no valid snapshot before seq {}, and the journal was pruned up to seq {}; start the "
+                          "range after a snapshot that `lockstep snapshot list` shows",
+                          request_.from, request_.first_seq, reader_->position().seq));
 }
 
 Result<void> SliceWriter::begin_segment(std::uint64_t schema_id) {
@@ -129,18 +135,11 @@ Result<void> SliceWriter::write_batches() {
   position_ = reader_->position();
   slice_.before = position_;
   has_skips_ = (reader_->hard_state().flags & hard_state_has_skips) != 0;
-  bool ended = false;
   for (;;) {
     const auto batch = LOCKSTEP_TRY(reader_->next());
     if (!batch) break;
     const BatchHeader& header = *batch->header;
-    ended = ended || header.first_seq > request_.last_seq;
-    if (ended && !has_skips_) break;
-    if (ended) {
-      const auto skipped = skipped_by(*batch);
-      if (skipped && skipped->batch > slice_.before.index && skipped->batch <= position_.index) ++slice_.skips_left_out;
-      continue;
-    }
+    if (header.first_seq > request_.last_seq) break;
     const bool full = segment_ != nullptr && segment_->remaining_bytes() < block_total_bytes(header.payload_bytes);
     if (full || header.schema_id != schema_id_) LOCKSTEP_TRY(end_segment());
     if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(header.schema_id));
@@ -168,6 +167,15 @@ Result<void> SliceWriter::copy_roots() {
   return log.sync();
 }
 
+/// Stores the skips of the copied batches as files, because their journal records can come after the range.
+Result<void> SliceWriter::copy_skips() {
+  const Skips skips = LOCKSTEP_TRY(read_skips(disk_, request_.from, has_skips_));
+  for (const InvocationId& id : skips.all)
+    if (id.batch > slice_.before.index && id.batch <= slice_.last.index)
+      LOCKSTEP_TRY(store_skip(disk_, request_.to, id));
+  return {};
+}
+
 Result<void> SliceWriter::write_hard_state() {
   const HardState& source = reader_->hard_state();
   HardState state;
@@ -192,22 +200,24 @@ Result<void> SliceWriter::write_hard_state() {
 }
 
 Result<void> SliceWriter::fill_directory() {
+  LOCKSTEP_TRY(choose_start());
+  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Only an unpruned journal starts at segment 1.
   LOCKSTEP_TRY(write_batches());
-  if (snapshot_) {
+  if (snapshot_ && !request_.write_snapshot) {
     const std::string name = snapshot_name(snapshot_->index);
     LOCKSTEP_TRY(copy_file(disk_, request_.from + "/" + name, request_.to, name));
   }
   LOCKSTEP_TRY(copy_roots());
+  LOCKSTEP_TRY(copy_skips());
   // Write the hard state last, once all other files are durable: it marks the directory as a complete journal.
   LOCKSTEP_TRY(disk_.sync_directory(request_.to));
   return write_hard_state();
 }
 
 Result<Slice> SliceWriter::run() {
-  LOCKSTEP_TRY(choose_start());
+  LOCKSTEP_TRY(load_hard_state(disk_, request_.from));  // Reject an invalid source before creating anything.
   NewDirectoryGuard directories(disk_, request_.to);
   LOCKSTEP_TRY(make_directory());
-  oldest_segment_id_ = reader_->position().index == 0 ? 1 : 2;  // Only an unpruned journal starts at segment 1.
   auto filled = fill_directory();
   if (filled) {
     directories.keep();

@@ -9,6 +9,7 @@
 #include "journal/format/directory.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
+#include "journal/repair/skips.hpp"
 #include "journal/testing/journal_run.hpp"
 #include "journal/testing/memory_disk.hpp"
 
@@ -70,17 +71,18 @@ TEST_CASE("a range copied from a cluster member's journal opens only as a standa
   CHECK(recover(disk, {.directory = "out", .replica_id = 0, .create = false, .seed = 1}));
 }
 
-TEST_CASE("copying a journal range that starts after seq 1 requires a snapshot") {
+TEST_CASE("a copied range keeps the skips of its own batches") {
   Source source;
-  check_error(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50}), ErrorCode::usage,
-              "--with-snapshot");
-  CHECK_FALSE(source.disk.open("out/hardstate", OpenMode::read));
+  const InvocationId inside{17, 0, 1};
+  REQUIRE(store_skip(source.disk, "in", inside));
+  REQUIRE(store_skip(source.disk, "in", {18, 0, 1}));
+  REQUIRE(cut_slice(source.disk, {.from = "in", .to = "out", .last_seq = 50}));
+  CHECK(must(read_skips(source.disk, "out")).all == std::vector{inside});
 }
 
-TEST_CASE("copying a journal range starts at the first batch if a snapshot is requested but none exists") {
+TEST_CASE("copying a journal range starts at the first batch if no snapshot exists") {
   Source source;
-  const auto slice =
-      must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50, .with_snapshot = true}));
+  const auto slice = must(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 10, .last_seq = 50}));
   CHECK(slice.before.index == 0);
   CHECK_FALSE(slice.snapshot);
 }
@@ -89,8 +91,8 @@ TEST_CASE("copying a journal range rejects a non-empty destination or an empty r
   Source source;
   CHECK_FALSE(cut_slice(source.disk, {.from = "in", .to = "in"}));
   CHECK(read_and_compare(source.disk, "in", source.history).value() == 40);
-  const auto rejected = must_fail(
-      cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600, .with_snapshot = true}));
+  const auto rejected =
+      must_fail(cut_slice(source.disk, {.from = "in", .to = "out", .first_seq = 500, .last_seq = 600}));
   CHECK(rejected.message.find("has no batch at or after seq 500") != std::string::npos);
   CHECK_FALSE(source.disk.list("out"));
 }

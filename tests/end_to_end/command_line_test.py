@@ -448,7 +448,7 @@ def failed_commands_leave_no_files():
         node.stop()
     fails(7, ["No such file"], lockstep, "snapshot", "restore", snapshot, "--data", created, "--journal", work + "/never")
     fails(2, ["Redis"], bank, "serve", "--data", created, *any_ports, *with_resp)
-    fails(2, ["no batch"], lockstep, "journal", "cut", first, "99999999..999999999", "--with-snapshot", "-o", created)
+    fails(2, ["no batch"], lockstep, "journal", "cut", first, "99999999..999999999", "-o", created)
     assert not os.path.exists(work + "/created")
     # Existing directories and unrelated files are kept.
     os.makedirs(created)

@@ -93,7 +93,7 @@ def cut_and_replay(data, work):
         node.stop()
     run(bank, "replay", "verify", "--data", part)
 
-    run(lockstep, "journal", "cut", data, "500..600", "-o", work + "/rejected", status=2)
+    assert run_json(lockstep, "journal", "cut", data, "500..600", "-o", work + "/no-snapshot")["first_seq"] == 1
     run(lockstep, "journal", "cut", data, "-o", part, status=2)
     assert contents(data) == before, "journal cut modified its source"
 
@@ -110,7 +110,7 @@ def cut_after_snapshot(work):
         load(node, 100)  # Ensures that the range below ends before the last batch.
         node.stop()
     last = info(data)["last_seq"]
-    cut = run_json(lockstep, "journal", "cut", data, f"{last - 1500}..{last - 500}", "-o", out, "--with-snapshot")
+    cut = run_json(lockstep, "journal", "cut", data, f"{last - 1500}..{last - 500}", "-o", out)
     assert cut["snapshot"] and 1 < cut["first_seq"] <= last - 1500 and last - 501 <= cut["last_seq"] < last, cut
     assert info(out)["first_batch"] == cut["snapshot"] + 1
     run(bank, "replay", "verify", "--data", out)

@@ -49,7 +49,7 @@ def back_up(cluster, i, backup):
     cluster.start(i)
     # The new program reproduces the recorded hashes only from the snapshot onwards.
     run(cluster.program, "replay", "verify", "--data", backup, status=1)
-    run(lockstep, "journal", "cut", backup, "--range=-1..end", "--with-snapshot", "-o", backup + "-cut")
+    run(lockstep, "journal", "cut", backup, "--range=-1..end", "-o", backup + "-cut")
     run(cluster.program, "replay", "verify", "--data", backup + "-cut")
 
 

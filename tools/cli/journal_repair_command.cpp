@@ -29,7 +29,6 @@ struct JournalCutOptions {
   std::string from;
   std::string to;
   std::string range;
-  bool with_snapshot = false;
   bool json = false;
 };
 
@@ -96,11 +95,8 @@ Result<Slice> cut(const JournalCutOptions& options) {
     last_seq = info.last.seq;
   }
   const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
-  auto slice = cut_slice(disk, {.from = options.from,
-                                .to = options.to,
-                                .first_seq = range.first,
-                                .last_seq = range.last,
-                                .with_snapshot = options.with_snapshot});
+  auto slice =
+      cut_slice(disk, {.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last});
   if (slice && !options.range.empty() && slice->last.seq < range.last)
     fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
                options.range);
@@ -121,11 +117,6 @@ ExitCode journal_repair_command(const JournalRepairOptions& options) {
 ExitCode journal_cut_command(const JournalCutOptions& options) {
   const auto slice = cut(options);
   if (!slice) return report(slice.error());
-  if (slice->skips_left_out > 0)
-    fmt::print(stderr,
-               "lockstep: the copy omits {} after its range; replaying it will execute messages that "
-               "`lockstep skip` had excluded\n",
-               pluralize(slice->skips_left_out, "skip record"));
   if (options.json) {
     nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
                        {"from", options.from},
@@ -158,7 +149,6 @@ void add_journal_cut(cli::Command parent) {
   command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
   command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
   command.text("-o,--out", &options->to, "Directory to create").required();
-  command.flag("--with-snapshot", &options->with_snapshot, "Include the newest snapshot before A and start from it");
   command.json_flag(&options->json);
 }
 

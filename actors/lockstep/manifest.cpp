@@ -3,7 +3,6 @@
 
 #include <flatbuffers/reflection.h>
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <cstring>
@@ -155,7 +154,9 @@ std::string summarize_changes(const Manifest& before, const Manifest& after) {
     changes.resize(max_listed);
     changes.push_back(fmt::format("`manifest diff` lists all {} differences", all));
   }
-  return fmt::format("{}", fmt::join(changes, "; "));
+  std::string summary;
+  for (const std::string& change : changes) summary += (summary.empty() ? "" : "; ") + change;
+  return summary;
 }
 
 }  // namespace lockstep

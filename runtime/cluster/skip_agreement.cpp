@@ -2,7 +2,6 @@
 #include "runtime/cluster/skip_agreement.hpp"
 
 #include <fmt/format.h>
-#include <fmt/ranges.h>
 
 #include <algorithm>
 #include <utility>
@@ -53,11 +52,11 @@ void SkipAgreement::begin_proposal() {
 
 void SkipAgreement::count_answers() {
   const consensus::Membership& members = parts_.engine.membership();
-  std::vector<consensus::NodeId> silent;
+  std::string silent;
   std::size_t votes = 0;
   for (const consensus::Member& member : members) {
     if (!proposal_->agreed.contains(member.id)) {
-      silent.push_back(member.id);
+      silent += fmt::format("{}node {}", silent.empty() ? "" : " and ", member.id);
     } else if (member.role == consensus::MemberRole::voter) {
       ++votes;
     }
@@ -65,8 +64,8 @@ void SkipAgreement::count_answers() {
   if (!silent.empty() && parts_.state.now_ms() < proposal_->deadline_ms) return;
   const bool has_majority = votes > consensus::voter_count(members) / 2;
   if (has_majority && (silent.empty() || proposal_->ignore_unreachable)) return end_proposal(adopt(proposal_->id));
-  end_proposal(fail(ErrorCode::incomplete, fmt::format("node {} did not answer and may have executed invocation {}; {}",
-                                                       fmt::join(silent, " and node "), proposal_->id.text(),
+  end_proposal(fail(ErrorCode::incomplete, fmt::format("{} did not answer and may have executed invocation {}; {}",
+                                                       silent, proposal_->id.text(),
                                                        has_majority ? "start all members, or pass --ignore-unreachable"
                                                                     : "start at least a majority of the voters")));
 }

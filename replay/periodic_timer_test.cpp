@@ -114,7 +114,8 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
     std::ignore = host.reject(host.take_timer(host.timers().pop(), now_ns).value(), home, TrapKind::skipped);
     return host.earliest_deadline_ns();
   };
-  ActorHost original(app, genesis, 0, 1);
+  InvocationMonitor monitor(app, genesis.shards, {});
+  ActorHost original(app, genesis, 0, 1, monitor);
   MessageBuilder builder(64);
   std::ignore = original.deliver(
       {.target = ticker, .message_type = message_id<Bump>, .payload = builder.encode<Bump>(100)}, home, 1);
@@ -125,7 +126,7 @@ TEST_CASE("a periodic timer survives a skipped firing and a restore from its act
     std::ranges::copy(image, to.begin());
     return {};
   };
-  ActorHost restored(app, genesis, 0, 1);
+  ActorHost restored(app, genesis, 0, 1, monitor);
   REQUIRE(restored.restore_arena(home.shard, ticker.type, ticker.key, image.size(), fill));
   CHECK(skip_firing(restored) == 300);
 }

@@ -86,7 +86,7 @@ TEST_CASE("a rejected request returns its error code and keeps the connection op
   const auto rejected = must_fail(client.collect(number));
   CHECK(rejected.kind == Kind::rejected);
   CHECK(rejected.code == wire::WireError::unknown_type);
-  CHECK(rejected.message.find("no handler matches") != std::string::npos);
+  CHECK(rejected.message.find("does not accept this message") != std::string::npos);
   CHECK(client.request<Deposit>(ref<Teller>(1), std::uint64_t{1}, std::int64_t{1}).has_value());
 }
 

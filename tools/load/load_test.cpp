@@ -144,7 +144,7 @@ TEST_CASE_FIXTURE(Served, "the load generator counts rejected requests separatel
   CHECK(result.rejected == 100);
   CHECK(result.replied == 900);
   CHECK(result.complete());
-  CHECK(result.first_error.find("no handler matches") != std::string::npos);
+  CHECK(result.first_error.find("does not accept this message") != std::string::npos);
   const auto report = nlohmann::json::parse(load_json(options, result));
   CHECK(report["schema"] == "lockstep.bench/1");
   CHECK(report["rejected"] == 100);

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 replay_sources = files(
-  'checked_replay.cpp',
   'hash_compare.cpp',
   'hash_response.cpp',
   'replay.cpp',
@@ -17,6 +16,18 @@ replay_sources = files(
   'shadow_image.cpp',
   'test_kit.cpp',
   'write_checker.cpp',
+  'history/actor_path.cpp',
+  'history/causal_links.cpp',
+  'history/change_tracker.cpp',
+  'history/data_directory.cpp',
+  'history/delivery_record.cpp',
+  'history/full_replay.cpp',
+  'history/invocation_record.cpp',
+  'history/invocation_recorder.cpp',
+  'history/position.cpp',
+  'history/replayer.cpp',
+  'history/touched_diff.cpp',
+  'history/verification.cpp',
 )
 replay_deps = [runtime_dep, json_dep, openssl_dep]
 replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep])

@@ -3,10 +3,40 @@
 
 #include <fmt/format.h>
 
+#include "journal/format/hard_state.hpp"
+
 namespace lockstep {
 
+Result<RecordedRoots> RecordedRoots::open(Disk& disk, const std::string& directory, std::uint64_t window) {
+  RecordedRoots roots(HashLogContent{});
+  if (!LOCKSTEP_TRY(has_hash_log(disk, directory))) return roots;
+  auto content = read_hash_log(disk, directory, 0, window);
+  if (!content && (content.error().code == ErrorCode::corrupt || content.error().code == ErrorCode::incomplete)) {
+    roots.unreadable_ = content.error().message;
+    return roots;
+  }
+  roots.content_ = LOCKSTEP_TRY(std::move(content));
+  const auto state = LOCKSTEP_TRY(load_hard_state(disk, directory));
+  LOCKSTEP_TRY(check_owner(roots.content_.header, directory + "/" + hash_log_name, state.cluster_id, state.replica_id));
+  roots.disk_ = &disk;
+  roots.directory_ = directory;
+  roots.window_ = window;
+  roots.unreadable_ = describe_torn(roots.content_, directory);
+  return roots;
+}
+
+/// Moves to the next entry. Consecutive windows overlap by one entry, so that the order of all entries is checked.
+Result<void> RecordedRoots::advance() {
+  if (++next_ != window_) return {};
+  window_start_ += window_ - 1;
+  content_ = LOCKSTEP_TRY(read_hash_log(*disk_, directory_, window_start_, window_));
+  next_ = content_.entries.empty() ? 0 : 1;
+  unreadable_ = describe_torn(content_, directory_);
+  return {};
+}
+
 Result<void> RecordedRoots::begin_at(const Checkpoint& restored) {
-  while (next_ < content_.entries.size() && content_.entries[next_].index < restored.batch) ++next_;
+  while (next_ < content_.entries.size() && content_.entries[next_].index < restored.batch) LOCKSTEP_TRY(advance());
   return compare_end(restored);
 }
 
@@ -35,12 +65,13 @@ Result<void> RecordedRoots::compare_end(const Checkpoint& now) {
 
 /// Advances to the first hash log entry at or after `batch`. Fails if it passes a checkpoint that the replay lacks.
 Result<void> RecordedRoots::pass(std::uint64_t batch) {
-  for (; next_ < content_.entries.size() && content_.entries[next_].index < batch; ++next_) {
+  while (next_ < content_.entries.size() && content_.entries[next_].index < batch) {
     const HashEntry& then = content_.entries[next_];
     if (then.kind == HashKind::checkpoint && then.index > last_equal_batch_)
       return fail(ErrorCode::diverged,
                   fmt::format("replay diverged: batch {} was a checkpoint in the recorded run but is not now; {}",
                               then.index, last_equal()));
+    LOCKSTEP_TRY(advance());
   }
   return {};
 }

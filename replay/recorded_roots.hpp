@@ -18,6 +18,9 @@ namespace lockstep {
 class RecordedRoots {
  public:
   explicit RecordedRoots(HashLogContent content) : content_(std::move(content)) {}
+  /// Reads the hash log of a directory `window` entries at a time. A missing or corrupt log is not an error.
+  [[nodiscard]] static Result<RecordedRoots> open(Disk& disk, const std::string& directory,
+                                                  std::uint64_t window = 4096);
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.
   [[nodiscard]] Result<void> begin_at(const Checkpoint& restored);
@@ -31,12 +34,24 @@ class RecordedRoots {
   [[nodiscard]] std::uint64_t not_recorded() const { return not_recorded_; }
   /// Returns the last matching batch. The hashes are cumulative, so all earlier batches match too.
   [[nodiscard]] std::uint64_t last_equal_batch() const { return last_equal_batch_; }
+  /// Returns the first batch, from the one last compared on, that has a recorded hash. Returns 0 if there is none.
+  [[nodiscard]] std::uint64_t next_batch() const {
+    return next_ == content_.entries.size() ? 0 : content_.entries[next_].index;
+  }
+  /// Describes the part of the hash log that was found to be unreadable, if any.
+  [[nodiscard]] const std::string& unreadable() const { return unreadable_; }
 
  private:
+  [[nodiscard]] Result<void> advance();
   [[nodiscard]] Result<void> pass(std::uint64_t batch);
   [[nodiscard]] Result<void> compare_entry(const HashEntry& then, const Checkpoint& now);
   [[nodiscard]] std::string last_equal() const;
 
+  Disk* disk_ = nullptr;  ///< Null if content_ is the whole log.
+  std::string directory_;
+  std::uint64_t window_ = 0;
+  std::uint64_t window_start_ = 0;  ///< Number of entries before content_.
+  std::string unreadable_;
   HashLogContent content_;
   std::size_t next_ = 0;  ///< Index of the next entry to compare.
   std::uint64_t compared_ = 0;

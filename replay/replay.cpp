@@ -3,7 +3,6 @@
 
 #include <fmt/format.h>
 
-#include <cstring>
 #include <memory>
 #include <thread>
 #include <vector>
@@ -19,48 +18,31 @@ class Feed {
   Feed(JournalReader& reader, BatchPool& pool, const ReplaySettings& options)
       : reader_(reader),
         pool_(pool),
-        stop_before_seq_(options.stop_before_seq),
         last_index_(options.last_index),
         last_(batch_at(options.from)),
         at_end_(last_.index >= options.last_index) {}
 
-  Result<int> poll_once() {
+  Result<int> poll_once(int max_batches) {
     int fed = 0;
-    while (!at_end_ && fed < batches_per_poll && pool_.can_open(last_.index + 1)) {
-      const auto batch = reader_.next();
-      if (!batch && ends_before_corruption(batch.error())) {
+    while (!at_end_ && fed < max_batches && pool_.can_open(last_.index + 1)) {
+      const auto batch = LOCKSTEP_TRY(reader_.next());
+      if (!batch) {
         at_end_ = true;
         break;
       }
-      if (!batch) return std::unexpected(batch.error());
-      if (!*batch || (stop_before_seq_ != 0 && holds_or_follows((*batch)->header, stop_before_seq_))) {
-        at_end_ = true;
-        break;
-      }
-      LOCKSTEP_TRY(take(**batch));
+      LOCKSTEP_TRY(take(*batch));
       ++fed;
       at_end_ = last_.index >= last_index_;
     }
     return fed;
   }
 
+  void stop() { at_end_ = true; }
   [[nodiscard]] bool at_end() const { return at_end_; }
   [[nodiscard]] const BatchHeader& last() const { return last_; }
   [[nodiscard]] std::uint64_t journal_bytes() const { return journal_bytes_; }
 
  private:
-  static constexpr int batches_per_poll = 8;
-
-  static bool holds_or_follows(const BatchHeader* header, std::uint64_t seq) {
-    return header->first_seq + header->record_count > seq;
-  }
-
-  /// Returns true if `error` is corruption after the requested range.
-  [[nodiscard]] bool ends_before_corruption(const Error& error) const {
-    return stop_before_seq_ != 0 && error.code == ErrorCode::corrupt &&
-           last_.first_seq + last_.record_count >= stop_before_seq_;
-  }
-
   Result<void> take(const BatchView& batch) {
     if (batch.payload.size() > pool_.max_batch_bytes())
       return fail(ErrorCode::usage,
@@ -68,17 +50,12 @@ class Feed {
                               batch.header->index, batch.payload.size(), pool_.max_batch_bytes()));
     last_ = *batch.header;
     journal_bytes_ += block_total_bytes(last_.payload_bytes);
-    std::memcpy(pool_.payload(last_.index), batch.payload.data(), batch.payload.size());
-    pool_.header(last_.index) = last_;
-    pool_.publish_sealed(last_.index);
-    pool_.written().publish(last_.index);
-    pool_.committed().publish(last_.index);
+    pool_.add_committed(batch);
     return {};
   }
 
   JournalReader& reader_;
   BatchPool& pool_;
-  std::uint64_t stop_before_seq_;
   std::uint64_t last_index_;
   BatchHeader last_;
   std::uint64_t journal_bytes_ = 0;
@@ -148,7 +125,8 @@ Result<ReplayResult> replay_journal(JournalReader& reader, Execution& execution,
   Feed feed(reader, execution.pool(), options);
   ExecutorThreads executor_threads(execution, clock, options.own_threads);
   while (!feed.at_end() || execution.pool().executed_by_all() < feed.last().index) {
-    const auto fed = LOCKSTEP_TRY(feed.poll_once());
+    if (options.is_done && options.is_done()) feed.stop();
+    const auto fed = LOCKSTEP_TRY(feed.poll_once(options.is_done ? 1 : 8));
     executor_threads.poll_once(fed > 0);
     for (std::uint32_t p = 0; p < options.perimeters; ++p) execution.discard_replies(p);
     LOCKSTEP_TRY(take_checkpoints(execution, options, run));

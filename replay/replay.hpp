@@ -21,13 +21,15 @@ namespace lockstep {
 struct ReplaySettings {
   bool own_threads = true;                ///< If true, each executor gets a thread; otherwise all run on the caller's.
   JournalPosition from;                   ///< Start position; zero means before batch 1.
-  std::uint64_t stop_before_seq = 0;      ///< Stop before the batch containing this sequence number; 0 for no limit.
   std::uint64_t last_index = UINT64_MAX;  ///< Stop after this batch, usually the commit index.
   std::uint32_t perimeters = 0;           ///< Number of client I/O threads. Replay discards the replies sent to them.
   /// Optional. Called for each checkpoint in order. An error aborts the replay.
   std::function<Result<void>(const Checkpoint&)> on_checkpoint;
   /// Optional. Called periodically with the current seq. Returning false aborts with ErrorCode::incomplete.
   std::function<bool(std::uint64_t)> on_progress;
+  /// Optional. Called before each batch. Once it returns true, the replay ends after the batches that were already
+  /// read.
+  std::function<bool()> is_done;
 };
 
 struct ReplayResult {

@@ -16,9 +16,8 @@ Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& app
   return made;
 }
 
-Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, StartFrom from) {
-  auto choice = LOCKSTEP_TRY(choose_snapshot(
-      disk, directory, from == StartFrom::earliest ? SnapshotPreference::first_batch : SnapshotPreference::newest));
+Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index) {
+  auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory, last_index));
   for (const std::string& why : choice.skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
   ReplayStart start;
   if (!choice.snapshot) {

@@ -1,10 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
-/// Chooses where replay starts. Startup uses the newest snapshot, for speed. Offline replay verifies as much as
-/// possible, so it starts at the first batch, or at the oldest snapshot if the journal was pruned.
-///
-/// Blocking, read-only and single-threaded.
+/// Chooses where replay starts. Blocking, read-only and single-threaded.
 
 #include <memory>
 #include <optional>
@@ -28,9 +25,8 @@ struct ReplayStart {
                                                              Execution::Options options);
 };
 
-enum class StartFrom { newest_snapshot, earliest };
-
-/// Finds the snapshot or batch to start from. Logs and skips corrupt snapshots. Does not modify the directory.
-[[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, StartFrom from);
+/// Finds the snapshot or batch to start from, as choose_snapshot() does. Logs and skips corrupt snapshots.
+[[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory,
+                                                    std::uint64_t last_index = UINT64_MAX);
 
 }  // namespace lockstep

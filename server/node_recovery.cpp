@@ -56,7 +56,7 @@ Result<void> check_before_recovery(const NodeEnvironment& env, bool has_gaps, Pr
   if (has_gaps) {
     genesis = genesis_for_repair(env);
   } else {
-    replay_start.emplace(LOCKSTEP_TRY(find_replay_start(disk, config.data, StartFrom::newest_snapshot)));
+    replay_start.emplace(LOCKSTEP_TRY(find_replay_start(disk, config.data)));
     genesis = replay_start->genesis.value_or(first_genesis(env));
   }
   LOCKSTEP_TRY(check_application(env.application, genesis, disk, config.data));

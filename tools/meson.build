@@ -21,6 +21,7 @@ tools_sources = files(
 
   'cli/bench_command.cpp',
   'cli/command_line.cpp',
+  'cli/history_output.cpp',
   'cli/doctor/host_report.cpp',
   'cli/doctor/host_tuning.cpp',
   'cli/journal_dump_command.cpp',

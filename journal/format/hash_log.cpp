@@ -100,17 +100,20 @@ Result<Beginning> read_beginning(Disk& disk, FileId file, const std::string& pat
 }
 
 /// Returns the entries before the first invalid one.
-std::vector<HashEntry> read_entries(Disk& disk, FileId file) {
+std::vector<HashEntry> read_entries(Disk& disk, FileId file, std::uint64_t first = 0,
+                                    std::uint64_t limit = UINT64_MAX) {
   std::vector<HashEntry> entries;
   AlignedBuffer piece(piece_bytes);
   for (;;) {
-    const std::size_t whole = read_past_errors(disk, file, offset_of(entries.size()), piece.span()) / sizeof(HashEntry);
+    const std::size_t whole =
+        read_past_errors(disk, file, offset_of(first + entries.size()), piece.span()) / sizeof(HashEntry);
     for (std::size_t i = 0; i < whole; ++i) {
       HashEntry entry;
       std::memcpy(&entry, piece.data() + i * sizeof entry, sizeof entry);
       const bool ascends = entries.empty() || entry.index >= entries.back().index;
       if (entry.checksum != checksum_of(entry) || !ascends) return entries;
       entries.push_back(entry);
+      if (entries.size() == limit) return entries;
     }
     if (whole * sizeof(HashEntry) < piece.size()) return entries;
   }
@@ -214,7 +217,8 @@ const HashEntry* HashLogContent::find(std::uint64_t index) const {
   return found == entries.end() || found->index != index ? nullptr : &*found;
 }
 
-Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
+Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory, std::uint64_t first,
+                                     std::uint64_t limit) {
   const std::string path = directory + "/" + hash_log_name;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
   const auto beginning = LOCKSTEP_TRY(read_beginning(disk, file.id(), path));
@@ -225,9 +229,11 @@ Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory) {
             "{} is empty, probably after a crash during its creation; start a node on the directory to recreate it",
             path));
   LOCKSTEP_TRY(check_header(beginning.header, path));
-  HashLogContent content{.header = beginning.header, .entries = read_entries(disk, file.id())};
+  // Read the size first, so that entries that a running node appends do not count as torn.
   const auto bytes = LOCKSTEP_TRY(disk.size(file.id()));
-  content.torn_bytes = bytes - std::min(bytes, offset_of(content.entries.size()));
+  HashLogContent content{.header = beginning.header, .entries = read_entries(disk, file.id(), first, limit)};
+  if (content.entries.size() < limit)
+    content.torn_bytes = bytes - std::min(bytes, offset_of(first + content.entries.size()));
   return content;
 }
 
@@ -273,8 +279,8 @@ Result<void> check_owner(const HashLogHeader& header, const std::string& path, c
           path, header.cluster_id.hex(), header.replica_id, cluster_id.hex(), replica_id));
 }
 
-Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
-                                                   const ClusterId& cluster_id, std::uint64_t replica_id) {
+Result<std::optional<HashEntry>> last_hash_entry(Disk& disk, const std::string& directory, const ClusterId& cluster_id,
+                                                 std::uint64_t replica_id, std::uint32_t flags) {
   if (!LOCKSTEP_TRY(has_hash_log(disk, directory))) return std::nullopt;
   const std::string path = directory + "/" + hash_log_name;
   const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
@@ -286,7 +292,7 @@ Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string
   const bool is_foreign =
       checked ? !check_owner(header, path, cluster_id, replica_id) : checked.error().code == ErrorCode::incompatible;
   if (is_foreign) return std::nullopt;
-  return last_entry_with(disk, file.id(), hash_entry_durable);
+  return last_entry_with(disk, file.id(), flags);
 }
 
 std::string describe_torn(const HashLogContent& content, const std::string& directory) {

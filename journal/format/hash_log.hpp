@@ -119,8 +119,10 @@ struct HashLogContent {
   /// Returns the entry for a batch, or null.
   [[nodiscard]] const HashEntry* find(std::uint64_t index) const;
 };
-/// Reads the whole log. Fails with ErrorCode::incomplete if a crash during creation left the file empty.
-[[nodiscard]] Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory);
+/// Reads at most `limit` entries, after skipping `first`. Sets `torn_bytes` only if it finds fewer entries.
+/// Fails with ErrorCode::incomplete if a crash during creation left the file empty.
+[[nodiscard]] Result<HashLogContent> read_hash_log(Disk& disk, const std::string& directory, std::uint64_t first = 0,
+                                                   std::uint64_t limit = UINT64_MAX);
 [[nodiscard]] Result<bool> has_hash_log(Disk& disk, const std::string& directory);
 /// Returns the entries of a directory's hash log, or none if it is missing or empty. Fails if the log belongs to
 /// another node. Also fails, instead of returning a partial result, if the log is corrupt before `last_index`.
@@ -133,9 +135,16 @@ struct HashLogContent {
 /// Fails with ErrorCode::incompatible if the log belongs to another cluster or replica.
 [[nodiscard]] Result<void> check_owner(const HashLogHeader& header, const std::string& path,
                                        const ClusterId& cluster_id, std::uint64_t replica_id);
-/// Returns the last valid entry that marks its batch as durable. Ignores a hash log that belongs to another node.
-[[nodiscard]] Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
-                                                                 const ClusterId& cluster_id, std::uint64_t replica_id);
+/// Returns the last valid entry that has all of `flags`. Ignores a hash log that belongs to another node.
+[[nodiscard]] Result<std::optional<HashEntry>> last_hash_entry(Disk& disk, const std::string& directory,
+                                                               const ClusterId& cluster_id, std::uint64_t replica_id,
+                                                               std::uint32_t flags);
+/// Returns the last valid entry that marks its batch as durable.
+[[nodiscard]] inline Result<std::optional<HashEntry>> last_durable_root(Disk& disk, const std::string& directory,
+                                                                        const ClusterId& cluster_id,
+                                                                        std::uint64_t replica_id) {
+  return last_hash_entry(disk, directory, cluster_id, replica_id, hash_entry_durable);
+}
 /// Describes the log's corrupt tail in one line. Returns an empty string if there is none.
 [[nodiscard]] std::string describe_torn(const HashLogContent& content, const std::string& directory);
 

@@ -153,12 +153,13 @@ Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std
                           directory, snapshot.index + 1));
 }
 
-Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, SnapshotPreference preference) {
+Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory, std::uint64_t last_index) {
   const auto whole = LOCKSTEP_TRY(begins_at_first_batch(disk, directory));
   SnapshotChoice choice;
-  if (whole && preference == SnapshotPreference::first_batch) return choice;
   auto found = LOCKSTEP_TRY(list_snapshots(disk, directory));
-  if (preference == SnapshotPreference::first_batch) std::ranges::reverse(found);
+  const auto later = std::ranges::rotate(found, std::ranges::lower_bound(found, last_index, std::greater{}));
+  std::ranges::reverse(later);
+  if (whole) found.erase(later.begin(), later.end());
   put_unconfirmed_last(disk, directory, whole, found);
   for (const std::uint64_t index : found) {
     const std::string path = directory + "/" + snapshot_name(index);

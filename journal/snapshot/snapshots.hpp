@@ -36,13 +36,9 @@ struct SnapshotChoice {
 [[nodiscard]] Result<std::vector<std::uint64_t>> segments_after_snapshot(Disk& disk, const std::string& directory,
                                                                          const SnapshotHeader& snapshot);
 
-enum class SnapshotPreference {
-  newest,       ///< Start from the newest snapshot, to replay as little as possible.
-  first_batch,  ///< Replay as much as possible: from batch 1, or else from the oldest snapshot.
-};
-/// Selects the snapshot to start from. Call after recover(). On a cluster member, snapshots not yet recorded in the
-/// hard state are tried last.
+/// Selects the newest snapshot up to batch `last_index`, or else the earliest possible start. Call after recover().
+/// On a cluster member, snapshots not yet recorded in the hard state are tried last.
 [[nodiscard]] Result<SnapshotChoice> choose_snapshot(Disk& disk, const std::string& directory,
-                                                     SnapshotPreference preference = SnapshotPreference::newest);
+                                                     std::uint64_t last_index = UINT64_MAX);
 
 }  // namespace lockstep

@@ -12,7 +12,8 @@ namespace lockstep {
 namespace {
 
 Region allocate_slabs(const BatchPool::Options& options) {
-  auto memory = Region::allocate(std::size_t{options.slabs} * options.max_batch_bytes, "batch pool");
+  const std::size_t bytes = std::size_t{options.slabs} * options.max_batch_bytes;
+  auto memory = options.sparse ? Region::reserve(bytes, "batch pool") : Region::allocate(bytes, "batch pool");
   if (!memory) throw std::bad_alloc();
   return std::move(*memory);
 }
@@ -42,6 +43,15 @@ bool BatchPool::can_open(std::uint64_t index) {
   if (index - read_index_ <= options_.slabs) return true;
   read_index_ = std::min(written_.read(), executed_by_all());
   return index - read_index_ <= options_.slabs;
+}
+
+void BatchPool::add_committed(const BatchView& batch) {
+  const std::uint64_t index = batch.header->index;
+  std::ranges::copy(batch.payload, payload(index));
+  header(index) = *batch.header;
+  publish_sealed(index);
+  written_.publish(index);
+  committed_.publish(index);
 }
 
 void BatchPool::truncate(std::uint64_t index) {

@@ -38,6 +38,7 @@ class BatchPool {
     std::uint32_t max_batch_bytes = 256 * 1024;  ///< Payload limit; a multiple of 4096.
     std::uint32_t executors = 1;
     std::uint64_t last_index = 0;  ///< Last recovered batch; the initial value of every cursor.
+    bool sparse = false;           ///< Only the used part of each buffer takes memory. Disables huge pages.
   };
 
   /// Allocates all memory up front, on huge pages if available. Throws std::bad_alloc on failure.
@@ -88,6 +89,9 @@ class BatchPool {
   [[nodiscard]] SharedCursor& executed(std::uint32_t i) { return executed_[i]; }
   /// Returns the index of the last batch that every executor has finished.
   [[nodiscard]] std::uint64_t executed_by_all() const;
+
+  /// Copies a committed batch from a journal into the pool. can_open() must be true for the batch.
+  void add_committed(const BatchView& batch);
 
  private:
   static constexpr std::size_t slab_alignment = 4096;

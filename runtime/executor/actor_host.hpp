@@ -58,6 +58,8 @@ class ActorHost {
   /// Returns the earliest deadline of any live timer, or INT64_MAX.
   [[nodiscard]] std::int64_t earliest_deadline_ns();
   [[nodiscard]] TimerIndex& timers() { return timers_; }
+  /// Returns the timers that the latest handler set.
+  [[nodiscard]] std::span<const StagedTimer> new_timers() const { return stage_.timers(); }
 
   /// Deletes the actors that called Context::stop(). Call at the end of each batch, before hashing the state.
   void remove_stopped();

@@ -24,7 +24,7 @@ struct Delivery {
   MessageRole role = MessageRole::plain;
   bool is_timer = false;
   TrapKind failure = TrapKind::none;  ///< The callee's trap, if this is the outcome of a failed call.
-  std::uint64_t call = 0;             ///< Id of the call within the calling actor, unless `role` is plain.
+  std::uint64_t call = 0;             ///< Id of the call within the calling actor, or of the timer that fired.
 
   /// Returns true for the outcome of a call. `message_type` is then that of the request, and `payload` is the answer.
   [[nodiscard]] bool is_outcome() const { return role == MessageRole::outcome || role == MessageRole::retry; }

@@ -33,7 +33,7 @@ std::string gib(std::uint64_t bytes) {
 
 std::uint64_t Execution::memory_bytes(const Application& application, const Genesis& genesis, const Options& options) {
   const std::uint64_t executors = options.executors;
-  std::uint64_t bytes = std::uint64_t{options.slabs} * options.max_batch_bytes;
+  std::uint64_t bytes = options.sparse_slabs ? 0 : std::uint64_t{options.slabs} * options.max_batch_bytes;
   bytes += executors * options.perimeters * (reply_ring_bytes + query_ring_bytes);
   if (application.has_sends()) bytes += executors * (executors - 1) * message_ring_bytes;
   bytes += executors * 2 * genesis.message_bytes;  // Each executor encodes a message and then stages a copy.
@@ -60,7 +60,8 @@ Execution::Execution(const Application& application, const Genesis& genesis, con
       pool_({.slabs = options.slabs,
              .max_batch_bytes = options.max_batch_bytes,
              .executors = options.executors,
-             .last_index = options.last_index}),
+             .last_index = options.last_index,
+             .sparse = options.sparse_slabs}),
       collector_(genesis.shards, options.executors, genesis_digest(genesis)),
       due_(options.executors) {
   if (options.executors > 1 && application.has_sends())

@@ -38,6 +38,7 @@ class Execution {
     /// Snapshot settings for each executor. A `quota_bytes` of 0 disables snapshots.
     SnapshotCapture::Options capture{.quota_bytes = 0};
     std::uint64_t last_index = 0;  ///< Batch index of the snapshot to restore(), or 0.
+    bool sparse_slabs = false;     ///< See BatchPool::Options::sparse.
   };
 
   /// Checks that the host has enough memory, because the constructor aborts otherwise. The error
@@ -62,6 +63,7 @@ class Execution {
   [[nodiscard]] std::uint32_t executors() const { return options_.executors; }
   [[nodiscard]] ExecutorAgent& agent(std::uint32_t executor) { return *agents_[executor]; }
   [[nodiscard]] const Executor& executor(std::uint32_t executor) const { return *executors_[executor]; }
+  [[nodiscard]] Executor& executor(std::uint32_t executor) { return *executors_[executor]; }
   [[nodiscard]] TrapReporter& traps(std::uint32_t executor) { return executors_[executor]->traps(); }
   /// Returns the sum of Executor::stuck_calls(). Thread-safe.
   [[nodiscard]] std::uint64_t stuck_calls() const {

@@ -37,7 +37,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
     take_snapshot_ = take_snapshot;
     begin(batch);
   }
-  while (router_.flush() && advance()) {
+  while (!is_paused_ && router_.flush() && advance()) {
     ++progress_;
     if (phase_ != Phase::idle) continue;
     router_.publish();
@@ -117,6 +117,7 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
   std::optional<Delivery> timer = host_.take_timer(entry, batch_.first_time_ns);
   if (!timer) return;
   timer->is_timer = true;
+  timer->call = static_cast<std::uint64_t>(entry.id);
   timer->cause_seq = batch_.first_seq;
   timer->stamp_ns = batch_.first_time_ns;
   const Home home = home_of(timer->target, options_.genesis.shards);
@@ -141,7 +142,9 @@ bool Executor::run_records() {
       case RecordKind::membership:
         break;
     }
-    if (!router_.flush()) return false;
+    if (record->header->seq == pause_seq_) [[unlikely]]
+      is_paused_ = true;
+    if (is_paused_ || !router_.flush()) return false;
   }
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
   return true;
@@ -182,7 +185,7 @@ bool Executor::run_messages() {
   while (next_message_ < entries.size()) {
     const Mailbox::Entry& entry = entries[next_message_++];
     accept_frame(entry.shard, entry.frame(), entry.effect->cause_time_ns);
-    if (!router_.flush()) return false;
+    if (is_paused_ || !router_.flush()) return false;
   }
   router_.clear_received();
   phase_ = backlog_.empty() ? Phase::close_pass : Phase::backlog;
@@ -354,9 +357,8 @@ void Executor::deliver_frame(std::span<const std::byte> frame, std::int64_t stam
 }
 
 /// Runs the handler and returns its effects.
-std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Home& home) {
+inline std::span<const std::byte> Executor::invoke(const InvocationId& id, const Delivery& delivery, const Home& home) {
   ++progress_;
-  const InvocationId id = monitor_.next_id(home.shard);
   if (monitor_.is_skipped(id)) return host_.reject(delivery, home, TrapKind::skipped);
   monitor_.enter({id, delivery.target.key, delivery.cause_seq, delivery.target.type, delivery.message_type,
                   invocation_kind(delivery)});
@@ -364,6 +366,34 @@ std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Hom
   monitor_.leave();
   ++handlers_run_;
   return effects;
+}
+
+std::span<const std::byte> Executor::deliver(const Delivery& delivery, const Home& home) {
+  if (is_observed_) [[unlikely]]
+    return deliver_observed(delivery, home);
+  return invoke(monitor_.next_id(home.shard), delivery, home);
+}
+
+std::span<const std::byte> Executor::deliver_observed(const Delivery& delivery, const Home& home) {
+  const ObservedDelivery observed{monitor_.next_id(home.shard), invocation_kind(delivery), batch_round_, delivery,
+                                  host_};
+  if (observer_ != nullptr) observer_->begin_delivery(observed);
+  const std::span<const std::byte> effects = invoke(observed.id, delivery, home);
+  if (observer_ != nullptr) observer_->end_delivery(observed, effects);
+  is_paused_ = observed.id == pause_invocation_;
+  return effects;
+}
+
+void Executor::observe_deliveries(DeliveryObserver* observer) {
+  observer_ = observer;
+  is_observed_ = observer_ != nullptr || pause_invocation_.is_valid();
+}
+
+void Executor::pause_after(std::uint64_t seq, const InvocationId& invocation) {
+  pause_seq_ = seq;
+  pause_invocation_ = invocation;
+  is_paused_ = false;
+  observe_deliveries(observer_);
 }
 
 /// Returns an empty reply, because the client expects a reply to every request.

@@ -28,6 +28,7 @@
 #include "runtime/executor/actor_host.hpp"
 #include "runtime/executor/actor_messages.hpp"
 #include "runtime/executor/backlog.hpp"
+#include "runtime/executor/delivery_observer.hpp"
 #include "runtime/executor/effect_router.hpp"
 #include "runtime/executor/invocation_monitor.hpp"
 #include "runtime/executor/session_manager.hpp"
@@ -71,6 +72,13 @@ class Executor {
 
   /// Sets the sink for Context::log(). Null (the default) disables logging. Call between batches.
   void log_to(LogSink* sink) { host_.log_to(sink); }
+
+  /// Sets the observer of all invocations, which may be null. Call only between handlers.
+  void observe_deliveries(DeliveryObserver* observer);
+  /// Ends the current pause, and makes step() pause after record `seq` or after `invocation`. Zeros mean no pause.
+  void pause_after(std::uint64_t seq, const InvocationId& invocation);
+  [[nodiscard]] bool is_paused() const { return is_paused_; }
+  [[nodiscard]] bool has_backlog() const { return !backlog_.empty(); }
 
   /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
@@ -136,6 +144,8 @@ class Executor {
   void publish_due();
 
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home);
+  [[nodiscard]] std::span<const std::byte> invoke(const InvocationId& id, const Delivery& delivery, const Home& home);
+  [[nodiscard, gnu::noinline]] std::span<const std::byte> deliver_observed(const Delivery& delivery, const Home& home);
   void deliver_frame(std::span<const std::byte> frame, std::int64_t stamp_ns);
   [[nodiscard]] std::span<const std::byte> empty_reply(std::uint64_t route, std::uint64_t request);
 
@@ -156,6 +166,13 @@ class Executor {
   std::size_t next_due_ = 0;
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
+
+  // Used only by offline tools.
+  DeliveryObserver* observer_ = nullptr;
+  InvocationId pause_invocation_;
+  std::uint64_t pause_seq_ = 0;
+  bool is_observed_ = false;  // There is an observer_ or a pause_invocation_.
+  bool is_paused_ = false;
 
   EffectHeader empty_reply_;
   std::int64_t executed_ns_ = 0;

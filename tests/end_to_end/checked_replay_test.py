@@ -33,5 +33,5 @@ with tempfile.TemporaryDirectory() as work:
     write = run_json(poison, "replay", "verify", *checked, "--executors", "3", status=1)["untracked_write"]
     seq = write.pop("seq")
     assert write == {"actor": "adder/1", "message": "poison.Add", "field": "scratch[0]"}, write
-    run_json(poison, "replay", "until", str(seq), *checked)
-    fails(1, report, poison, "replay", "until", str(seq + 1), *checked)
+    run_json(poison, "replay", "run", "--to", str(seq - 1), *checked)
+    fails(1, report, poison, "replay", "run", "--to", str(seq), *checked)

@@ -40,7 +40,6 @@ def usage_and_help():
     fails(2, ["missing command", "journal, hash"], lockstep)
     fails(2, ["--executors: ", "0 to 64"], bank, "serve", "--data", "x", "--executors", "1000")
     fails(2, ["--spin-us: "], bank, "serve", "--data", "x", "--spin-us", "abc")
-    fails(2, ["at least 1"], bank, "replay", "until", "0", "--data", "x")
     fails(2, ["Redis"], bank, "serve", "--data", work + "/never2", *with_resp)
     for public in ("0.0.0.0:0", "[::]:0", "192.168.1.1:9000"):
         fails(2, ["loopback", "ssh -L"], bank, "serve", "--data", work + "/never3", "--admin", public)
@@ -55,7 +54,7 @@ def numbers():
     """Numbers must be plain decimals in range. They are never wrapped, clamped or read as octal."""
     too_large = str(2**64)
     bench = ["bench", "--connect", "127.0.0.1:1"]
-    for option in (["replay", "until", "--data", "x"], ["replay", "run", "--data", "x", "--executors"],
+    for option in (["replay", "run", "--data", "x", "--executors"],
                    ["journal", "dump", "x", "--limit"], ["journal", "follow", "x", "--limit"],
                    ["journal", "follow", "x", "--last"], ["hash", "show", "x", "--at"],
                    ["hash", "compare", "x", "y", "--timeout-ms"], ["snapshot", "take", "127.0.0.1:1", "--timeout-ms"],
@@ -198,13 +197,8 @@ def replay_and_dump():
     first = work + "/first"
     verified = run_json(bank, "replay", "verify", "--data", first)
     assert verified["verdict"] == "equal" and verified["compared"] > 0, verified
-    until = run_json(bank, "replay", "until", "500", "--data", first)
-    assert 0 < until["seq"] < 500 and not until["journal_ends_before"], until
-    for beyond, ends_before in ((verified["seq"] + 1, False), (999999999, True)):
-        until = run_json(bank, "replay", "until", str(beyond), "--data", first)
-        assert until["seq"] == verified["seq"] and until["journal_ends_before"] == ends_before, until
-        message = f"end of the journal at seq {verified['seq']:,}, before seq {beyond:,}"
-        assert (message in run(bank, "replay", "until", str(beyond), "--data", first)) == ends_before, message
+    assert 500 <= run_json(bank, "replay", "run", "--to", "500", "--data", first)["seq"] < verified["seq"]
+    fails(2, [f"to seq {verified['seq']} "], bank, "replay", "run", "--to", "999999999", "--data", first)
     fails(4, ["a different application"], kv, "replay", "run", "--data", first)
     fails(4, ["a different application"], kv, "serve", "--data", first, *any_ports)
     lines = run(lockstep, "journal", "dump", first, "2..300", "--json").splitlines()
@@ -378,12 +372,12 @@ def valid_records_remain_readable(corrupt, segment):
     assert done.returncode == 3 and segment in done.stderr and "cannot be read;" not in done.stderr, done.stderr
     assert [json.loads(line)["seq"] for line in done.stdout.splitlines()] == whole
     # A replay that stops before the corruption succeeds.
-    intact = run_json(bank, "replay", "until", str(lost[0]), "--data", work + "/first")
-    done = capture(bank, "replay", "until", str(lost[0]), "--data", corrupt, "--json")
+    intact = run_json(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", work + "/first")
+    done = capture(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", corrupt, "--json")
     assert done.returncode == 0 and "corrupt after the replayed range" in done.stderr and segment in done.stderr, done
     until = json.loads(done.stdout)
     assert until["seq"] == lost[0] - 1 and until["root"] == intact["root"], (until, intact)
-    fails(3, [segment], bank, "replay", "until", str(lost[0] + 1), "--data", corrupt)
+    fails(3, [segment], bank, "replay", "run", "--to", str(lost[0]), "--data", corrupt)
     if lost[0] > 1:
         run(lockstep, "journal", "dump", corrupt, f"1..{lost[0]}")
 
@@ -401,7 +395,7 @@ def invalid_data_directories():
     shutil.copytree(work + "/first", partial)
     os.unlink(partial + "/hardstate")
     reading = [[bank, "replay", "run", "--data"], [bank, "replay", "verify", "--data"],
-               [bank, "replay", "until", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
+               [bank, "replay", "run", "--to", "5", "--data"], [lockstep, "journal", "info"], [lockstep, "journal", "verify"],
                [lockstep, "journal", "dump"], [lockstep, "journal", "follow"], [lockstep, "journal", "repair"],
                [lockstep, "journal", "cut", "-o", work + "/never-cut"], [lockstep, "skip", "5.0.1", "--data"]]
     for command in reading:

@@ -12,37 +12,10 @@
 #include "lockstep/detail/key.hpp"
 #include "lockstep/detail/map_node.hpp"
 #include "lockstep/detail/state_text.hpp"
+#include "lockstep/detail/stored_containers.hpp"
 
 namespace lockstep::detail {
 namespace {
-
-// The inline bytes of each container, for the layout versions that reader_kind() accepts.
-struct StoredString {
-  static constexpr std::uint32_t inline_bytes = 12;
-  std::uint32_t size;
-  Link data;  // A short string stores its characters from here on.
-  std::uint32_t capacity, zero;
-};
-struct StoredVector {
-  Link data;
-  std::uint32_t size, capacity, zero;
-};
-struct StoredRing {
-  Link data;
-  std::uint32_t head, size, log2_capacity;
-};
-struct StoredPool {
-  Link directory;
-  std::uint32_t slots, free, size, base_generation, zero;
-};
-struct StoredMap {
-  Link root, first, last;
-  std::uint32_t size;
-};
-struct StoredHashMap {
-  Link directory;
-  std::uint32_t buckets, size, first_hash;
-};
 
 // Pool and HashMap store their slots in segments that double in size. A directory block links the segments.
 constexpr std::uint64_t first_segment_slots = 8;
@@ -50,8 +23,18 @@ constexpr std::uint64_t directory_links = 28;
 constexpr std::uint64_t slot_prefix_bytes = 8;  // Precedes a Pool object or a HashMap entry.
 constexpr std::uint32_t max_tree_levels = 32;
 
-StateReader::Kind reader_kind(const StateType& type) {
-  using Kind = StateReader::Kind;
+std::uint64_t pool_slot_bytes(const StateType& object) {
+  return round_up(round_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
+}
+
+std::string_view key_bytes(const StateView& key) {
+  StateWalk walk;
+  return StateReader(key, walk).bytes();
+}
+
+}  // namespace
+
+StateReader::Kind StateReader::kind_of(const StateType& type) {
   static constexpr std::pair<std::string_view, Kind> kinds[] = {
       {"int", Kind::number},      {"uint", Kind::number},        {"struct", Kind::structure},
       {"bool", Kind::number},     {"fixed", Kind::number},       {"float", Kind::number},
@@ -65,16 +48,10 @@ StateReader::Kind reader_kind(const StateType& type) {
       fmt::format("cannot read container format {}; use the version of lockstep that wrote it", type.kind));
 }
 
-std::uint64_t pool_slot_bytes(const StateType& object) {
-  return round_up(round_up(slot_prefix_bytes, object.alignment) + object.bytes, alignof(std::uint32_t));
+StateView StateReader::in_image(StateView view, std::span<const std::byte> image) {
+  view.image_ = image;
+  return view;
 }
-
-std::string_view key_bytes(const StateView& key) {
-  StateWalk walk;
-  return StateReader(key, walk).bytes();
-}
-
-}  // namespace
 
 void StateReader::require(bool condition, const char* fault) const {
   if (condition) return;
@@ -102,7 +79,7 @@ Header StateReader::header() const {
 }
 
 StateReader::StateReader(const StateView& view, StateWalk& walk)
-    : view_(view), walk_(walk), type_(stored_type(view.descriptor(), view.type())), kind_(reader_kind(type_)) {
+    : view_(view), walk_(walk), type_(stored_type(view.descriptor(), view.type())), kind_(kind_of(type_)) {
   visit_storage();
 }
 
@@ -111,13 +88,23 @@ std::uint64_t StateReader::follow(Link link) const {
   return std::uint64_t{link.units} << 4;
 }
 
-/// Checks a block of `count` bytes, adds it to the traversal and returns its offset.
-std::uint64_t StateReader::visit_block(Link link, std::uint64_t count) const {
+/// Returns true if the traversal does not follow the link at offset `link_at`.
+bool StateReader::skips(std::uint64_t link_at) const {
+  if (walk_.touched == nullptr || !walk_.touched->within(link_at, sizeof(Link)).empty()) return false;
+  walk_.skipped_links += hash_fixed_key(&link_at, sizeof link_at);
+  return true;
+}
+
+/// Checks the block of `count` bytes that the link at `link_at` refers to, adds it to the traversal and returns its
+/// offset.
+std::uint64_t StateReader::visit_block(std::uint64_t link_at, std::uint64_t count) const {
   if (count == 0) return 0;
-  const std::uint64_t offset = follow(link);
+  const std::uint64_t offset = follow(load<Link>(link_at));
   walk_.visited_bytes += read(offset, count).size();
   require(walk_.visited_bytes <= view_.image_.size(), "blocks overlap or form a cycle");
-  if (walk_.target - offset < class_bytes(size_class(static_cast<std::uint32_t>(count)))) walk_.met_target = true;
+  const std::uint64_t block_bytes = class_bytes(size_class(static_cast<std::uint32_t>(count)));
+  if (walk_.target - offset < block_bytes) walk_.met_target = true;
+  if (walk_.blocks != nullptr) walk_.blocks->push_back({offset, block_bytes, link_at});
   return offset;
 }
 
@@ -127,38 +114,54 @@ void StateReader::visit_storage() const {
     const auto text = header<StoredString>();
     if (text.size <= StoredString::inline_bytes) return;
     require(text.size <= text.capacity, "the size exceeds the capacity");
-    visit_block(text.data, text.capacity);
+    visit_block(view_.offset_ + offsetof(StoredString, data), text.capacity);
   } else if (kind_ == Kind::vector) {
     const auto list = header<StoredVector>();
     require(list.size <= list.capacity, "the size exceeds the capacity");
-    visit_block(list.data, std::uint64_t{list.capacity} * part(0).bytes);
+    visit_block(view_.offset_, std::uint64_t{list.capacity} * part(0).bytes);
   } else if (kind_ == Kind::ring) {
     const auto queue = header<StoredRing>();
     require(queue.log2_capacity < 32, "the capacity is invalid");
     const std::uint64_t capacity = queue.data.is_null() ? 0 : 1U << queue.log2_capacity;
     require(queue.size <= capacity, "the size exceeds the capacity");
-    visit_block(queue.data, capacity * part(0).bytes);
-  } else if (kind_ == Kind::pool) {
-    visit_segments(header<StoredPool>().directory, header<StoredPool>().slots, pool_slot_bytes(part(0)));
-  } else if (kind_ == Kind::hash_map) {
-    visit_segments(header<StoredHashMap>().directory, header<StoredHashMap>().buckets, sizeof(Link));
+    visit_block(view_.offset_, capacity * part(0).bytes);
+  } else if (kind_ == Kind::pool || kind_ == Kind::hash_map) {
+    visit_segments();
   }
 }
 
-void StateReader::visit_segments(Link directory, std::uint64_t slots, std::uint64_t slot_bytes) const {
-  if (slots == 0) return;
-  std::uint64_t link_at = visit_block(directory, directory_links * sizeof(Link));
-  for (std::uint64_t count = first_segment_slots; count - first_segment_slots < slots; count *= 2) {
-    visit_block(load<Link>(link_at), count * slot_bytes);
+void StateReader::visit_segments() const {
+  if (slots() == 0) return;
+  std::uint64_t link_at = visit_block(view_.offset_, directory_links * sizeof(Link));
+  for (std::uint64_t count = first_segment_slots; count - first_segment_slots < slots(); count *= 2) {
+    visit_block(link_at, count * slot_bytes());
     link_at += sizeof(Link);
   }
 }
 
-std::uint64_t StateReader::segment_slot(Link directory, std::uint64_t index, std::uint64_t slot_bytes) const {
+std::uint64_t StateReader::storage() const {
+  return kind_ == Kind::array ? view_.offset_ : std::uint64_t{load<Link>(view_.offset_).units} << 4;
+}
+
+std::uint32_t StateReader::front() const {
+  return kind_ == Kind::ring ? header<StoredRing>().head : 0;
+}
+
+std::uint64_t StateReader::slots() const {
+  if (kind_ == Kind::ring) return size() == 0 ? 0 : 1U << header<StoredRing>().log2_capacity;
+  if (kind_ == Kind::hash_map) return header<StoredHashMap>().buckets;
+  return kind_ == Kind::pool ? header<StoredPool>().slots : size();
+}
+
+std::uint64_t StateReader::slot_bytes() const {
+  if (kind_ == Kind::hash_map) return sizeof(Link);
+  return kind_ == Kind::pool ? pool_slot_bytes(part(0)) : part(0).bytes;
+}
+
+std::uint64_t StateReader::slot_offset(std::uint64_t index) const {
   const std::uint64_t count = std::bit_floor(index + first_segment_slots);
   const auto segment = static_cast<std::uint64_t>(std::countr_zero(count / first_segment_slots));
-  return follow(load<Link>(follow(directory) + segment * sizeof(Link))) +
-         (index + first_segment_slots - count) * slot_bytes;
+  return follow(load<Link>(storage() + segment * sizeof(Link))) + (index + first_segment_slots - count) * slot_bytes();
 }
 
 const StateType& StateReader::part(std::size_t index) const {
@@ -227,7 +230,7 @@ std::optional<StateEntry> StateReader::at(std::uint64_t index) const {
 std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
   const auto stored = header<StoredPool>();
   if (index >= stored.slots) return std::nullopt;
-  const std::uint64_t slot = segment_slot(stored.directory, index, pool_slot_bytes(part(0)));
+  const std::uint64_t slot = slot_offset(index);
   const auto generation = load<std::uint32_t>(slot);
   if (generation % 2 == 0) return std::nullopt;
   return StateEntry{.value = child(0, slot + round_up(slot_prefix_bytes, part(0).alignment)),
@@ -236,42 +239,48 @@ std::optional<StateEntry> StateReader::pool_slot(std::uint64_t index) const {
 }
 
 /// Returns the map entry in a block that holds `prefix_bytes`, a key and a value.
-StateEntry StateReader::visit_pair(Link link, std::uint64_t prefix_bytes) const {
+StateEntry StateReader::visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const {
   const std::uint64_t key_at = round_up(prefix_bytes, std::max(part(0).alignment, part(1).alignment));
   const std::uint64_t value_at = round_up(key_at + part(0).bytes, part(1).alignment);
-  const std::uint64_t block = visit_block(link, value_at + part(1).bytes);
+  const std::uint64_t block = visit_block(link_at, value_at + part(1).bytes);
   return {.value = child(1, block + value_at), .key = child(0, block + key_at)};
 }
 
 /// Visits the entries of a subtree or, if `key` is not null, only those of the leaf that may hold the key.
-bool StateReader::visit_tree(Link link, std::uint32_t parent_level, const std::string_view* key,
+bool StateReader::visit_tree(std::uint64_t link_at, std::uint32_t parent_level, const std::string_view* key,
                              const Visit& visit) const {
   constexpr std::uint64_t labels_at = offsetof(MapLeaf, labels);
-  const auto node = load<MapLeaf>(follow(link));  // An inner node is larger and starts with the same fields.
+  // An inner node is larger than a leaf and starts with the same fields.
+  const auto node = load<MapLeaf>(follow(load<Link>(link_at)));
   require(node.level < parent_level, "tree nodes form a cycle");
   const std::uint64_t capacity = node.level == 0 ? MapLeaf::capacity : map_inner_capacity(part(0).bytes);
   require(node.count <= capacity, "a tree node has too many entries");
   if (node.level == 0) {
-    visit_block(link, sizeof(MapLeaf));
-    return std::all_of(node.links, node.links + node.count, [&](Link entry) { return visit(visit_pair(entry, 0)); });
+    std::uint64_t entry = visit_block(link_at, sizeof(MapLeaf)) + offsetof(MapLeaf, links);
+    for (std::uint64_t i = 0; i < node.count; ++i, entry += sizeof(Link)) {
+      if (!skips(entry) && !visit(visit_pair(entry, 0))) return false;
+    }
+    return true;
   }
   const std::uint64_t links_at = round_up(labels_at + capacity * part(0).bytes, alignof(Link));
-  const std::uint64_t block = visit_block(link, links_at + capacity * sizeof(Link));
+  const std::uint64_t block = visit_block(link_at, links_at + capacity * sizeof(Link));
   for (std::uint64_t i = 0; i < node.count; ++i) {
     if (key != nullptr && i + 1 < node.count) {
       const StateView next_label = child(0, block + labels_at + (i + 1) * part(0).bytes);
       if (compare_keys(view_.descriptor(), part(0), *key, key_bytes(next_label)) >= 0) continue;
     }
-    const auto subtree = load<Link>(block + links_at + i * sizeof(Link));
+    const std::uint64_t subtree = block + links_at + i * sizeof(Link);
+    if (skips(subtree)) continue;
     if (!visit_tree(subtree, node.level, key, visit) || key != nullptr) return false;
   }
   return true;
 }
 
 bool StateReader::visit_bucket(std::uint64_t bucket, const Visit& visit) const {
-  const std::uint64_t head = segment_slot(header<StoredHashMap>().directory, bucket, sizeof(Link));
-  for (auto link = load<Link>(head); !link.is_null(); link = load<Link>(follow(link))) {
-    if (!visit(visit_pair(link, slot_prefix_bytes))) return false;
+  const std::uint64_t head = slot_offset(bucket);
+  for (std::uint64_t link_at = head; !load<Link>(link_at).is_null() && !skips(link_at);
+       link_at = follow(load<Link>(link_at))) {
+    if (!visit(visit_pair(link_at, slot_prefix_bytes))) return false;
   }
   return true;
 }
@@ -287,7 +296,7 @@ void StateReader::for_each(const Visit& visit, std::uint64_t first) const {
   const Visit counted = [&](const StateEntry& entry) { return count++ < first || visit(entry); };
   if (kind_ == Kind::map) {
     const Link root = header<StoredMap>().root;
-    if (!root.is_null() && !visit_tree(root, max_tree_levels, nullptr, counted)) return;
+    if (!root.is_null() && !visit_tree(view_.offset_, max_tree_levels, nullptr, counted)) return;
   } else if (kind_ == Kind::hash_map) {
     for (std::uint64_t bucket = 0; bucket < header<StoredHashMap>().buckets; ++bucket) {
       if (!visit_bucket(bucket, counted)) return;
@@ -317,6 +326,32 @@ std::vector<StateEntry> StateReader::entries(std::uint64_t first, std::uint64_t 
   return {begin, end};
 }
 
+std::vector<std::uint64_t> StateReader::touched_indexes(const TouchedUnits& touched) const {
+  std::vector<std::uint64_t> found;
+  if (kind_ == Kind::pool || kind_ == Kind::hash_map) {
+    for (std::uint64_t first = 0, count = first_segment_slots; first < slots(); first += count, count *= 2)
+      touched.add_slots({slot_offset(first), slot_bytes(), first, std::min(count, slots() - first)}, found);
+  } else {
+    touched.add_slots({storage(), slot_bytes(), 0, slots()}, found);
+    for (std::uint64_t& index : found) index = (index - front()) % slots();
+  }
+  return found;
+}
+
+std::vector<StateEntry> StateReader::touched_entries() const {
+  std::vector<StateEntry> found;
+  const Visit add = [&](const StateEntry& entry) {
+    found.push_back(entry);
+    return true;
+  };
+  if (kind_ == Kind::hash_map) {
+    for (const std::uint64_t bucket : touched_indexes(*walk_.touched)) visit_bucket(bucket, add);
+  } else if (storage() != 0) {
+    visit_tree(view_.offset_, max_tree_levels, nullptr, add);
+  }
+  return found;
+}
+
 std::optional<StateEntry> StateReader::find(std::string_view key) const {
   std::optional<StateEntry> found;
   if (size() == 0) return found;
@@ -333,7 +368,7 @@ std::optional<StateEntry> StateReader::find(std::string_view key) const {
     visit_bucket(hash & bucket_mask(hash, buckets), match);
     return found;
   }
-  visit_tree(header<StoredMap>().root, max_tree_levels, &key, match);
+  visit_tree(view_.offset_, max_tree_levels, &key, match);
   StateWalk scan;
   if (!found && part(0).kind == "struct") StateReader(view_, scan).for_each(match);
   return found;

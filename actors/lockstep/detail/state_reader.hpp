@@ -7,16 +7,27 @@
 #include <functional>
 
 #include "lockstep/detail/arena.hpp"
+#include "lockstep/detail/touched_units.hpp"
 #include "lockstep/state_view.hpp"
 
 namespace lockstep::detail {
+
+struct StateBlock {
+  std::uint64_t offset = 0;
+  std::uint64_t bytes = 0;
+  std::uint64_t link_at = 0;  ///< Offset of the link through which the block was reached.
+  friend auto operator<=>(const StateBlock&, const StateBlock&) = default;
+};
 
 /// Shared by the readers of one traversal, which visits each value at most once. The blocks of a valid image do not
 /// overlap, so a traversal that visits more bytes than the image has must have met a cycle or a shared block.
 struct StateWalk {
   std::uint64_t visited_bytes = 0;
-  std::uint64_t target = UINT64_MAX;  ///< An image offset to search for.
-  bool met_target = false;            ///< Set when a visited block contains `target`.
+  std::uint64_t target = UINT64_MAX;          ///< An image offset to search for.
+  bool met_target = false;                    ///< Set when a visited block contains `target`.
+  std::vector<StateBlock>* blocks = nullptr;  ///< If set, receives the visited blocks.
+  const TouchedUnits* touched = nullptr;      ///< If set, a map follows only the links in these units.
+  std::uint64_t skipped_links = 0;            ///< Sum of the hashed offsets of the links that were not followed.
 };
 
 class StateReader {
@@ -44,6 +55,22 @@ class StateReader {
   /// Returns the map entry whose key has the stored bytes `key`.
   [[nodiscard]] std::optional<StateEntry> find(std::string_view key) const;
 
+  /// Returns the offset of a container's array, root node or directory, or 0 if it has none.
+  [[nodiscard]] std::uint64_t storage() const;
+  /// Returns the position of a Ring's first element, or 0 for other types. An element keeps its position.
+  [[nodiscard]] std::uint32_t front() const;
+  /// Returns the number of array slots or buckets, including the free ones of a Ring or Pool.
+  [[nodiscard]] std::uint64_t slots() const;
+  /// Returns the offset of a Pool slot or a HashMap bucket.
+  [[nodiscard]] std::uint64_t slot_offset(std::uint64_t index) const;
+  /// Returns the indexes of the elements, Pool slots or buckets that overlap `touched`. An element may be absent.
+  [[nodiscard]] std::vector<std::uint64_t> touched_indexes(const TouchedUnits& touched) const;
+  /// Returns the entries of a map that are reachable through the links in StateWalk::touched.
+  [[nodiscard]] std::vector<StateEntry> touched_entries() const;
+
+  [[nodiscard]] static Kind kind_of(const StateType& type);
+  /// Returns a view of the same type and offset in another image.
+  [[nodiscard]] static StateView in_image(StateView view, std::span<const std::byte> image);
   /// Orders two entries of containers of the same type by key, or by index and generation.
   [[nodiscard]] static bool precedes(const StateEntry& a, const StateEntry& b);
 
@@ -55,17 +82,19 @@ class StateReader {
   template <class Header>
   [[nodiscard]] Header header() const;
   [[nodiscard]] std::uint64_t follow(Link link) const;
-  std::uint64_t visit_block(Link link, std::uint64_t count) const;
+  [[nodiscard]] bool skips(std::uint64_t link_at) const;
+  std::uint64_t visit_block(std::uint64_t link_at, std::uint64_t count) const;
   [[nodiscard]] const StateType& part(std::size_t index) const;
   [[nodiscard]] StateView child(std::size_t index, std::uint64_t offset) const;
 
-  [[nodiscard]] std::uint64_t segment_slot(Link directory, std::uint64_t index, std::uint64_t slot_bytes) const;
-  void visit_segments(Link directory, std::uint64_t slots, std::uint64_t slot_bytes) const;
+  [[nodiscard]] std::uint64_t slot_bytes() const;
+  void visit_segments() const;
   [[nodiscard]] std::optional<StateEntry> pool_slot(std::uint64_t index) const;
   void visit_storage() const;
 
-  [[nodiscard]] StateEntry visit_pair(Link link, std::uint64_t prefix_bytes) const;
-  bool visit_tree(Link link, std::uint32_t parent_level, const std::string_view* key, const Visit& visit) const;
+  [[nodiscard]] StateEntry visit_pair(std::uint64_t link_at, std::uint64_t prefix_bytes) const;
+  bool visit_tree(std::uint64_t link_at, std::uint32_t parent_level, const std::string_view* key,
+                  const Visit& visit) const;
   bool visit_bucket(std::uint64_t bucket, const Visit& visit) const;
 
   StateView view_;

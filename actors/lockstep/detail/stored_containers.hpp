@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The inline bytes of each container, for the layout versions that StateReader accepts.
+
+#include "lockstep/detail/arena.hpp"
+
+namespace lockstep::detail {
+
+struct StoredString {
+  static constexpr std::uint32_t inline_bytes = 12;
+  std::uint32_t size;
+  Link data;  // A short string stores its characters from here on.
+  std::uint32_t capacity, zero;
+};
+struct StoredVector {
+  Link data;
+  std::uint32_t size, capacity, zero;
+};
+struct StoredRing {
+  Link data;
+  std::uint32_t head, size, log2_capacity;
+};
+struct StoredPool {
+  Link directory;
+  std::uint32_t slots, free, size, base_generation, zero;
+};
+struct StoredMap {
+  Link root, first, last;
+  std::uint32_t size;
+};
+struct StoredHashMap {
+  Link directory;
+  std::uint32_t buckets, size, first_hash;
+};
+
+}  // namespace lockstep::detail

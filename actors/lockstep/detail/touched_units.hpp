@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+#include <span>
+#include <vector>
+
+namespace lockstep::detail {
+
+/// A set of the 16-byte units of an image.
+struct TouchedUnits {
+  static constexpr std::uint64_t unit_bytes = 16;
+
+  /// `count` adjacent slots at `offset`, numbered from `first`.
+  struct Slots {
+    std::uint64_t offset, slot_bytes, first, count;
+  };
+
+  std::vector<std::uint64_t> units;  ///< Sorted.
+
+  /// Returns the units that overlap a range of bytes.
+  [[nodiscard]] std::span<const std::uint64_t> within(std::uint64_t offset, std::uint64_t bytes) const {
+    if (bytes == 0) return {};
+    return {std::ranges::lower_bound(units, offset / unit_bytes),
+            std::ranges::upper_bound(units, (offset + bytes - 1) / unit_bytes)};
+  }
+
+  /// Appends the number of each slot that overlaps a unit.
+  void add_slots(const Slots& slots, std::vector<std::uint64_t>& numbers) const {
+    std::uint64_t next = 0;
+    for (const std::uint64_t unit : within(slots.offset, slots.count * slots.slot_bytes)) {
+      const std::uint64_t begin = std::max(unit * unit_bytes, slots.offset) - slots.offset;
+      const std::uint64_t end = (unit + 1) * unit_bytes - slots.offset;
+      next = std::max(next, begin / slots.slot_bytes);
+      for (; next < slots.count && next * slots.slot_bytes < end; ++next) numbers.push_back(slots.first + next);
+    }
+  }
+};
+
+}  // namespace lockstep::detail

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A ChangeTracker lists the changes that each invocation makes to one value of an actor, or to the whole actor.
+///
+/// The tracker keeps a copy of the value's blocks, and the offset of the link to each block. It follows those links
+/// from the written bytes up to the value, so an update does not depend on the size of the value. It takes up to 1.25
+/// times the memory of the actor. It does not see writes that bypass the write barrier. Not thread-safe.
+
+#include <span>
+#include <vector>
+
+#include "lockstep/detail/write_observer.hpp"
+#include "replay/history/invocation_record.hpp"
+#include "replay/history/touched_diff.hpp"
+
+namespace lockstep {
+
+struct WrittenRange {
+  std::uint64_t offset = 0;
+  std::uint64_t bytes = 0;
+  WriteEvent event = WriteEvent::declare;  ///< `declare` or `release`.
+};
+
+/// An actor's image after a committed invocation, and the ranges that the invocation wrote.
+struct WrittenImage {
+  std::span<const std::byte> bytes = {};
+  std::span<const WrittenRange> writes = {};
+};
+
+class ChangeTracker {
+ public:
+  /// `path` is the path of the value within the actor. Initially, the value does not exist.
+  explicit ChangeTracker(std::string path = {}) : path_(std::move(path)) {}
+
+  /// Returns false if a value that has not moved is certainly unchanged. The tracker then needs no update.
+  [[nodiscard]] bool may_have_changed(const WrittenImage& image) const;
+  /// Returns the changes since the last update. `value` is in `image`, or empty if it does not exist. A corrupt image
+  /// yields one change that describes the fault.
+  [[nodiscard]] std::vector<FieldChange> update(const std::optional<StateView>& value, const WrittenImage& image);
+  /// Like update(), but does not describe the changes.
+  void follow(const std::optional<StateView>& value, const WrittenImage& image) { apply(value, image, {}); }
+
+ private:
+  static constexpr std::uint64_t unit_bytes = detail::TouchedUnits::unit_bytes;
+
+  std::string apply(const std::optional<StateView>& value, const WrittenImage& image,
+                    const TouchedDiff::Report& report);
+  [[nodiscard]] detail::TouchedUnits find_touched(const WrittenImage& image);
+  void set_link(const detail::StateBlock& block, std::uint64_t link_at);
+  void copy(const WrittenImage& image, std::uint64_t offset, std::uint64_t bytes);
+
+  std::string path_;
+  std::optional<StateView> value_;    // Supplies the type and offset of the value in copy_.
+  std::vector<std::byte> copy_;       // Valid only for the value and its blocks.
+  std::vector<std::uint32_t> links_;  // For each unit of those blocks, the unit that links to the block. Otherwise 0.
+  std::vector<bool> is_touched_;      // For each unit. All false outside find_touched().
+};
+
+}  // namespace lockstep

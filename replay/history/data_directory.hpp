@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A read-only view of a data directory, which may belong to a running node. It needs no actor code and takes no lock.
+/// The end of the journal is fixed when the directory is opened. Blocking; use it on one thread, like its Disk.
+
+#include <functional>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+#include "journal/disk/disk.hpp"
+#include "journal/read/tail_classification.hpp"
+#include "lockstep/address.hpp"
+#include "lockstep/manifest.hpp"
+#include "replay/history/actor_path.hpp"
+#include "replay/history/position.hpp"
+#include "replay/message_decoder.hpp"
+
+namespace lockstep {
+
+class DataDirectory {
+ public:
+  /// Reads the last segment and the snapshot headers. `disk` must outlive the result.
+  [[nodiscard]] static Result<DataDirectory> open(Disk& disk, const std::string& path);
+
+  [[nodiscard]] Disk& disk() const { return *disk_; }
+  [[nodiscard]] const std::string& path() const { return path_; }
+  [[nodiscard]] const Manifest& manifest() const { return manifest_; }
+  [[nodiscard]] const MessageDecoder& decoder() const { return decoder_; }
+  /// Returns a name such as `bank.Branch/3`.
+  [[nodiscard]] std::string name_of(const Address& actor) const;
+  /// Returns the state layout of an actor type, or null if the type is unknown.
+  [[nodiscard]] const StateDescriptor* descriptor_of(std::uint32_t actor_type) const;
+
+  /// Returns the earliest position whose state is known: batch 0, or the oldest snapshot of a pruned journal.
+  [[nodiscard]] const Position& first() const { return first_; }
+  /// Returns the end of the last readable batch.
+  [[nodiscard]] const Position& last() const { return last_; }
+  /// Returns the snapshots that the journal continues from, oldest first. Their images have not been verified.
+  [[nodiscard]] const std::vector<Position>& snapshots() const { return snapshots_; }
+  /// Describes a torn write after last().
+  [[nodiscard]] const std::optional<Finding>& tail() const { return tail_; }
+  /// Returns an error if durable batches after last() are corrupt.
+  [[nodiscard]] const std::optional<Error>& corruption() const { return corruption_; }
+  /// Returns the last batch that had a recorded hash when the directory was opened, or 0.
+  [[nodiscard]] std::uint64_t last_hashed_batch() const { return last_hashed_batch_; }
+  /// Fails if the journal ends before a batch that the hash log records as durable.
+  [[nodiscard]] Result<void> require_durable_batches() const;
+
+  /// Parses a sequence number, a timestamp, an InvocationId, "start" or "end". These three functions read about one
+  /// segment. They fail with the available range if the position is not between first() and last().
+  [[nodiscard]] Result<Position> resolve(std::string_view text) const;
+  [[nodiscard]] Result<Position> at_seq(std::uint64_t seq) const;
+  [[nodiscard]] Result<Position> after_batch(std::uint64_t batch) const;
+  /// Like resolve(), but returns the position just before a record or a time. An invocation ID stands for its batch.
+  [[nodiscard]] Result<Position> resolve_before(std::string_view text) const;
+
+ private:
+  using IsBefore = std::function<bool(const JournalPosition&)>;
+
+  DataDirectory(Disk& disk, std::string path, Manifest manifest)
+      : disk_(&disk), path_(std::move(path)), manifest_(std::move(manifest)) {}
+
+  [[nodiscard]] Result<void> find_last_hashes();
+  [[nodiscard]] Result<void> find_first();
+  [[nodiscard]] Result<void> find_last();
+  [[nodiscard]] Result<Position> at_time(std::int64_t time_ns) const;
+  [[nodiscard]] Result<std::uint64_t> search_segments(const IsBefore& is_before) const;
+  [[nodiscard]] Result<Position> scan(std::uint64_t seq, std::int64_t time_ns) const;
+  [[nodiscard]] std::unexpected<Error> unavailable(const std::string& what, bool is_early) const;
+
+  Disk* disk_;
+  std::string path_;
+  Manifest manifest_;
+  MessageDecoder decoder_;
+  Position first_;
+  Position last_;
+  std::vector<Position> snapshots_;
+  std::optional<Finding> tail_;
+  std::optional<Error> corruption_;
+  std::uint64_t last_hashed_batch_ = 0;
+  std::uint64_t last_durable_batch_ = 0;
+};
+
+}  // namespace lockstep

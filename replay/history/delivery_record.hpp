@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Converts an executor's messages and timers to the parts of an InvocationRecord.
+
+#include "replay/history/invocation_record.hpp"
+#include "replay/history/replayer.hpp"
+
+namespace lockstep {
+
+[[nodiscard]] DecodedMessage decode_message(const DataDirectory& directory, std::uint32_t type,
+                                            std::span<const std::byte> payload);
+
+/// Returns the client request that caused a delivery, or nullopt if a timer caused it.
+[[nodiscard]] std::optional<RequestId> request_of(const Delivery& delivery);
+/// Returns a record with the fields from `id` to `request`.
+[[nodiscard]] InvocationRecord begin_record(const ObservedDelivery& observed);
+/// Fills in the actor, the sender, the message and the effects.
+void decode_delivery(const Replayer& replayer, const Delivery& delivery, std::span<const std::byte> effects,
+                     InvocationRecord& record);
+
+/// Returns the slot of a pending timer or an open call, or null.
+[[nodiscard]] const TimerSlot* find_timer_slot(const Actor& actor, std::uint64_t timer);
+
+/// Calls visit(header) for each of a handler's effects.
+template <class Visit>
+void visit_effects(std::span<const std::byte> effects, Visit&& visit) {
+  while (!effects.empty()) {
+    const auto& effect = *reinterpret_cast<const EffectHeader*>(effects.data());
+    visit(effect);
+    effects = effects.subspan(effect_bytes(effect.length));
+  }
+}
+
+}  // namespace lockstep

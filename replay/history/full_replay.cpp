@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/history/full_replay.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <deque>
+
+#include "base/clock.hpp"
+#include "runtime/log/actor_log.hpp"
+
+namespace lockstep {
+namespace {
+
+Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, std::optional<UntrackedWrite>& finding) {
+  std::deque<WriteChecker> checkers;
+  Execution& execution = replayer.execution();
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) checkers.emplace_back(execution.host(i), finding);
+  auto run =
+      replayer.run_through(last_batch, [&] { return std::ranges::any_of(checkers, &WriteChecker::has_finding); });
+  // An untracked write takes precedence over a hash mismatch, because it is a likely cause.
+  for (WriteChecker& checker : checkers) {
+    checker.finish();
+    auto found = checker.take_finding();
+    if (found && (!finding || found->seq <= finding->seq)) finding = std::move(found);
+  }
+  if (finding) return fail(ErrorCode::diverged, finding->text);
+  return run;
+}
+
+/// Sends the actors' log output to a file. Returns null if `path` is empty.
+Result<std::unique_ptr<ActorLog>> open_actor_log(const std::string& path, Execution& execution) {
+  if (path.empty()) return nullptr;
+  auto opened = LOCKSTEP_TRY(ActorLog::open(path, execution.executors(), RecordLogOptions::WhenFull::block));
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) execution.log_to(i, &opened->sink(i));
+  return opened;
+}
+
+std::string why_not_compared(const Replayer& replayer, bool to_the_end) {
+  const RecordedRoots& recorded = replayer.recorded();
+  const std::uint64_t last = replayer.position().batch;
+  const std::uint64_t hashed = replayer.directory().last_hashed_batch();
+  if (!recorded.unreadable().empty() && recorded.last_equal_batch() < last) return recorded.unreadable();
+  if (to_the_end && hashed > last)
+    return fmt::format("hashes are recorded up to batch {}, but the journal ends at batch {}", hashed, last);
+  return recorded.compared() == 0 ? "no recorded hashes to compare with" : "";
+}
+
+Result<FullReplay> replay_once(const DataDirectory& directory, const Application& application,
+                               const FullReplayOptions& options, std::optional<UntrackedWrite>& finding) {
+  FullReplay result;
+  ReplayerOptions settings = options.replayer;
+  settings.stop_at_mismatch = true;
+  settings.on_checkpoint = [&](const Checkpoint& checkpoint) {
+    ++result.checkpoints;
+    return options.replayer.on_checkpoint ? options.replayer.on_checkpoint(checkpoint) : Result<void>{};
+  };
+  const auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, options.from_batch, settings));
+  const auto actor_log = LOCKSTEP_TRY(open_actor_log(options.log_file, replayer->execution()));
+  SystemClock clock;
+  const std::int64_t started_ns = clock.steady_ns();
+  const auto run =
+      options.checked ? run_checked(*replayer, options.last_batch, finding) : replayer->run_through(options.last_batch);
+  if (actor_log != nullptr) LOCKSTEP_TRY(actor_log->close());
+  LOCKSTEP_TRY(run);
+  result.seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
+  result.from = replayer->start();
+  result.hashes = replayer->hashes();
+  result.verification = LOCKSTEP_TRY(replayer->verify_here());
+  result.not_compared = why_not_compared(*replayer, options.last_batch > directory.last().batch);
+  result.traps = replayer->traps();
+  for (std::uint32_t i = 0; i < settings.executors; ++i)
+    result.handlers += replayer->execution().executor(i).handlers_run();
+  return result;
+}
+
+}  // namespace
+
+Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
+                                FullReplayOptions options, std::optional<UntrackedWrite>& finding) {
+  if (options.last_batch > directory.last().batch && directory.corruption())
+    return std::unexpected(*directory.corruption());
+  auto result = replay_once(directory, application, options, finding);
+  if (!finding) return result;
+  options.log_file.clear();
+  return replay_once(directory, application, options, finding);  // Identifies the exact invocation and field.
+}
+
+}  // namespace lockstep

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Replays whole batches and compares every checkpoint with the hash log, for `replay run` and `replay verify`.
+
+#include "replay/history/replayer.hpp"
+#include "replay/write_checker.hpp"
+
+namespace lockstep {
+
+struct FullReplayOptions {
+  ReplayerOptions replayer = {};
+  std::uint64_t from_batch = 0;           ///< Passed to Replayer::open().
+  std::uint64_t last_batch = UINT64_MAX;  ///< By default, the end of the journal.
+  std::string log_file = {};              ///< Receives the output of Context::log(), unless empty.
+  bool checked = false;                   ///< See docs/reference/checked-mode.md.
+};
+
+struct FullReplay {
+  Position from = {};
+  Checkpoint hashes = {};  ///< The hashes after the last batch.
+  Verification verification = {};
+  std::string not_compared = {};  ///< Set if no hash was recorded, or if a recorded hash could not be compared.
+  std::uint64_t checkpoints = 0;
+  std::uint64_t handlers = 0;
+  std::uint64_t traps = 0;
+  double seconds = 0;
+};
+
+/// Fails with ErrorCode::diverged at the first hash that differs, or at an untracked write, which is stored in
+/// `finding`.
+[[nodiscard]] Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
+                                              FullReplayOptions options, std::optional<UntrackedWrite>& finding);
+
+}  // namespace lockstep

@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/history/invocation_recorder.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "replay/history/delivery_record.hpp"
+
+namespace lockstep {
+namespace {
+
+/// An actor up to this size is read completely for each invocation.
+constexpr std::uint64_t small_image_bytes = 1024;
+
+/// Hashes the actor struct and the written bytes. The result does not depend on the order of the writes.
+std::uint64_t digest_writes(const Actor& actor, std::vector<WrittenRange>& writes) {
+  const std::span<const std::byte> image = actor.arena->image();
+  if (image.size() <= small_image_bytes) return xxh3_64(image);
+  std::ranges::sort(writes, {}, &WrittenRange::offset);
+  std::uint64_t digest = 0;
+  std::uint64_t begin = 0;
+  std::uint64_t end = sizeof(ArenaHeader) + first_block_bytes(*actor.type);
+  for (const WrittenRange& range : writes) {
+    if (range.offset > end) {
+      digest = xxh3_64(image.subspan(begin, end - begin), digest + begin);
+      begin = range.offset;
+    }
+    end = std::max(end, range.offset + range.bytes);
+  }
+  return xxh3_64(image.subspan(begin, end - begin), digest + begin);
+}
+
+}  // namespace
+
+InvocationRecorder::InvocationRecorder(Replayer& replayer, Select select, Receive receive)
+    : replayer_(replayer), select_(std::move(select)), receive_(std::move(receive)) {
+  Execution& execution = replayer_.execution();
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) execution.executor(i).observe_deliveries(this);
+}
+
+InvocationRecorder::~InvocationRecorder() {
+  Execution& execution = replayer_.execution();
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) execution.executor(i).observe_deliveries(nullptr);
+}
+
+void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
+  record_ = begin_record(observed);
+  record_.parent = links_.take_parent(observed);
+  detail_ = select_(record_);
+  host_ = &observed.host;
+  host_->observe_invocations(this);
+  host_->traps().report_to(this);
+  if (detail_ == RecordDetail::full) host_->log_to(this);
+}
+
+void InvocationRecorder::before(const Actor& actor, const Handler&, const Delivery&) {
+  actor_ = &actor;
+  writes_.clear();
+  record_.created = actor.arena->image().size() == sizeof(ArenaHeader);
+  if (detail_ != RecordDetail::full || record_.created || tracked_.contains(actor.address)) return;
+  tracked_[actor.address].tracker.follow(current_state(), {actor.arena->image()});
+}
+
+void InvocationRecorder::on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset,
+                                        std::uint64_t bytes) {
+  if (actor_ == nullptr || event == WriteEvent::inspect) return;
+  writes_.push_back({offset, bytes, event});
+  if (event != WriteEvent::declare || bytes != sizeof(TimerSlot)) return;
+  const ActorHeader& header = actor_->header();
+  if (offset - (std::uint64_t{header.timer_slots.units} << 4U) >= header.timer_capacity * sizeof(TimerSlot)) return;
+  // A handler writes to the slot of a pending timer only to cancel the timer. Free slots and calls have no message.
+  const auto& slot = *reinterpret_cast<const TimerSlot*>(arena.at_offset(offset));
+  if (slot.message_type != 0) record_.timers_cancelled.push_back(describe_timer(slot));
+}
+
+void InvocationRecorder::after(TrapKind trap, std::span<const std::byte>) {
+  record_.trap = trap;
+}
+
+void InvocationRecorder::settled() {
+  if (record_.trap == TrapKind::none) {
+    record_.stopped = actor_->header().stopped != 0;
+    if (detail_ != RecordDetail::none) record_.digest.state = digest_writes(*actor_, writes_);
+    track_timers();
+  } else {
+    record_.created = false;
+    record_.timers_cancelled.clear();
+  }
+  track_changes();
+  actor_ = nullptr;
+}
+
+void InvocationRecorder::track_changes() {
+  const bool is_full = detail_ == RecordDetail::full;
+  if (!is_full && !tracked_.contains(record_.address)) return;
+  Tracked& tracked = tracked_[record_.address];
+  const WrittenImage image{actor_->arena->image(), writes_};
+  if (record_.trap == TrapKind::none && is_full) record_.changes = tracked.tracker.update(current_state(), image);
+  if (record_.trap == TrapKind::none && !is_full) tracked.tracker.follow(current_state(), image);
+  tracked.unrecorded = is_full ? 0 : tracked.unrecorded + 1;
+  // Drop the copy once keeping it current has cost about as much as making a new one.
+  if (record_.stopped || (tracked.unrecorded + 1) * small_image_bytes >= image.bytes.size())
+    tracked_.erase(record_.address);
+}
+
+void InvocationRecorder::track_timers() {
+  for (const StagedTimer& timer : host_->new_timers()) {
+    const TimerSlot* const slot = find_timer_slot(*actor_, timer.id);
+    if (slot == nullptr || detail_ != RecordDetail::full) continue;
+    links_.add_timer(record_.address, timer.id, record_.id);
+    if (slot->message_type != 0) record_.timers_set.push_back(describe_timer(*slot));
+  }
+  for (const TimerRecord& timer : record_.timers_cancelled) links_.remove_timer(record_.address, timer.id);
+  if (record_.stopped) links_.remove_timers(record_.address);
+}
+
+void InvocationRecorder::write(std::string_view line) {
+  const std::string prefix = replayer_.directory().name_of(record_.address) + ' ';
+  line.remove_suffix(1);
+  // The trap has its own fields, so its log line is omitted.
+  if (record_.trap == TrapKind::none) record_.log.emplace_back(line.substr(line.find(prefix) + prefix.size()));
+}
+
+void InvocationRecorder::on_trap(const TrapReport& report) {
+  record_.trap = report.kind;
+  record_.trap_what = report.limit == 0 ? report.what : fmt::format("{} (limit {})", report.what, report.limit);
+}
+
+void InvocationRecorder::end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
+  host_->observe_invocations(nullptr);
+  host_->traps().report_to(nullptr);
+  host_->log_to(nullptr);
+  if (detail_ == RecordDetail::none) return;
+  record_.digest.effects = xxh3_64(effects);
+  if (detail_ == RecordDetail::full) {
+    decode_delivery(replayer_, observed.delivery, effects, record_);
+    visit_effects(effects, [this](const EffectHeader& effect) {
+      if (effect.kind == EffectKind::send) links_.add_message(effect, record_.id);
+    });
+    if (observed.delivery.is_outcome() && record_.trap != TrapKind::none)
+      links_.add_timer(record_.address, observed.delivery.call, record_.id);
+  }
+  receive_(std::move(record_));
+}
+
+StateView InvocationRecorder::current_state() const {
+  return {*replayer_.directory().descriptor_of(record_.address.type), actor_->arena->image()};
+}
+
+TimerRecord InvocationRecorder::describe_timer(const TimerSlot& slot) const {
+  TimerRecord timer{static_cast<std::uint64_t>(slot.id), slot.deadline_ns, slot.period_ns, {}};
+  if (detail_ == RecordDetail::full)
+    timer.message =
+        decode_message(replayer_.directory(), slot.message_type, {actor_->arena->at(slot.payload), slot.length});
+  return timer;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// While an InvocationRecorder exists, it describes the invocations that a Replayer runs, in execution order. With
+/// several executors, only the order within a shard is fixed. The Replayer must not use `own_threads`. The recorder
+/// replaces the executors' observers, log sinks and trap sinks.
+
+#include <functional>
+#include <map>
+
+#include "replay/history/causal_links.hpp"
+#include "replay/history/change_tracker.hpp"
+#include "replay/history/invocation_record.hpp"
+#include "replay/history/replayer.hpp"
+
+namespace lockstep {
+
+enum class RecordDetail {
+  none,
+  digest,  ///< Decodes nothing and copies no state.
+  full,    ///< Copies each large actor once. Later invocations cost time in proportion to what they write.
+};
+
+class InvocationRecorder final : DeliveryObserver, InvocationObserver, LogSink, TrapSink {
+ public:
+  /// Called before an invocation. The record has `parent` and the fields from `id` to `request`.
+  using Select = std::function<RecordDetail(const InvocationRecord&)>;
+  /// Called after each selected invocation. Both callbacks may read the Replayer's state, and must not run it.
+  using Receive = std::function<void(InvocationRecord&&)>;
+
+  InvocationRecorder(Replayer& replayer, Select select, Receive receive);
+  ~InvocationRecorder();
+  InvocationRecorder(const InvocationRecorder&) = delete;
+  InvocationRecorder& operator=(const InvocationRecorder&) = delete;
+
+  /// Returns the messages and timers of fully recorded invocations that are still pending.
+  [[nodiscard]] const CausalLinks& pending() const { return links_; }
+
+ private:
+  struct Tracked {
+    ChangeTracker tracker;
+    std::uint64_t unrecorded = 0;  ///< Invocations since the last one that was recorded in full.
+  };
+
+  void begin_delivery(const ObservedDelivery& observed) override;
+  void end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) override;
+  void before(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void started() override {}
+  void after(TrapKind trap, std::span<const std::byte> effects) override;
+  void settled() override;
+  void on_write_event(const Arena& arena, WriteEvent event, std::uint64_t offset, std::uint64_t bytes) override;
+  void write(std::string_view line) override;
+  void on_trap(const TrapReport& report) override;
+
+  [[nodiscard]] StateView current_state() const;
+  [[nodiscard]] TimerRecord describe_timer(const TimerSlot& slot) const;
+  void track_changes();
+  void track_timers();
+
+  Replayer& replayer_;
+  Select select_;
+  Receive receive_;
+  CausalLinks links_;
+  std::map<Address, Tracked> tracked_;
+
+  // The current invocation.
+  InvocationRecord record_;
+  RecordDetail detail_ = RecordDetail::none;
+  ActorHost* host_ = nullptr;
+  const Actor* actor_ = nullptr;
+  std::vector<WrittenRange> writes_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,203 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/history/replayer.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+
+#include "journal/repair/skips.hpp"
+#include "replay/replay.hpp"
+#include "replay/replay_start.hpp"
+#include "replay/stored_manifest.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::uint64_t batch) {
+  return fail(ErrorCode::incomplete,
+              fmt::format("{}: batch {} was removed from the journal during the replay; run the command again",
+                          directory.path(), batch));
+}
+
+}  // namespace
+
+Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory, const Application& application,
+                                                 std::uint64_t batch, ReplayerOptions options) {
+  std::unique_ptr<Replayer> replayer(new Replayer(directory, application, std::move(options)));
+  LOCKSTEP_TRY(replayer->load(std::min(batch, directory.last().batch)));
+  return replayer;
+}
+
+Result<void> Replayer::load(std::uint64_t batch) {
+  Disk& disk = directory_.disk();
+  const std::string& path = directory_.path();
+  auto from = LOCKSTEP_TRY(find_replay_start(disk, path, batch));
+  if (!from.genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", path));
+  genesis_ = *from.genesis;
+  LOCKSTEP_TRY(check_application(application_, genesis_, disk, path));
+  read_ = from.position;
+  start_ = position_ = Position::after(read_);
+  reader_.emplace(LOCKSTEP_TRY(JournalReader::open(disk, path, read_.index + 1)));
+  auto skips = LOCKSTEP_TRY(read_skips(disk, path, options_.scan_for_skips));
+  std::erase(skips.all, options_.unskip);
+  execution_ = LOCKSTEP_TRY(from.execution(application_, genesis_,
+                                           {.executors = options_.executors,
+                                            .max_batch_bytes = batch_bytes_limit,
+                                            .skips = std::move(skips.all),
+                                            .sparse_slabs = true}));
+  recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
+  if (!from.snapshot) return {};
+  hashes_ = checkpoint_of(from.snapshot->header());
+  return note_comparison(recorded_.begin_at(hashes_));
+}
+
+Result<void> Replayer::note_comparison(Result<void> compared) {
+  if (compared || compared.error().code != ErrorCode::diverged || options_.stop_at_mismatch) return compared;
+  mismatch_ = compared.error().message;
+  return {};
+}
+
+Result<void> Replayer::run_to(const Position& target) {
+  if (target == position_ || (target.ends_batch && position_.ends_batch && target.batch == position_.batch)) return {};
+  if (target.batch <= position_.completed_batch())
+    return fail(ErrorCode::incomplete, fmt::format("{}: cannot replay to {}: the earliest available state is at {}",
+                                                   directory_.path(), target.text(), position_.text()));
+  LOCKSTEP_TRY(run_through(target.completed_batch()));
+  return target.ends_batch ? Result<void>{} : run_inside_batch(target);
+}
+
+Result<void> Replayer::run_through(std::uint64_t batch, const std::function<bool()>& is_done) {
+  batch = std::min(batch, directory_.last().batch);
+  // The last recorded hash may be from a shutdown. No later checkpoint covers it, so stop there to compare it.
+  if (const std::uint64_t hashed = directory_.last_hashed_batch();
+      position_.completed_batch() < hashed && hashed < batch) {
+    LOCKSTEP_TRY(run_batches(hashed, is_done));
+    if (recorded_.last_equal_batch() < position_.batch) LOCKSTEP_TRY(verify_here());
+  }
+  return run_batches(batch, is_done);
+}
+
+Result<void> Replayer::run_batches(std::uint64_t batch, const std::function<bool()>& is_done) {
+  if (batch <= position_.completed_batch()) return {};
+  for (std::uint32_t i = 0; i < options_.executors; ++i) execution_->executor(i).pause_after(0, {});
+  ReplaySettings settings;
+  settings.own_threads = options_.own_threads;
+  settings.from = read_;
+  settings.last_index = batch;
+  settings.is_done = is_done;
+  settings.on_checkpoint = [this](const Checkpoint& checkpoint) -> Result<void> {
+    if (mismatch_.empty()) LOCKSTEP_TRY(note_comparison(recorded_.compare(checkpoint)));
+    return options_.on_checkpoint ? options_.on_checkpoint(checkpoint) : Result<void>{};
+  };
+  settings.on_progress = [this](std::uint64_t seq) {
+    if (options_.on_progress) options_.on_progress(seq);
+    return true;
+  };
+  SystemClock clock;
+  const ReplayResult run = LOCKSTEP_TRY(replay_journal(*reader_, *execution_, clock, settings));
+  read_ = run.end;
+  position_ = Position::after(read_);
+  hashes_ = run.final_state;
+  traps_ += run.traps;
+  if (read_.index < batch && !(is_done && is_done())) return journal_shortened(directory_, read_.index + 1);
+  return {};
+}
+
+Result<void> Replayer::run_inside_batch(const Position& target) {
+  LOCKSTEP_ASSERT(!target.invocation || options_.executors == 1, "a pause at an invocation requires one executor");
+  BatchPool& pool = execution_->pool();
+  if (read_.index < target.batch) {
+    const auto batch = LOCKSTEP_TRY(reader_->next());
+    if (!batch || batch->header->index != target.batch) return journal_shortened(directory_, target.batch);
+    pool.add_committed(*batch);
+    read_ = position_after(*batch->header);
+  }
+  for (std::uint32_t i = 0; i < options_.executors; ++i)
+    execution_->executor(i).pause_after(target.invocation ? 0 : target.seq, target.invocation.value_or(InvocationId{}));
+  for (bool all_paused = false; !all_paused;) {
+    all_paused = true;
+    for (std::uint32_t i = 0; i < options_.executors; ++i) {
+      execution_->agent(i).do_work({});
+      all_paused = all_paused && execution_->executor(i).is_paused();
+    }
+    if (pool.executed_by_all() == target.batch)
+      return fail(ErrorCode::usage,
+                  fmt::format("{}: batch {} does not contain {}; `replay trace` lists the invocations",
+                              directory_.path(), target.batch, target.text()));
+  }
+  position_ = target;
+  return {};
+}
+
+Result<Verification> Replayer::verify_here() {
+  if (mismatch_.empty() && position_.batch != 0) LOCKSTEP_TRY(note_comparison(recorded_.compare_end(hashes_)));
+  return verification_of(position_.batch);
+}
+
+Result<Verification> Replayer::verify() {
+  const std::uint64_t batch = position_.batch;
+  // The node may never have completed a batch after its last hash, because a handler in that batch can crash.
+  if (batch > directory_.last_hashed_batch()) return verification_of(batch);
+  LOCKSTEP_TRY(run_through(batch));
+  const Verification here = LOCKSTEP_TRY(verify_here());
+  const std::uint64_t next = recorded_.next_batch();
+  if (here.verdict != Verification::Verdict::incomplete || next == 0 || next > directory_.last().batch) return here;
+  if (const auto ran = run_through(next); !ran) {
+    if (ran.error().code != ErrorCode::corrupt) return std::unexpected(ran.error());
+    return Verification{here.verdict, here.equal_up_to_batch, here.compared, here.not_recorded, ran.error().message};
+  }
+  LOCKSTEP_TRY(verify_here());
+  return verification_of(batch);
+}
+
+Verification Replayer::verification_of(std::uint64_t batch) const {
+  using enum Verification::Verdict;
+  Verification result{equal, std::max(recorded_.last_equal_batch(), start_.batch), recorded_.compared(),
+                      recorded_.not_recorded(), mismatch_};
+  if (!mismatch_.empty()) {
+    result.verdict = diverged;
+  } else if (result.equal_up_to_batch < batch) {
+    result.verdict = incomplete;
+    result.reason = recorded_.unreadable();
+    if (result.reason.empty()) result.reason = fmt::format("the node has recorded no hash that covers batch {}", batch);
+  }
+  return result;
+}
+
+std::string Replayer::pending_work() const {
+  if (position_.ends_batch) return {};
+  std::string text = fmt::format("batch {} continues to seq {}", read_.index, read_.seq);
+  if (position_.invocation) return fmt::format("the later invocations of batch {} have not run", read_.index);
+  if (application_.has_sends()) text += ", and its actor messages are delivered after that request";
+  for (std::uint32_t i = 0; i < options_.executors; ++i) {
+    if (execution_->executor(i).has_backlog())
+      return text + "; earlier requests may be waiting in a shard that has sent many messages";
+  }
+  return text;
+}
+
+std::vector<Address> Replayer::actors() {
+  std::vector<Address> found;
+  for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
+    Shard& shard = execution_->host(executor_of(number, options_.executors)).shard(number);
+    for (std::uint32_t arena = Shard::own_arenas; arena < shard.memory().arena_count(); ++arena) {
+      if (!image(shard.owner_of(arena)).empty()) found.push_back(shard.owner_of(arena));
+    }
+  }
+  std::ranges::sort(found);
+  return found;
+}
+
+std::span<const std::byte> Replayer::image(const Address& actor) {
+  const Actor* const found = execution_->host(execution_->owner(actor)).find(actor);
+  return found != nullptr ? found->arena->image() : std::span<const std::byte>{};
+}
+
+std::optional<StateView> Replayer::state(const Address& actor) {
+  const std::span<const std::byte> bytes = image(actor);
+  if (bytes.empty()) return std::nullopt;
+  return StateView(*directory_.descriptor_of(actor.type), bytes);
+}
+
+}  // namespace lockstep

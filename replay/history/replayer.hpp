@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A Replayer executes the journal of a DataDirectory, and can pause at any Position. It only moves forward. Its memory
+/// does not depend on the length of the journal. Not thread-safe, and unusable after an error.
+///
+///     auto replayer = LOCKSTEP_TRY(Replayer::open(directory, application, position.completed_batch()));
+///     LOCKSTEP_TRY(replayer->run_to(position));
+///     const std::string text = replayer->state(actor)->text();
+///     const Verification verification = LOCKSTEP_TRY(replayer->verify());
+
+#include <functional>
+#include <memory>
+#include <optional>
+#include <vector>
+
+#include "journal/read/reader.hpp"
+#include "lockstep/state_view.hpp"
+#include "replay/history/data_directory.hpp"
+#include "replay/history/verification.hpp"
+#include "replay/recorded_roots.hpp"
+#include "runtime/executor/execution.hpp"
+
+namespace lockstep {
+
+struct ReplayerOptions {
+  std::uint32_t executors = 1;
+  bool own_threads = false;       ///< Gives each executor a thread. By default, handlers run on the calling thread.
+  bool stop_at_mismatch = false;  ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
+  bool scan_for_skips = false;    ///< Finds skip records even if the hard state was restored from an older backup.
+  InvocationId unskip = {};       ///< Runs this invocation even if an operator skipped it.
+  std::function<void(std::uint64_t seq)> on_progress = {};
+  /// Called for each checkpoint, after the comparison with the hash log. An error ends the replay.
+  std::function<Result<void>(const Checkpoint&)> on_checkpoint = {};
+};
+
+class Replayer {
+ public:
+  /// Loads the newest valid snapshot that includes no batch after `batch`, or else starts as early as possible. Fails
+  /// if another application wrote the directory. `directory` and `application` must outlive the result.
+  [[nodiscard]] static Result<std::unique_ptr<Replayer>> open(const DataDirectory& directory,
+                                                              const Application& application, std::uint64_t batch,
+                                                              ReplayerOptions options = {});
+
+  /// Runs to `target`, which must not precede position(). A target that is an invocation requires one executor.
+  [[nodiscard]] Result<void> run_to(const Position& target);
+  /// Runs to the end of `batch`, or to directory().last() if that comes first. Stops early, at the end of a batch, once
+  /// `is_done` returns true.
+  [[nodiscard]] Result<void> run_through(std::uint64_t batch, const std::function<bool()>& is_done = {});
+  /// Runs on to the next recorded hash, and returns whether the node computed the same results up to the position
+  /// before this call. Read the state first.
+  [[nodiscard]] Result<Verification> verify();
+  /// Like verify(), but runs no further batch. The position must be the end of a batch.
+  [[nodiscard]] Result<Verification> verify_here();
+
+  [[nodiscard]] const Position& start() const { return start_; }
+  [[nodiscard]] const Position& position() const { return position_; }
+  /// Returns a sentence about the work that is pending at a position inside a batch. Empty at the end of a batch.
+  [[nodiscard]] std::string pending_work() const;
+  /// Returns the hashes at the end of the last complete batch.
+  [[nodiscard]] const Checkpoint& hashes() const { return hashes_; }
+  [[nodiscard]] const RecordedRoots& recorded() const { return recorded_; }
+  [[nodiscard]] bool has_diverged() const { return !mismatch_.empty(); }
+  [[nodiscard]] std::uint64_t traps() const { return traps_; }
+
+  /// Returns the actors that exist, sorted by address.
+  [[nodiscard]] std::vector<Address> actors();
+  /// The results of these two functions are empty if the actor does not exist, and valid until the next handler runs.
+  [[nodiscard]] std::span<const std::byte> image(const Address& actor);
+  [[nodiscard]] std::optional<StateView> state(const Address& actor);
+
+  [[nodiscard]] const DataDirectory& directory() const { return directory_; }
+  [[nodiscard]] const Application& application() const { return application_; }
+  [[nodiscard]] const Genesis& genesis() const { return genesis_; }
+  [[nodiscard]] Execution& execution() { return *execution_; }
+
+ private:
+  Replayer(const DataDirectory& directory, const Application& application, ReplayerOptions options)
+      : directory_(directory), application_(application), options_(std::move(options)) {}
+
+  [[nodiscard]] Result<void> load(std::uint64_t batch);
+  [[nodiscard]] Result<void> run_batches(std::uint64_t batch, const std::function<bool()>& is_done);
+  [[nodiscard]] Result<void> run_inside_batch(const Position& target);
+  [[nodiscard]] Result<void> note_comparison(Result<void> compared);
+  [[nodiscard]] Verification verification_of(std::uint64_t batch) const;
+
+  const DataDirectory& directory_;
+  const Application& application_;
+  ReplayerOptions options_;
+  Genesis genesis_;
+  std::optional<JournalReader> reader_;
+  std::unique_ptr<Execution> execution_;
+  RecordedRoots recorded_{HashLogContent{}};
+  std::string mismatch_;  // Describes the first hash that differed from the hash log.
+  JournalPosition read_;  // The end of the last batch that was passed to the executors.
+  Position start_;
+  Position position_;
+  Checkpoint hashes_;
+  std::uint64_t traps_ = 0;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A TouchedDiff compares a value before and after one invocation, and reads only the parts that may differ.
+///
+/// `touched` must contain each unit that changed or was freed. If it contains a unit of a block of the old value, it
+/// must also contain the link to that block. A link that is not touched therefore leads to unchanged data. A container
+/// whose blocks were replaced, as by a swap or a reallocation, is compared completely.
+
+#include <functional>
+
+#include "lockstep/detail/state_reader.hpp"
+
+namespace lockstep {
+
+class TouchedDiff {
+ public:
+  using Report = std::function<void(const StateDifference&)>;
+
+  /// `path` is the path of the value. `report` may be empty.
+  TouchedDiff(const detail::TouchedUnits& touched, std::string path, Report report)
+      : touched_(touched), path_(std::move(path)), report_(std::move(report)) {}
+
+  /// Reports the differences. A value that does not exist is empty. Throws StateError if an image is corrupt.
+  void compare(const std::optional<StateView>& left, const std::optional<StateView>& right);
+
+  /// Return the blocks that only one of the values owns. A block whose link has moved is in both results.
+  [[nodiscard]] std::vector<detail::StateBlock> removed_blocks() { return subtract(left_blocks_, right_blocks_); }
+  [[nodiscard]] std::vector<detail::StateBlock> added_blocks() { return subtract(right_blocks_, left_blocks_); }
+
+ private:
+  using Blocks = std::vector<detail::StateBlock>;
+  using Reader = detail::StateReader;
+
+  [[nodiscard]] static Blocks subtract(Blocks& from, Blocks& other);
+  static void collect_blocks(const StateView& value, Blocks& blocks);
+
+  void compare_values(const StateView& left, const StateView& right);
+  void compare_entries(const std::optional<StateEntry>& left, const std::optional<StateEntry>& right);
+  void compare_slots(const Reader& left, const Reader& right);
+  void compare_maps(const StateView& left, const StateView& right);
+  void merge(std::vector<StateEntry> lefts, std::vector<StateEntry> rights);
+  void report_difference(const std::optional<StateView>& left, const std::optional<StateView>& right) const;
+
+  const detail::TouchedUnits& touched_;
+  std::string path_;
+  Report report_;
+  std::vector<const StateEntry*> trail_;  // The entries that lead to the current value, outermost first.
+  Blocks left_blocks_;                    // The visited blocks. All other blocks belong to both values.
+  Blocks right_blocks_;
+};
+
+}  // namespace lockstep

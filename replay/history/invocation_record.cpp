@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "replay/record_printer.hpp"
+#include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {
@@ -40,6 +41,12 @@ std::string FieldChange::text() const {
 std::string EffectRecord::text() const {
   if (kind == "failure") return "report the trap to " + (target.empty() ? "the client" : target);
   return fmt::format("{} {}{}", kind, message.text(), target.empty() ? "" : " to " + target);
+}
+
+std::string InvocationRecord::cause_text() const {
+  if (!request) return "timer at " + time_text(time_ns);
+  const std::string text = fmt::format("seq {} at {}", request->seq, time_text(time_ns));
+  return is_durable(request->session) ? fmt::format("{}, session {}, request {}", text, request->session, request->number) : text;
 }
 
 std::string InvocationRecord::heading() const {

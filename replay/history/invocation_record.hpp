@@ -96,6 +96,8 @@ struct InvocationRecord {
   std::vector<std::string> log = {};
   std::string trap_what = {};  ///< The exception's what(), or the exceeded limit.
 
+  /// Returns a line such as `seq 17 at TIME, session 2, request 9`.
+  [[nodiscard]] std::string cause_text() const;
   /// Returns a line such as `4.2.1 bank.Branch/3 request bank.Deposit {"account": 19, "amount": 5}`.
   [[nodiscard]] std::string heading() const;
   /// Returns one line for each thing that the invocation did, with at most `max_changes` field changes.

@@ -25,6 +25,13 @@ ExitCode report_verification(const Verification& verification, const std::string
   return ExitCode::different;
 }
 
+ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch) {
+  const ExitCode code = report_verification(verification, data);
+  if (code == ExitCode::different && !ignore_mismatch)
+    fmt::print(stderr, "To see what this build computes after batch {}, add --ignore-mismatch.\n", verification.equal_up_to_batch);
+  return code;
+}
+
 std::string shell_word(std::string_view word) {
   const auto is_plain = [](char c) {
     return std::isalnum(static_cast<unsigned char>(c)) != 0 || std::string_view("_-+./:,=@").contains(c);

@@ -14,6 +14,9 @@ namespace lockstep {
 /// Prints a warning to stderr unless the replay is known to match the node. Returns ExitCode::different if it diverged.
 ExitCode report_verification(const Verification& verification, const std::string& data);
 
+/// Like report_verification(), for a command that omits diverged results unless it is given --ignore-mismatch.
+ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch);
+
 /// Quotes a word for the shell, if necessary.
 [[nodiscard]] std::string shell_word(std::string_view word);
 

@@ -1,0 +1,76 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: Apache-2.0
+"""Runs the console blocks of docs/guides/debugging.md and compares their output.
+
+Each `$ command` runs in bash, with the given programs on PATH. The expected output includes stderr, and ends with
+`[exit N]` if the command fails. `...` matches any text within a line or, on its own line, any number of lines.
+"""
+
+import argparse
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/debugging.md"
+SECTION = re.compile(r"^(?=## )", re.MULTILINE)
+BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
+COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
+
+# Each function creates a file or directory in the working directory, before the first command that names it.
+FIXTURES = {
+    "data": lambda: subprocess.run(["sample_journal", "data"], check=True),
+}
+
+
+def matches(expected, output):
+    pattern = "".join(r"(?:.*\n)*" if line.strip() == "..." else ".*".join(map(re.escape, line.split("..."))) + "\n"
+                      for line in expected.splitlines())
+    return re.fullmatch(pattern, output) is not None
+
+
+def output_of(command):
+    for name in re.findall(r"[\w-]+", command):
+        if name in FIXTURES and not os.path.exists(name):
+            FIXTURES[name]()
+    done = subprocess.run(["bash", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+                          stderr=subprocess.STDOUT, encoding="utf-8", timeout=240)
+    lines = done.stdout.splitlines() + ([f"[exit {done.returncode}]"] if done.returncode else [])
+    return "".join(line.rstrip() + "\n" for line in lines)
+
+
+def check_section(section, results):
+    """Appends whether each command matched to `results`. Returns the section with the actual output of the others."""
+    def check_command(found):
+        command, expected = found.groups()
+        output = output_of(command)
+        results.append(matches(expected, output))
+        if not results[-1]:
+            print(f"$ {command}\n--- the guide shows\n{expected}--- the command printed\n{output}")
+        return found[0] if results[-1] else f"$ {command}\n{output}"
+
+    return BLOCK.sub(lambda block: COMMAND.sub(check_command, block[0]), section)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("programs", nargs="+", type=Path)
+    parser.add_argument("--section", default="", help="check only the sections whose title contains this text")
+    parser.add_argument("--update", action="store_true", help="write the actual output to the guide where it differs")
+    options = parser.parse_args()
+    os.environ["PATH"] = ":".join([str(program.resolve().parent) for program in options.programs] + [os.environ["PATH"]])
+    results = []
+    with tempfile.TemporaryDirectory() as work:
+        os.chdir(work)
+        sections = [check_section(section, results) if options.section in section.partition("\n")[0] else section
+                    for section in SECTION.split(GUIDE.read_text(encoding="utf-8"))]
+    print(f"{sum(results)} of {len(results)} commands match the guide")
+    if options.update:
+        GUIDE.write_text("".join(sections), encoding="utf-8")
+    return 0 if results and (options.update or all(results)) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -69,7 +69,7 @@ struct Fixture {
       std::swap(live[random() % live.size()], live.back());
       Block& block = live.back();
       REQUIRE(load(arena, block.link, block.bytes - 8) == block.value);
-      REQUIRE(arena.link_to(arena.at(block.link)) == block.link);
+      REQUIRE(arena.offset_of(arena.at(block.link)) / 16 == block.link.units);
       block.value = random();
       store(arena, block.link, block.bytes - 8, block.value);
       if (random() % 3 != 0) continue;

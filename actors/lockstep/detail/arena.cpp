@@ -10,6 +10,9 @@ namespace {
 
 constexpr const char* query_wrote = "a query must not modify the actor's state";
 
+/// The undo log space that freeing a block takes besides its contents: one free-list link and two trailers.
+constexpr std::uint64_t free_overhead_bytes = 48;
+
 /// Returns `bytes` in 16-byte units, rounded up and at least 1.
 constexpr std::uint32_t units(std::uint32_t bytes) {
   return bytes == 0 ? 1 : ((bytes - 1) >> 4) + 1;
@@ -186,6 +189,7 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     const SizedBlock block{link, bytes};
     return dispose_at_commit(std::as_bytes(std::span(&block, 1)), free_sized_block);
   }
+  if (!fresh) barrier_->discarded_bytes_ += bytes + free_overhead_bytes;
   if (!push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
 }
 

@@ -134,11 +134,14 @@ class Arena {
 
   /// Returns true if freeing a container whose elements take `bytes` should wait for commit, to spare the undo log.
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
-    return (bytes > 1024 || !barrier_->fits_exactly(bytes)) && can_fill_log();
+    return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
   }
   /// Returns true if `bytes` of old contents should be freed instead of overwritten, to spare the undo log.
-  [[nodiscard]] bool should_replace(std::uint64_t bytes) const {
-    return bytes > large_block_bytes && !barrier_->fits_exactly(bytes) && can_fill_log();
+  /// Counts the bytes as discarded.
+  [[nodiscard]] bool should_replace(std::uint64_t bytes) {
+    if (bytes <= large_block_bytes || !can_fill_log() || !join()) return false;
+    barrier_->discarded_bytes_ += bytes;
+    return barrier_->has_discarded_much();
   }
   /// Makes commit call `dispose` on a copy of `object`, with this arena current and undo logging disabled. Reports a
   /// full undo log as free() does.
@@ -158,8 +161,6 @@ class Arena {
   [[nodiscard]] std::uint64_t offset_of(const void* address) const {
     return distance_to(address) < contiguous_bytes_ ? distance_to(address) : overflow_.offset_of(address);
   }
-  /// Converts a 16-byte aligned address inside the arena to an offset.
-  [[nodiscard]] Link link_to(const void* address) const { return link_at(offset_of(address)); }
   [[nodiscard]] bool contains(const void* address) const { return offset_of(address) != UINT64_MAX; }
 
   /// Saves a range in the undo log and marks its pages dirty. Call it before every write. Ignores addresses outside the

@@ -117,7 +117,7 @@ TEST_CASE("allocations are zeroed, 16-byte aligned and placed after the header")
   const Link again = arena.allocate(97);
   CHECK(again == first);
   for (std::uint32_t i = 0; i < 112; ++i) CHECK(arena.at(again)[i] == std::byte{0});
-  CHECK(arena.link_to(arena.at(again)) == again);
+  CHECK(arena.offset_of(arena.at(again)) == sizeof(ArenaHeader));
 }
 
 TEST_CASE("undo exactly reverts writes, growth, frees and block reuse") {

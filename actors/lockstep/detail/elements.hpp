@@ -66,6 +66,13 @@ template <class T>
   return result;
 }
 
+/// Saves two objects in the undo log, in the same order with every compiler, and swaps them.
+template <class T>
+void swap_saved(const T& a, const T& b) {
+  T& first = writable(a);
+  std::swap(first, writable(b));
+}
+
 /// Frees the contents of a container by calling `Free{}(container)`. If that could fill the undo log, the call is made
 /// at commit instead, on a bytewise copy of `container`. `element_bytes` is the size of the elements to destroy.
 template <class T, class Free>

@@ -10,7 +10,7 @@ constexpr std::uint64_t max_buckets_per_node = 8;
 
 /// Moves the chain at `from` to the null link `to`.
 void move_chain(const Link& from, const Link& to) {
-  if (!from.is_null()) std::swap(writable(from), writable(to));
+  if (!from.is_null()) swap_saved(from, to);
 }
 
 }  // namespace

@@ -233,7 +233,7 @@ class MapTree {
       if (child(at).count >= Node::capacity / 4 || parent.count == 1) return false;
       at = std::max(at, 1U);
       if (child(at - 1).count + child(at).count >= Node::capacity) return false;
-      if constexpr (std::is_same_v<Node, Inner>) std::swap(writable(child(at).labels[0]), writable(parent.labels[at]));
+      if constexpr (std::is_same_v<Node, Inner>) swap_saved(child(at).labels[0], parent.labels[at]);
       child(at).move_tail(0, child(at - 1));
     }
     if constexpr (std::is_same_v<Node, MapLeaf>) {

@@ -109,6 +109,7 @@ void WriteBarrier::end_step() {
   top_ = begin_;
   last_enter_ = nullptr;
   last_disposal_ = nullptr;
+  discarded_bytes_ = 0;
   exact_end_ = begin_ + budget_bytes() / 8;
   saved_chunks_ = {};
   first_ = last_ = reused_ = {};

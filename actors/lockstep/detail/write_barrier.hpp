@@ -42,8 +42,7 @@ class WriteBarrier {
   /// Rolls back the handler's writes and clears the undo log.
   void undo();
 
-  /// Returns the first memory limit that the handler exceeded, or `none`. The executor must check this after every
-  /// handler, because Arena::free() runs in destructors and cannot throw.
+  /// Returns the handler's first trap, or `none`. Arena::free() runs in destructors, so it traps without throwing.
   [[nodiscard]] TrapKind raised() const { return detail::pending_trap(); }
   [[nodiscard]] std::size_t used_bytes() const { return static_cast<std::size_t>(top_ - begin_); }
   [[nodiscard]] std::size_t budget_bytes() const { return static_cast<std::size_t>(end_ - begin_); }
@@ -113,6 +112,9 @@ class WriteBarrier {
   [[nodiscard]] bool fits_exactly(std::size_t bytes) const {
     return exact_end_ - top_ >= static_cast<std::ptrdiff_t>(bytes + sizeof(Trailer));
   }
+  /// Decisions that affect the image use this function and never used_bytes(). The log's size depends on the order in
+  /// which the handler accesses elements, and compilers evaluate `v[i] + v[j]` in different orders.
+  [[nodiscard]] bool has_discarded_much() const { return discarded_bytes_ > budget_bytes() / 8; }
   /// Returns the slot of saved_chunks_ that holds `chunk`, or the empty slot for it. Returns null if the log is full.
   [[nodiscard]] const std::byte** chunk_slot(const std::byte* chunk);
   [[nodiscard]] bool add_disposal(Arena& arena, std::span<const std::byte> object, void (*dispose)(const void*));
@@ -129,6 +131,7 @@ class WriteBarrier {
   Range reused_;                 // The large block most recently taken from a free list. A `zero` entry covers it.
   Enter* last_enter_ = nullptr;  // The newest `enter` entry in the log. Each one links to the one before.
   Disposal* last_disposal_ = nullptr;
+  std::uint64_t discarded_bytes_ = 0;  // Size of the old contents that the handler has freed or replaced.
   std::byte* begin_;
   std::byte* end_;
   std::byte* exact_end_;  // End of the part for exact ranges. Equals begin_ once a chunk has been saved.

@@ -91,6 +91,19 @@ TEST_SUITE("write_barrier") {
     CHECK(twins.state()[1234] == 1234);
   }
 
+  TEST_CASE("the image does not depend on how often a handler accesses elements") {
+    TwinState<Everything> twins(8192 * kib, 256 * kib);
+    twins.step(true, fill);
+    twins.step(true, [](Everything& state) { state.ring[2] = std::string(5000, 'a'); });
+    std::size_t accesses = 2000;  // Only the first twin makes these accesses.
+    twins.step(true, [&](Everything& state) {
+      for (; accesses != 0; --accesses) static_cast<void>(state.ring[accesses % 2]);
+      state.hash_map[0].clear();
+      state.hash_map[0][0] = "new";
+      state.ring[2] = std::string(5000, 'b');
+    });
+  }
+
   TEST_CASE("repeated loops over a non-const map do not fill the undo log") {
     TwinState<Map<Number, Number>> twins(96 * kib, 128 * kib);
     twins.step(true, [](auto& map) {

@@ -48,6 +48,7 @@ struct Careless {
     if (what == "last block") fresh.resize(1024), std::memcpy(&fresh.back(), "123456789", 9);
     if (what == "growth") dangle(items[0].n, [&] { items.reserve(items.capacity() + 1); });
     if (what == "new vector") dangle(fresh.emplace_back(), [&] { fresh.reserve(100); });
+    if (what == "ring growth") dangle(data.queue[0], [&] { grow_queue(); });
     if (what == "pop_back") dangle(data.list.back(), [&] { data.list.pop_back(); });
     if (what == "pop_front") dangle(data.queue[0], [&] { data.queue.pop_front(); });
     if (what == "pool") dangle(data.pool[{1, 1}], [&] { data.pool.erase({1, 1}); });
@@ -64,6 +65,9 @@ struct Careless {
     invalidate();
     reference = 12345;
     for (std::size_t bytes = 16; bytes <= 64; bytes += 16) const String text(std::string(bytes, 'x'));
+  }
+  void grow_queue() {
+    while (data.queue.size() < 100) data.queue.emplace_back();
   }
   void change_correctly(Context& cx) {
     for (int i = 0; i < 10; ++i) data.add(static_cast<std::int16_t>(900 + cx.random_below(400)));
@@ -170,17 +174,39 @@ TEST_CASE("checked mode accepts correct handlers, timers, rollbacks and stops") 
         }) == "");
 }
 
-TEST_CASE("without checked mode, a query cannot change a mutable member of the actor struct") {
-  const Genesis genesis;
-  InlineReplayer replayer(application<Careless>(), genesis, {});
+/// Runs one Careless actor without checked mode, as a node does.
+struct Unchecked {
+  Unchecked() { run(""); }
+
+  TrapKind run(const char* what, std::uint32_t throws = 0) {
+    return trap_of(host.deliver({address, message_id<Do>, builder.encode<Do>(throws, 0U, 0U, what)}, home, 1));
+  }
+  TrapKind look(std::uint32_t what) {
+    return trap_of(host.reply({address, message_id<Look>, builder.encode<Look>(what)}, home));
+  }
+  std::vector<std::byte> image() {
+    const auto bytes = host.find(address)->arena->image();
+    return {bytes.begin(), bytes.end()};
+  }
+  static TrapKind trap_of(std::span<const std::byte> effects) {
+    return effects.empty() ? TrapKind::none : reinterpret_cast<const EffectHeader*>(effects.data())->trap;
+  }
+
+  Genesis genesis;
+  InlineReplayer replayer{application<Careless>(), genesis, {}};
   ActorHost& host = replayer.host(0);
-  MessageBuilder builder(4096);
-  const Address address = careless.address();
-  const Home home = home_of(address, genesis.shards);
-  static_cast<void>(host.deliver({address, message_id<Do>, builder.encode<Do>(0U, 0U, 0U, "")}, home, 1));
-  CHECK(host.reply({address, message_id<Look>, builder.encode<Look>(0U)}, home).empty());
-  const StateDescriptor descriptor = describe_state<Careless>();
-  CHECK(StateView(descriptor, host.find(address)->arena->image())["reads"].as<int>() == 0);
+  MessageBuilder builder{4096};
+  Address address = careless.address();
+  Home home = home_of(address, genesis.shards);
+};
+
+TEST_CASE_FIXTURE(Unchecked, "without checked mode, a write through a reference after growth is a trap") {
+  const auto before = image();
+  for (const char* what : {"growth", "new vector", "ring growth"}) {
+    CHECK(run(what) == TrapKind::misuse);
+    CHECK(image() == before);
+  }
+  CHECK(run("correct") == TrapKind::none);
 }
 
 }  // namespace lockstep::write_checker_test

@@ -128,7 +128,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     T* const to = detail::block_at<T>(link);
     detail::record_write(to, larger);
     for (std::uint32_t i = 0; i < size_; ++i) detail::relocate(to + ((head_ + i) & (larger - 1)), slot(i), 1);
-    if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity()} * sizeof(T));
+    detail::free_outgrown_block(data_, std::uint64_t{capacity()} * sizeof(T));
     data_ = link;
     log2_capacity_ = static_cast<std::uint8_t>(std::countr_zero(larger));
   }

@@ -210,7 +210,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
       detail::record_write(to, size_);
       detail::relocate(to, elements(), size_);
     }
-    if (!data_.is_null()) detail::free_block(data_, std::uint64_t{capacity_} * sizeof(T));
+    detail::free_outgrown_block(data_, std::uint64_t{capacity_} * sizeof(T));
     data_ = link;
     capacity_ = capacity;
   }

@@ -154,6 +154,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
     } else {
       calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
+    actor.arena->check_outgrown();
     if (actor.header().stopped != 0) CallManager::require_none_open(calls_of(actor));
     // The answer to a call is also a send, but does not count here.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <cstring>
 
+#include "lockstep/detail/digest.hpp"
+
 namespace lockstep {
 
 namespace {
@@ -96,6 +98,8 @@ Link Arena::allocate(std::uint32_t bytes) {
   if (!join()) barrier_->raise(TrapKind::write_budget);
   const std::uint32_t list = size_class(bytes);
   const std::uint64_t size = class_bytes(list);
+  if (outgrown_count_ != 0) [[unlikely]]
+    release_outgrown_for(list);
   if (barrier_->observer_ != nullptr) [[unlikely]]
     inspect_free_list(list);
   const Link reused = top_free_block(list);
@@ -191,6 +195,46 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
   }
   if (!fresh) barrier_->discarded_bytes_ += bytes + free_overhead_bytes;
   if (!push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
+}
+
+void Arena::free_outgrown(Link link, std::uint32_t bytes) noexcept {
+  if (is_final()) return free(link, bytes);
+  if (outgrown_count_ == 0) {
+    dispose_at_commit({}, [](const void*) {
+      for (const Outgrown& block : current().outgrown_) current().free(block.link, block.bytes);
+      current().forget_outgrown();
+    });
+  }
+  Outgrown& slot = outgrown_[outgrown_count_++ % std::size(outgrown_)];
+  release(slot);
+  notify(WriteEvent::inspect, at(link), bytes);
+  notify(WriteEvent::release, at(link), bytes);
+  slot = {link, bytes, xxh3_64({at(link), bytes})};
+}
+
+void Arena::check_unchanged(const Outgrown& block) const {
+  if (!block.link.is_null() && xxh3_64({at(block.link), block.bytes}) != block.hash)
+    detail::note_trap(TrapKind::misuse, "the handler wrote through a reference after its Vector or Ring grew");
+}
+
+/// Frees an outgrown block before commit.
+void Arena::release(Outgrown& block) {
+  check_unchanged(block);
+  free(block.link, block.bytes);
+  block = {};
+}
+
+/// Makes the outgrown blocks of a size class reusable, unless they are a negligible part of the capacity.
+void Arena::release_outgrown_for(std::uint32_t list) {
+  if (class_bytes(list) <= capacity_bytes() / 1024) return;
+  for (Outgrown& block : outgrown_) {
+    if (size_class(block.bytes) == list) release(block);
+  }
+}
+
+void Arena::forget_outgrown() {
+  std::ranges::fill(outgrown_, Outgrown{});
+  outgrown_count_ = 0;
 }
 
 void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)(const void*)) noexcept {

@@ -132,6 +132,15 @@ class Arena {
   /// If the undo log is full, WriteBarrier::raised() reports the failure.
   void free(Link link, std::uint32_t bytes) noexcept;
 
+  /// Frees the previous block of a container that has grown. The handler may still hold references into the block, so
+  /// the most recent such blocks keep their contents until commit. A write to one of them is a misuse trap.
+  void free_outgrown(Link link, std::uint32_t bytes) noexcept;
+  /// Records that trap if an outgrown block has changed. Call it when the handler returns.
+  void check_outgrown() const {
+    if (outgrown_count_ != 0) [[unlikely]]
+      for (const Outgrown& block : outgrown_) check_unchanged(block);
+  }
+
   /// Returns true if freeing a container whose elements take `bytes` should wait for commit, to spare the undo log.
   [[nodiscard]] bool should_defer_disposal(std::uint64_t bytes) const {
     return (bytes > 1024 || barrier_->has_discarded_much()) && can_fill_log();
@@ -210,6 +219,12 @@ class Arena {
   static constexpr std::uint64_t not_joined = UINT64_MAX;
   static constexpr std::uint64_t large_block_bytes = 4096;
 
+  struct Outgrown {
+    Link link;  ///< Null in an unused slot.
+    std::uint32_t bytes = 0;
+    std::uint64_t hash = 0;  ///< Hash of the contents when the container left the block.
+  };
+
   [[nodiscard]] std::uint64_t distance_to(const void* address) const {
     return reinterpret_cast<std::uintptr_t>(address) - reinterpret_cast<std::uintptr_t>(base_);
   }
@@ -264,6 +279,11 @@ class Arena {
   [[nodiscard]] bool push_free_block(Link link, std::uint32_t list, std::uint32_t bytes);
   void undo_growth(std::uint64_t high_water_bytes);
 
+  void check_unchanged(const Outgrown& block) const;
+  void release(Outgrown& block);
+  [[gnu::cold]] void release_outgrown_for(std::uint32_t list);
+  void forget_outgrown();
+
   inline static constinit thread_local Arena* current_ = nullptr;
 
   std::byte* base_ = nullptr;
@@ -274,10 +294,12 @@ class Arena {
   const std::uint64_t* dirty_ = nullptr;
   std::uint32_t index_ = 0;
   bool in_query_ = false;
+  std::uint64_t outgrown_count_ = 0;  // Number of blocks that the running handler has added to outgrown_.
   Overflow overflow_;
   std::uint64_t memory_bytes_ = 0;
   ArenaOwner* owner_;
   MemoryQuota* quota_;
+  Outgrown outgrown_[8];  // A circular buffer.
 };
 
 inline bool WriteBarrier::enter(Arena& arena) {

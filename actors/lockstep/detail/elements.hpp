@@ -47,6 +47,10 @@ inline void free_block(Link link, std::uint64_t bytes) noexcept {
   Arena::current().free(link, static_cast<std::uint32_t>(bytes));
 }
 
+inline void free_outgrown_block(Link link, std::uint64_t bytes) noexcept {
+  if (!link.is_null()) Arena::current().free_outgrown(link, static_cast<std::uint32_t>(bytes));
+}
+
 template <class T>
 [[nodiscard]] T* block_at(Link link) {
   return reinterpret_cast<T*>(Arena::current().at(link));

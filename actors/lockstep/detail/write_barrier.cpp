@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lockstep/detail/write_barrier.hpp"
 
+#include <algorithm>
 #include <bit>
 #include <cstring>
 
@@ -43,7 +44,7 @@ bool WriteBarrier::add_disposal(Arena& arena, std::span<const std::byte> object,
   std::byte* const payload = append({0, size, 0, Kind::scratch});
   if (payload == nullptr) return false;
   last_disposal_ = new (payload) Disposal{last_disposal_, &arena, dispose};
-  std::memcpy(payload + sizeof(Disposal), object.data(), object.size());
+  std::ranges::copy(object, payload + sizeof(Disposal));
   return true;
 }
 
@@ -89,6 +90,7 @@ void WriteBarrier::undo() {
         break;
       case Kind::enter: {
         const Enter& joined = *std::launder(reinterpret_cast<const Enter*>(payload));
+        arena->forget_outgrown();
         arena->undo_growth(joined.high_water_bytes);
         arena->mutable_header().allocated_bytes = joined.allocated_bytes;
         arena->mutable_header().blocks = joined.blocks;

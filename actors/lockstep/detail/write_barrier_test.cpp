@@ -104,6 +104,18 @@ TEST_SUITE("write_barrier") {
     });
   }
 
+  TEST_CASE("one handler can grow any number of temporary vectors in a small arena") {
+    TwinState<Number> twins(4 * kib, 4 * kib);
+    undo_then_commit(twins, [](Number&) {
+      for (int round = 0; round < 200; ++round) {
+        Vector<Number> list;
+        list.reserve(128);
+        list.reserve(256);
+      }
+    });
+    CHECK(twins.owns_nothing());
+  }
+
   TEST_CASE("repeated loops over a non-const map do not fill the undo log") {
     TwinState<Map<Number, Number>> twins(96 * kib, 128 * kib);
     twins.step(true, [](auto& map) {

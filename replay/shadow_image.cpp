@@ -72,8 +72,12 @@ void ShadowImage::cover(std::uint64_t end) {
 }
 
 void ShadowImage::touch(std::uint64_t offset, std::uint64_t bytes, bool declared) {
-  cover(offset + bytes);
+  suspect(offset, bytes);
   std::memset(&declared_[offset], declared ? 1 : 0, bytes);
+}
+
+void ShadowImage::suspect(std::uint64_t offset, std::uint64_t bytes) {
+  cover(offset + bytes);
   for (std::uint64_t line = offset / line_bytes; line * line_bytes < offset + bytes; ++line) {
     if (!is_touched_[line]) touched_lines_.push_back(line);
     is_touched_[line] = true;

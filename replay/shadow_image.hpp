@@ -32,6 +32,8 @@ class ShadowImage {
   [[nodiscard]] std::optional<std::uint64_t> revert(const Arena& arena, std::uint64_t offset, std::uint64_t bytes);
   /// Like revert(), for the memory in and around the ranges that the running handler has declared or released.
   [[nodiscard]] std::optional<std::uint64_t> revert_nearby(const Arena& arena);
+  /// Makes revert_nearby() also compare a range that is not declared.
+  void suspect(std::uint64_t offset, std::uint64_t bytes);
 
  private:
   static constexpr std::uint64_t line_bytes = 256;

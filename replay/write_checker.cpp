@@ -114,7 +114,9 @@ void WriteChecker::on_write_event(const Arena& arena, WriteEvent event, std::uin
     if (large != large_actors_.end()) large->second.shadow.invalidate(offset, bytes);
     return;
   }
-  if (&arena != actor_->arena || tracked_->handler->is_query()) return;
+  if (&arena != actor_->arena) return;
+  if (event == WriteEvent::preserve) return tracked_->shadow.suspect(offset, bytes);
+  if (tracked_->handler->is_query()) return;
   if (event == WriteEvent::release) return tracked_->shadow.release(arena, offset, bytes);
   report(tracked_->shadow.revert(arena, offset, bytes));
   if (event == WriteEvent::declare) {
@@ -128,8 +130,6 @@ void WriteChecker::after(TrapKind, std::span<const std::byte>) {
   in_user_code_ = false;
   const Arena& arena = *actor_->arena;
   if (is_watched()) report(tracked_->shadow.revert(arena, watched_->offset, 1));
-  // The host restores the actor struct after a query, so a later comparison would miss a change to it.
-  report(tracked_->shadow.revert(arena, 0, sizeof(ArenaHeader) + first_block_bytes(*actor_->type)));
   const auto nearby = tracked_ == &small_actor_ ? std::nullopt : tracked_->shadow.revert_nearby(arena);
   report(nearby);
   if (nearby || is_comparison_due()) {

@@ -42,6 +42,7 @@ struct Careless {
     if (what == "correct") change_correctly(cx);
     if (what == "stop") cx.stop();
     if (what == "mutable") ++items.peek(m.a()).reads;
+    if (what == "far") (&items[0])[m.a()].n = 1;
     if (what == "late declaration") ++items.peek(1).reads, ++items[1].n;
     if (what == "const_cast") const_cast<std::int64_t&>(data.accounts.peek(1)->cents) = 9;
     if (what == "overrun") std::memcpy(&data.list[m.a()], "abc", 3);
@@ -58,7 +59,9 @@ struct Careless {
     if (m.op() != 0) throw std::runtime_error("undo");
   }
   void on(const Alarm&, Context&) { items[0].n += 1; }
-  void on(const Look& m, Query&) const { m.what() == 0 ? ++reads : ++items[m.what()].reads; }
+  void on(const Look& m, Query&) const {
+    if (m.what() < items.size()) m.what() == 0 ? ++reads : ++items[m.what()].reads;
+  }
 
   /// Also allocates afterwards, so that the allocator reads the free list that the write may have corrupted.
   static void dangle(auto& reference, auto invalidate) {
@@ -156,11 +159,18 @@ TEST_CASE("checked mode names the exact message after a delayed comparison of a 
   for (const char* last : {"", "stop"}) {
     const std::string failures = failures_of([&](TestKitCore& kit) {
       for (int i = 0; i < 100; ++i) kit.send<Do>(careless, 0U, many_items, 0U, "resize");
-      kit.send<Do>(careless, 0U, 5000U, 0U, "mutable");
+      kit.send<Do>(careless, 0U, 5000U, 0U, "far");
       kit.send<Do>(careless, 0U, 0U, 0U, last);
     });
-    CHECK_MESSAGE(failures.contains("Do at seq 102 wrote to items[5000].reads,"), failures);
+    CHECK_MESSAGE(failures.contains("Do at seq 102 wrote to items[5000].n,"), failures);
   }
+}
+
+TEST_CASE("checked mode compares the mutable members of a large actor before a query is rolled back") {
+  TestKit<Careless> kit;
+  kit.send<Do>(careless, 0U, many_items, 0U, "resize");
+  for (int i = 0; i < 70; ++i) kit.query<Look>(careless, UINT32_MAX);  // Uses up the early comparisons.
+  CHECK_THROWS_WITH_AS(kit.query<Look>(careless, 5000U), doctest::Contains("wrote to items[5000].reads,"), TestFailure);
 }
 
 // The kit's destructor also compares the hashes with those of an unchecked replay.
@@ -207,6 +217,14 @@ TEST_CASE_FIXTURE(Unchecked, "without checked mode, a write through a reference 
     CHECK(image() == before);
   }
   CHECK(run("correct") == TrapKind::none);
+}
+
+TEST_CASE_FIXTURE(Unchecked, "without checked mode, a query or a failed handler cannot change a mutable member") {
+  const auto before = image();
+  CHECK(look(0) == TrapKind::none);
+  CHECK(look(2) == TrapKind::none);
+  CHECK(run("mutable", 1) == TrapKind::exception);
+  CHECK(image() == before);
 }
 
 }  // namespace lockstep::write_checker_test

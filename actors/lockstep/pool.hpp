@@ -105,7 +105,7 @@ class alignas(8) Pool {
   [[nodiscard]] const T* find(Handle<T> handle) const { return peek(handle); }
   [[nodiscard]] const T* peek(Handle<T> handle) const {
     const Slot* const at = lookup(handle);
-    return at != nullptr ? &at->object() : nullptr;
+    return at != nullptr ? detail::readable(&at->object()) : nullptr;
   }
   [[nodiscard]] bool contains(Handle<T> handle) const { return lookup(handle) != nullptr; }
   /// Traps if the handle is null or stale.
@@ -141,7 +141,7 @@ class alignas(8) Pool {
   void for_each(Visit&& visit) const {
     for (std::uint32_t index = 0; index < high_; ++index) {
       const Slot* const at = slot(index);
-      if (at->in_use()) visit(Handle<T>{index, at->generation}, at->object());
+      if (at->in_use()) visit(Handle<T>{index, at->generation}, *detail::readable(&at->object()));
     }
   }
 

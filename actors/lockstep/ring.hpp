@@ -52,7 +52,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
   [[nodiscard]] std::uint32_t capacity() const { return data_.is_null() ? 0 : std::uint32_t{1} << log2_capacity_; }
 
   /// Returns an element for reading, without saving it for undo. Index 0 is the front.
-  [[nodiscard]] const T& peek(std::size_t index) const { return *slot(checked(index)); }
+  [[nodiscard]] const T& peek(std::size_t index) const { return *detail::readable(slot(checked(index))); }
 
   void push_back(T value) {
     if (size_ == capacity()) grow();

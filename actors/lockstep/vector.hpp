@@ -57,11 +57,11 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   /// Returns an element for reading, without saving it for undo.
   [[nodiscard]] const T& peek(std::size_t index) const {
     detail::require(index < size_, "Vector index or iterator is out of range");
-    return detail::block_at<T>(data_)[index];
+    return *detail::readable(detail::block_at<T>(data_) + index);
   }
   /// Returns all elements for reading.
-  [[nodiscard]] std::span<const T> view() const { return {elements(), size_}; }
-  [[nodiscard]] const T* data() const { return elements(); }
+  [[nodiscard]] std::span<const T> view() const { return {data(), size_}; }
+  [[nodiscard]] const T* data() const { return detail::readable(elements(), size_); }
   /// Saves all elements for undo, so that any of them can be written through the pointer.
   [[nodiscard]] T* data() {
     if (size_ != 0) detail::record_write(elements(), size_);

@@ -19,7 +19,7 @@ namespace lockstep {
 struct WrittenRange {
   std::uint64_t offset = 0;
   std::uint64_t bytes = 0;
-  WriteEvent event = WriteEvent::declare;  ///< `declare` or `release`.
+  WriteEvent event = WriteEvent::declare;  ///< Never `inspect`.
 };
 
 /// An actor's image after a committed invocation, and the ranges that the invocation wrote.

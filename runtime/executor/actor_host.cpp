@@ -33,7 +33,6 @@ ActorHost::ActorHost(const Application& application, const Genesis& genesis, std
     shards_[number] = std::make_unique<Shard>(number, genesis, barrier_);
     owned_.push_back(number);
   }
-  for (const ActorType& type : application.actors()) root_before_query_.reserve(type.root_bytes);
 }
 
 std::span<const std::byte> ActorHost::deliver(const Delivery& delivery, const Home& home, std::uint64_t batch) {
@@ -185,9 +184,9 @@ std::span<const std::byte> ActorHost::reply(const Delivery& query, const Home& h
 TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const Delivery& query) {
   if (observer_ != nullptr) [[unlikely]]
     observer_->before(actor, handler, query);
-  root_before_query_.assign(actor.root(), actor.root() + actor.type->root_bytes);
   const auto user_code = [&] {
     const QueryStep step(*actor.arena);
+    actor.arena->preserve(actor.root(), actor.type->root_bytes);
     Query context(query.target, Time(Duration(query.stamp_ns)), header_of(query), stage_);
     monitor_.run_query({handler, actor.root(), query.payload.data(), context}, query.session);
   };
@@ -195,7 +194,7 @@ TrapKind ActorHost::run_query(const Actor& actor, const Handler& handler, const 
   if (observer_ != nullptr) [[unlikely]]
     observer_->after(trap, stage_.staged());
   // Queries are not journaled, so a write to a mutable member would make this replica diverge.
-  std::ranges::copy(root_before_query_, actor.root());
+  barrier_.undo_query(*actor.arena);
   if (observer_ != nullptr) [[unlikely]]
     observer_->settled();
   return trap;

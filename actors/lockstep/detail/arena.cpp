@@ -5,6 +5,7 @@
 #include <cstring>
 
 #include "lockstep/detail/digest.hpp"
+#include "lockstep/detail/uninterruptible.hpp"
 
 namespace lockstep {
 
@@ -310,6 +311,14 @@ bool Arena::save(const void* address, std::size_t bytes) {
     return true;
   bytes = std::min(bytes, undo_limit_ - offset);
   return barrier_->fits_exactly(bytes) ? save_units(offset, bytes) : save_chunks(offset, bytes);
+}
+
+void Arena::preserve(const void* address, std::size_t bytes) {
+  if (bytes == 0 || distance_to(address) >= contiguous_bytes_) return;
+  const detail::Uninterruptible section;
+  notify(WriteEvent::preserve, address, bytes);
+  if (!join() || !save(address, bytes)) barrier_->raise(TrapKind::write_budget);
+  if (!in_query_) mark(distance_to(address), bytes);
 }
 
 bool Arena::begin_step(void* address, std::size_t bytes) {

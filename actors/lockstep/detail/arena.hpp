@@ -184,6 +184,10 @@ class Arena {
     if (!barrier_->is_saved(address, bytes)) save_for_undo(offset, bytes);
   }
 
+  /// Saves a range that should not change but could. Unlike before_write(), it is allowed in a query, and checked mode
+  /// still reports a write to the range. Throws TrapError if the undo log is full.
+  void preserve(const void* address, std::size_t bytes);
+
   /// Reports an event to the barrier's WriteObserver, if there is one. Ignores addresses outside the arena.
   void notify(WriteEvent event, const void* address, std::size_t bytes) const {
     if (barrier_->observer_ != nullptr) [[unlikely]]
@@ -349,6 +353,7 @@ class FinalStep {
 
 /// Makes `arena` read-only and current for the scope of a query. New blocks are temporary: they are not part of the
 /// image, and the end of the scope discards them. Writing or freeing an older block traps with `misuse`.
+/// Call WriteBarrier::undo_query() after the scope.
 class QueryStep {
  public:
   /// Temporary blocks may total the arena's capacity or this size, whichever is larger.

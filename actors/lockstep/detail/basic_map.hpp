@@ -68,7 +68,7 @@ class alignas(8) BasicMap {
   /// Returns the value for reading, or null if `key` is absent.
   [[nodiscard]] const V* peek(Key key) const {
     const Link link = index_.find(key).link;
-    return link.is_null() ? nullptr : &Index::entry(link).second;
+    return link.is_null() ? nullptr : readable(&Index::entry(link).second);
   }
   /// Returns the value for writing, or null if `key` is absent.
   [[nodiscard]] V* get_if(Key key) {

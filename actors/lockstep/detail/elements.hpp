@@ -70,6 +70,13 @@ template <class T>
   return result;
 }
 
+/// Returns elements for const access. Saves them in the undo log only if they have a `mutable` member.
+template <class T>
+const T* readable(const T* first, [[maybe_unused]] std::size_t count = 1) {
+  if constexpr (has_mutable_member<T>()) Arena::current().preserve(first, count * sizeof(T));
+  return first;
+}
+
 /// Saves two objects in the undo log, in the same order with every compiler, and swaps them.
 template <class T>
 void swap_saved(const T& a, const T& b) {

@@ -36,7 +36,11 @@ class MapIterator {
 
   reference operator*() const {
     value_type& entry = Index::entry(index().checked(at_).link);
-    if constexpr (!IsConst) record_write(&entry.second, 1);
+    if constexpr (IsConst) {
+      readable(&entry.second);
+    } else {
+      record_write(&entry.second, 1);
+    }
     return entry;
   }
   pointer operator->() const { return &**this; }

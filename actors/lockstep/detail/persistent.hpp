@@ -178,6 +178,31 @@ consteval StateFault fault_of() {
   }
 }
 
+/// Returns true if the bytes of T include a `mutable` member. Elements that are stored in other blocks do not count.
+template <class T>
+consteval bool has_mutable_member();
+
+template <class... Parts>
+consteval bool any_has_mutable_member(TypeList<Parts...>) {
+  return (has_mutable_member<std::remove_cv_t<Parts>>() || ...);
+}
+
+template <class... Fields>
+consteval bool are_const(TypeList<Fields...>) {
+  return (std::is_const_v<Fields> && ...);
+}
+
+template <class T>
+consteval bool has_mutable_member() {
+  if constexpr (Container<T>) {
+    constexpr std::string_view kind = ContainerTraits<T>::kind;
+    if constexpr (kind == "array" || kind.starts_with("optional")) return any_has_mutable_member(parts_of<T>());
+  } else if constexpr (std::is_class_v<T> && own_fault<T>() == StateFault::none) {
+    return !are_const(FieldTypes<const T>{}) || any_has_mutable_member(parts_of<T>());
+  }
+  return false;
+}
+
 }  // namespace detail
 
 /// A type that is valid actor state.

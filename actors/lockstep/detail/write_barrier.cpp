@@ -103,6 +103,12 @@ void WriteBarrier::undo() {
   end_step();
 }
 
+void WriteBarrier::undo_query(Arena& arena) {
+  arena_ = &arena;  // The log of a query has no `enter` entry.
+  undo();
+  arena_ = nullptr;
+}
+
 void WriteBarrier::end_step() {
   for (const Enter* enter = last_enter_; enter != nullptr; enter = enter->previous_enter) {
     arena_->leave_step();

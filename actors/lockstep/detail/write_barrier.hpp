@@ -41,6 +41,8 @@ class WriteBarrier {
   void commit();
   /// Rolls back the handler's writes and clears the undo log.
   void undo();
+  /// Restores the ranges that a query of `arena` passed to Arena::preserve(), and clears the undo log.
+  void undo_query(Arena& arena);
 
   /// Returns the handler's first trap, or `none`. Arena::free() runs in destructors, so it traps without throwing.
   [[nodiscard]] TrapKind raised() const { return detail::pending_trap(); }

@@ -58,6 +58,34 @@ void undo_then_commit(TwinState<State>& twins, auto step) {
   twins.step(true, step);
 }
 
+struct Counted {
+  mutable Number reads = 0;
+};
+struct Nested {
+  Optional<Counted> parts[2];
+};
+static_assert(detail::has_mutable_member<Nested>());
+static_assert(!detail::has_mutable_member<Everything>() && !detail::has_mutable_member<Vector<Counted>>());
+
+struct Counters {
+  Vector<Counted> indexed, viewed;
+  Ring<Counted> ring;
+  Pool<Counted> found, visited;
+  Map<Number, Counted> map;
+  HashMap<Number, Counted> hash_map;
+
+  void add() {
+    indexed.resize(1), viewed.resize(1000), ring.push_back({}), found.insert({}), visited.insert({});
+    map[1], hash_map[1];
+  }
+  void read() const {
+    ++indexed[0].reads, ++ring.front().reads, ++found[{0, 1}].reads;
+    ++map.at(1).reads, ++hash_map.begin()->second.reads;
+    visited.for_each([](auto, const Counted& each) { ++each.reads; });
+    for (const Counted& each : viewed.view()) ++each.reads;
+  }
+};
+
 TEST_SUITE("write_barrier") {
   TEST_CASE("containers that are larger than the undo log can be cleared and assigned") {
     TwinState<Everything> twins(8192 * kib, 64 * kib);
@@ -114,6 +142,12 @@ TEST_SUITE("write_barrier") {
       }
     });
     CHECK(twins.owns_nothing());
+  }
+
+  TEST_CASE("a write to a mutable member of a const element is undone and marked dirty") {
+    TwinState<Counters> twins;
+    twins.step(true, [](Counters& state) { state.add(); });
+    undo_then_commit(twins, [](const Counters& state) { state.read(); });
   }
 
   TEST_CASE("repeated loops over a non-const map do not fill the undo log") {

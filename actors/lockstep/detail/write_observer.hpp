@@ -11,9 +11,10 @@ namespace lockstep {
 class Arena;
 
 enum class WriteEvent {
-  declare,  ///< The range may be written from now until it is released or the handler ends.
-  inspect,  ///< The allocator is about to read or zero the range.
-  release,  ///< The range holds no element. Its current bytes must not change until it is declared again.
+  declare,   ///< The range may be written from now until it is released or the handler ends.
+  inspect,   ///< The allocator is about to read or zero the range.
+  preserve,  ///< The range must not change, but a rollback restores it if it does.
+  release,   ///< The range holds no element. Its current bytes must not change until it is declared again.
 };
 
 class WriteObserver {

@@ -4,6 +4,9 @@
 /// Optional replaces std::optional in actor state, which is hashed as raw bytes. It has no undefined bytes and is all
 /// zero when empty. The value is stored inline. Use it only inside a handler. It is move-only; call clone() to copy it.
 
+#include <initializer_list>
+#include <optional>
+
 #include "lockstep/detail/elements.hpp"
 
 namespace lockstep {
@@ -24,6 +27,11 @@ class Optional {
   }
   Optional& operator=(T value) {
     emplace(std::move(value));
+    return *this;
+  }
+  /// Makes `optional = {}` remove the value, as in std::optional. It would otherwise assign a zero.
+  Optional& operator=(std::initializer_list<std::nullopt_t>) noexcept {
+    reset();
     return *this;
   }
   Optional(const Optional&) = delete;

@@ -27,6 +27,14 @@ std::string name_of(std::uint64_t value) {
 }
 
 TEST_SUITE("optional and array") {
+  TEST_CASE("assigning empty braces removes the value") {
+    Optional<int> number(7);
+    number = {};
+    CHECK_FALSE(number.has_value());
+    number = 0;
+    CHECK(number.has_value());
+  }
+
   TEST_CASE("random operations match std::optional, with rollbacks and memory relocation") {
     std::mt19937_64 random(11);
     TwinState<Slots> twins;

@@ -183,7 +183,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
   /// Removes the elements from index `size` onwards, or makes the slots up to `size` writable.
   void prepare_resize(std::size_t size) {
     if (size <= size_) return static_cast<void>(erase(size, size_ - size));
-    reserve(size);
+    if (size > capacity_) reserve(std::max(size, std::size_t{size_} * 2));
     detail::record_write(elements() + size_, size - size_);
   }
   void free_all() const noexcept {

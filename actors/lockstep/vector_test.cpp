@@ -103,6 +103,14 @@ void check_equal(const Table& table, const Model& model) {
 }
 
 TEST_SUITE("vector") {
+  TEST_CASE("growing by resize() takes no more memory than growing by push_back()") {
+    TwinState<Vector<std::uint64_t>> twins(20 * page_bytes);
+    twins.step(true, [](auto& list) {
+      while (list.size() < 4096) list.resize(list.size() + 1);
+    });
+    CHECK(twins.state().capacity() == 4096);
+  }
+
   TEST_CASE("random operations match std::vector, with rollbacks and memory relocation") {
     std::mt19937_64 random(1);
     TwinState<Table> twins;

@@ -2,6 +2,8 @@
 #include "lockstep/application.hpp"
 
 #include <bit>
+#include <cstdio>
+#include <cstdlib>
 
 #include "lockstep/detail/digest.hpp"
 #include "lockstep/detail/message_verifier.hpp"
@@ -11,8 +13,11 @@ namespace lockstep {
 Application::Application(std::span<const ActorType> actors, std::span<const std::span<const std::byte>> schemas)
     : actors_(actors), manifest_(actors, schemas), schema_(manifest_.encode()), digest_(xxh3_64(schema_)) {
   for (const auto& bfbs : schemas) {
-    const bool supported = types_.add(bfbs);
-    LOCKSTEP_ASSERT(supported, "an actor's Schema must be a binary schema without 64-bit offsets");
+    if (const auto added = types_.add(bfbs); !added) {
+      constexpr int usage_status = 2;
+      std::fprintf(stderr, "lockstep: cannot use an actor's Schema: %s\n", added.error().c_str());
+      std::_Exit(usage_status);
+    }
   }
   std::size_t handlers = 0;
   for (const ActorType& actor : actors) handlers += actor.handlers.size();

@@ -129,4 +129,14 @@ TEST_CASE("a damaged manifest is rejected or reported as different") {
   }
 }
 
+TEST_CASE("a schema with 64-bit offsets is refused with the name of the field") {
+  flatbuffers::Parser parser;
+  REQUIRE(parser.Parse("attribute offset64; namespace app; table File { data:[ubyte] (offset64); }"));
+  parser.Serialize();
+  const auto added =
+      fbs::MessageTypes().add(std::as_bytes(std::span(parser.builder_.GetBufferPointer(), parser.builder_.GetSize())));
+  REQUIRE_FALSE(added.has_value());
+  CHECK(added.error().starts_with("app.File.data uses 64-bit offsets"));
+}
+
 }  // namespace lockstep::manifest_test

@@ -35,7 +35,7 @@ inline std::span<const std::byte> binary_schema() {
 template <Message M>
 const fbs::Object& type_of() {
   static fbs::MessageTypes types;
-  static const bool loaded = types.add(binary_schema());
+  static const bool loaded = types.add(binary_schema()).has_value();
   LOCKSTEP_ASSERT(loaded, "the test schema must be valid");
   return *types.find(message_id<M>);
 }

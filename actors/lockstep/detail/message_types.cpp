@@ -56,6 +56,17 @@ bool has_simple_fields(const Object& object) {
          });
 }
 
+/// Returns the qualified name of a field that has a 64-bit offset, if there is one.
+std::optional<std::string> find_64_bit_offset(const reflection::Schema& schema) {
+  for (const reflection::Object* object : *schema.objects()) {
+    for (const reflection::Field* field : *object->fields()) {
+      if (attribute(*field, "offset64") != nullptr || attribute(*field, "vector64") != nullptr)
+        return object->name()->str() + "." + field->name()->str();
+    }
+  }
+  return std::nullopt;
+}
+
 /// Fills in one Object or Enum for each declaration of a schema. Methods return false or nullopt for an invalid schema.
 class SchemaLoader {
  public:
@@ -111,7 +122,7 @@ class SchemaLoader {
       type = Type{.kind = Kind::flexbuffer};
       is_vector = false;
     }
-    if (!type || from.id() >= owner.fields.size() || attribute(from, "offset64") != nullptr) return false;
+    if (!type || from.id() >= owner.fields.size()) return false;
     owner.fields[from.id()] = {
         .name = from.name()->str(),
         .type = *type,
@@ -164,15 +175,17 @@ const Type* Enum::member(std::uint64_t tag) const {
   return value == nullptr ? nullptr : &value->member;
 }
 
-bool MessageTypes::add(std::span<const std::byte> bfbs) {
+std::expected<void, std::string> MessageTypes::add(std::span<const std::byte> bfbs) {
   const std::vector aligned(bfbs.begin(), bfbs.end());
   flatbuffers::Verifier verifier(reinterpret_cast<const std::uint8_t*>(aligned.data()), aligned.size());
-  if (!reflection::VerifySchemaBuffer(verifier)) return false;
+  if (!reflection::VerifySchemaBuffer(verifier)) return std::unexpected("the binary schema is malformed");
   const reflection::Schema& schema = *reflection::GetSchema(aligned.data());
+  if (const auto field = find_64_bit_offset(schema))
+    return std::unexpected(*field + " uses 64-bit offsets, which are not supported; remove offset64 or vector64");
   SchemaLoader loader(objects_.emplace_back(schema.objects()->size()), enums_.emplace_back(schema.enums()->size()));
-  if (!loader.load_schema(schema)) return false;
+  if (!loader.load_schema(schema)) return std::unexpected("the binary schema has an invalid or unsupported type");
   for (const Object& object : objects_.back()) by_id_[name_id(object.name)] = &object;
-  return true;
+  return {};
 }
 
 const Object* MessageTypes::find(std::uint32_t message_type) const {

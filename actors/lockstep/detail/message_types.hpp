@@ -7,6 +7,7 @@
 
 #include <cstddef>
 #include <cstdint>
+#include <expected>
 #include <span>
 #include <string>
 #include <unordered_map>
@@ -84,8 +85,8 @@ class MessageTypes {
   MessageTypes(MessageTypes&&) = default;
   MessageTypes& operator=(MessageTypes&&) = default;
 
-  /// Adds the types of a binary schema, which may be untrusted. Returns false if it is invalid or uses 64-bit offsets.
-  [[nodiscard]] bool add(std::span<const std::byte> bfbs);
+  /// Adds the types of a binary schema, which may be untrusted. Fails if it is invalid or uses 64-bit offsets.
+  [[nodiscard]] std::expected<void, std::string> add(std::span<const std::byte> bfbs);
 
   /// Returns null if the message type is unknown.
   [[nodiscard]] const Object* find(std::uint32_t message_type) const;

@@ -18,7 +18,7 @@ Result<std::unique_ptr<Node>> Node::open(const Application& application, const r
   LOCKSTEP_TRY(validate(config));
   auto env =
       std::make_unique<NodeEnvironment>(application, resp, config, ThreadLayout(config), clock, std::move(reactors));
-  auto directory = std::make_unique<DataDirectory>(env->disk(), config.data);
+  auto directory = std::make_unique<LockedDirectory>(env->disk(), config.data);
 
   RecoveredNode recovered = LOCKSTEP_TRY(recover_node(*env, *directory, progress));
   const auto open_node = recovered.mode == NodeMode::repairing ? open_repair_node : open_serving_node;

@@ -23,7 +23,7 @@
 
 namespace lockstep {
 
-class DataDirectory;
+class LockedDirectory;
 struct NodeEnvironment;
 namespace cluster {
 class MembershipChanger;
@@ -90,7 +90,7 @@ class Node {
  private:
   // The base class owns these, so they outlive every component of the derived class.
   std::unique_ptr<NodeEnvironment> environment_;
-  std::unique_ptr<DataDirectory> directory_;
+  std::unique_ptr<LockedDirectory> directory_;
 };
 
 }  // namespace lockstep

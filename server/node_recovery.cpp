@@ -97,7 +97,7 @@ NodeMode serving_mode(bool is_member, const StateMachine& state) {
 
 }  // namespace
 
-Result<RecoveredNode> recover_node(NodeEnvironment& env, DataDirectory& directory, const StartProgress& progress) {
+Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory, const StartProgress& progress) {
   const NodeConfig& config = env.config;
   std::unique_ptr<cluster::ClusterServices> member;
   RecoveryOptions options{.directory = config.data};

@@ -7,7 +7,7 @@
 
 #include "journal/write/recovery.hpp"
 #include "server/cluster_services.hpp"
-#include "server/data_directory.hpp"
+#include "server/locked_directory.hpp"
 #include "server/node_environment.hpp"
 #include "server/state_machine.hpp"
 
@@ -33,7 +33,7 @@ struct RecoveredNode {
 
 /// Recovers and replays the journal. `directory` takes over the directory lock unless the journal needs repair.
 /// Derives the sizes in `env.config` from the genesis record.
-[[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, DataDirectory& directory,
+[[nodiscard]] Result<RecoveredNode> recover_node(NodeEnvironment& env, LockedDirectory& directory,
                                                  const StartProgress& progress);
 
 /// Returns the handshake fields that identify the program and the journal.

@@ -12,11 +12,11 @@
 
 namespace lockstep {
 
-class DataDirectory {
+class LockedDirectory {
  public:
   /// Construct before recovery creates any file.
-  DataDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
-  ~DataDirectory() {
+  LockedDirectory(Disk& disk, const std::string& path) : disk_(disk), path_(path), new_directories_(disk, path) {}
+  ~LockedDirectory() {
     if (must_clear_) clear_data_directory(disk_, path_);  // It was empty at startup, so no user data is lost.
   }
 

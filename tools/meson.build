@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 tools_sources = files(
   # The sources that use JSON are adjacent, so that one unit of a unity build instantiates its templates.
+  'cli/blame_command.cpp',
   'cli/cluster_change_command.cpp',
   'cli/cluster_command.cpp',
   'cli/cluster_status.cpp',
@@ -17,6 +18,7 @@ tools_sources = files(
   'cli/serve_command.cpp',
   'cli/skip_command.cpp',
   'cli/snapshot_command.cpp',
+  'cli/trace_command.cpp',
   'load/load_report.cpp',
 
   'cli/bench_command.cpp',

@@ -74,7 +74,7 @@ detail::TouchedUnits ChangeTracker::find_touched(const WrittenImage& image) {
   };
   add(value_->offset(), value_->type().bytes, true);  // Writes to the actor struct are not reported.
   for (const WrittenRange& range : image.writes)
-    add(range.offset, range.bytes, range.event == WriteEvent::declare && links_[range.offset / unit_bytes] != 0);
+    add(range.offset, range.bytes, range.event != WriteEvent::release && links_[range.offset / unit_bytes] != 0);
   for (const std::uint64_t unit : touched.units) is_touched_[unit] = false;
   std::ranges::sort(touched.units);
   return touched;

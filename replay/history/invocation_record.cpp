@@ -46,7 +46,9 @@ std::string EffectRecord::text() const {
 std::string InvocationRecord::cause_text() const {
   if (!request) return "timer at " + time_text(time_ns);
   const std::string text = fmt::format("seq {} at {}", request->seq, time_text(time_ns));
-  return is_durable(request->session) ? fmt::format("{}, session {}, request {}", text, request->session, request->number) : text;
+  return is_durable(request->session)
+             ? fmt::format("{}, session {}, request {}", text, request->session, request->number)
+             : text;
 }
 
 std::string InvocationRecord::heading() const {

@@ -28,7 +28,8 @@ ExitCode report_verification(const Verification& verification, const std::string
 ExitCode report_withheld(const Verification& verification, const std::string& data, bool ignore_mismatch) {
   const ExitCode code = report_verification(verification, data);
   if (code == ExitCode::different && !ignore_mismatch)
-    fmt::print(stderr, "To see what this build computes after batch {}, add --ignore-mismatch.\n", verification.equal_up_to_batch);
+    fmt::print(stderr, "To see what this build computes after batch {}, add --ignore-mismatch.\n",
+               verification.equal_up_to_batch);
   return code;
 }
 

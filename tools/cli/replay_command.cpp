@@ -11,9 +11,11 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/history/full_replay.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "tools/cli/blame_command.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/trace_command.hpp"
 
 namespace lockstep {
 namespace {
@@ -142,6 +144,8 @@ void add_replay(cli::Command parent, const Application& application) {
   };
   add("run", "Replay the journal and print the final hashes", false);
   add("verify", "Replay the journal and compare with the recorded hashes", true);
+  add_trace(group, application);
+  add_blame(group, application);
 }
 
 }  // namespace lockstep

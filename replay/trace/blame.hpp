@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds the invocations that changed one value. An invocation that leaves the value alone costs a few comparisons.
+
+#include <functional>
+
+#include "lockstep/application.hpp"
+#include "replay/history/data_directory.hpp"
+#include "replay/history/invocation_record.hpp"
+#include "replay/history/verification.hpp"
+
+namespace lockstep {
+
+struct BlameOptions {
+  ActorPath path;
+  std::optional<Position> from = {};  ///< Lists the changes after this position. The default is the first position.
+  std::optional<Position> to = {};    ///< The default is the end of the journal.
+  bool ignore_mismatch = false;       ///< Continues after the replay has diverged from the recorded hashes.
+  std::function<void(std::uint64_t seq)> on_progress = {};
+};
+
+/// The client request or timer firing that caused an invocation, directly or through actor messages.
+struct BlameCause {
+  std::string actor = {};  ///< Empty, like `message`, if the cause precedes the replayed range.
+  DecodedMessage message = {};
+  std::optional<InvocationId> firing = {};  ///< The invocation of the timer.
+  std::optional<InvocationId> setter = {};  ///< The invocation that set the timer, if it belongs to the blamed actor.
+};
+
+struct BlameEntry {
+  /// Has only the changes to the blamed value, and no parent, timers, log lines or digest.
+  InvocationRecord invocation;
+  BlameCause cause;
+
+  /// Returns the entry as lines of text, with at most `max_changes` field changes.
+  [[nodiscard]] std::string text(std::size_t max_changes) const;
+};
+
+struct BlameSummary {
+  Position from;
+  Position to;
+  std::uint64_t entries = 0;
+  bool actor_existed = false;
+  std::optional<std::string> value = {};  ///< The text of the value at `to`, if the value exists.
+  Verification verification = {};
+};
+
+/// Passes each change to `receive`, oldest first. If the replay diverges, omits the changes after the last equal hash.
+[[nodiscard]] Result<BlameSummary> blame(const DataDirectory& directory, const Application& application,
+                                         const BlameOptions& options,
+                                         const std::function<void(const BlameEntry&)>& receive);
+
+void to_json(nlohmann::json& out, const BlameEntry& entry);
+void to_json(nlohmann::json& out, const BlameSummary& summary);
+
+}  // namespace lockstep

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "replay/history/invocation_record.hpp"
+
+namespace lockstep {
+
+struct TracedInvocation {
+  /// The time that each invocation takes on a timeline. The journal does not record how long handlers run.
+  static constexpr std::int64_t nominal_ns = 2000;
+
+  InvocationRecord record;
+  std::size_t parent = 0;     ///< Index in the tree. The root is its own parent.
+  std::int64_t start_ns = 0;  ///< The invocation's time, or the end of the previous invocation if that is later.
+};
+
+/// An invocation and the invocations that it caused.
+struct CausalTree {
+  std::vector<TracedInvocation> invocations;  ///< In execution order, starting with the root.
+  std::uint64_t pending = 0;  ///< Messages and retries that are not in the tree, because the journal or the tree ended.
+  bool is_truncated = false;  ///< The tree reached TraceOptions::max_invocations.
+
+  [[nodiscard]] const InvocationRecord& root() const { return invocations.front().record; }
+  /// Draws the tree, with at most `max_changes` field changes for each invocation.
+  [[nodiscard]] std::string text(std::size_t max_changes) const;
+};
+
+void to_json(nlohmann::json& out, const CausalTree& tree);
+
+}  // namespace lockstep

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/trace/trace.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <list>
+#include <nlohmann/json.hpp>
+
+#include "replay/history/invocation_recorder.hpp"
+#include "replay/trace/record_finder.hpp"
+#include "replay/trace/verified_queue.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Selects the invocations that start a tree.
+struct TraceRoots {
+  Position after;
+  Position through;
+  bool has_timers = false;
+
+  [[nodiscard]] bool contains(const InvocationRecord& record) const {
+    if (through.invocation) return record.id == through.invocation;
+    if (record.kind == InvocationKind::request)
+      return record.request->seq > after.seq && record.request->seq <= through.seq;
+    return has_timers && record.kind == InvocationKind::timer && record.id.batch > after.batch &&
+           record.id.batch <= through.batch;
+  }
+};
+
+Result<TraceRoots> resolve_roots(const DataDirectory& directory, const TraceOptions& options) {
+  const std::string_view target = options.target;
+  if (const std::size_t dots = target.find(".."); dots != std::string_view::npos) {
+    if (options.timer_firings != 0)
+      return fail(ErrorCode::usage, "a range includes all its timer firings; omit --follow-timers");
+    const Position after = LOCKSTEP_TRY(directory.resolve_before(target.substr(0, dots)));
+    const Position through = LOCKSTEP_TRY(directory.resolve_before(target.substr(dots + 2)));
+    if (through.batch < after.batch || through.seq < after.seq)
+      return fail(ErrorCode::usage, fmt::format("the range {} ends before it starts", target));
+    return TraceRoots{after, through, true};
+  }
+  const Position at = LOCKSTEP_TRY(directory.resolve(target));
+  if (at == directory.first())
+    return fail(ErrorCode::usage, fmt::format("{}: nothing can be traced at {}; use a sequence number from {} to {}",
+                                              directory.path(), at.text(), at.seq + 1, directory.last().seq));
+  Position after = LOCKSTEP_TRY(directory.after_batch(at.batch - 1));
+  const bool is_tick = after.seq == at.seq;  // A timestamp can select a batch that only fires timers.
+  if (!is_tick) after.seq = at.seq - 1;
+  return TraceRoots{after, at, is_tick};
+}
+
+/// Groups the invocations of a replay into trees, and adds the complete trees to a queue.
+class TreeBuilder {
+ public:
+  TreeBuilder(Replayer& replayer, const TraceRoots& roots, const TraceOptions& options,
+              VerifiedQueue<CausalTree>& complete)
+      : roots_(roots),
+        max_invocations_(options.max_invocations),
+        firings_left_(options.timer_firings),
+        complete_(complete),
+        recorder_(
+            replayer, [this](const InvocationRecord& record) { return select(record); },
+            [this](InvocationRecord&& record) { add(std::move(record)); }) {}
+
+  /// Closes the trees that cannot grow, or all trees. Returns true if none remains open. Call between batches.
+  bool close_trees(bool all = false) {
+    const bool awaits_timer = firings_left_ != 0 && recorder_.pending().timers() != 0;
+    for (auto tree = open_.begin(); tree != open_.end();) {
+      if (!all && !tree->is_truncated && (tree->pending != 0 || awaits_timer)) {
+        ++tree;
+        continue;
+      }
+      for (const TracedInvocation& invocation : tree->invocations) places_.erase(invocation.record.id);
+      const std::uint64_t batch = tree->invocations.back().record.id.batch;
+      complete_.add(batch, std::move(*tree));
+      tree = open_.erase(tree);
+    }
+    return open_.empty();
+  }
+
+ private:
+  struct Place {
+    CausalTree* tree = nullptr;
+    std::size_t index = 0;
+  };
+
+  RecordDetail select(const InvocationRecord& record) {
+    if (roots_.contains(record)) {
+      parent_ = {&open_.emplace_back(), 0};
+      return RecordDetail::full;
+    }
+    const auto parent = record.parent ? places_.find(*record.parent) : places_.end();
+    const bool is_timer = record.kind == InvocationKind::timer;
+    if (parent == places_.end() || (is_timer && firings_left_ == 0)) return RecordDetail::none;
+    parent_ = parent->second;
+    CausalTree& tree = *parent_.tree;
+    tree.is_truncated = tree.invocations.size() >= max_invocations_;
+    if (tree.is_truncated) return RecordDetail::none;
+    std::uint64_t& remaining = is_timer ? firings_left_ : tree.pending;
+    if (remaining != 0) --remaining;
+    return RecordDetail::full;
+  }
+
+  void add(InvocationRecord&& record) {
+    CausalTree& tree = *parent_.tree;
+    for (const EffectRecord& effect : record.effects) tree.pending += effect.target.empty() ? 0U : 1U;
+    const bool is_outcome = record.kind == InvocationKind::answered || record.kind == InvocationKind::failed;
+    if (is_outcome && record.trap != TrapKind::none) ++tree.pending;  // The outcome will be retried.
+    places_[record.id] = {&tree, tree.invocations.size()};
+    start_ns_ = std::max(start_ns_ + TracedInvocation::nominal_ns, record.time_ns);
+    tree.invocations.push_back({std::move(record), parent_.index, start_ns_});
+  }
+
+  TraceRoots roots_;
+  std::uint64_t max_invocations_;
+  std::uint64_t firings_left_;
+  VerifiedQueue<CausalTree>& complete_;
+  std::list<CausalTree> open_;
+  std::map<InvocationId, Place> places_;  // The invocations of the open trees.
+  Place parent_;                          // The parent of the current invocation.
+  std::int64_t start_ns_ = 0;
+  InvocationRecorder recorder_;
+};
+
+const char* why_no_handler(RecordKind kind) {
+  switch (kind) {
+    case RecordKind::message:
+      return "repeats a request that already ran, or its session had ended or had too many open requests";
+    case RecordKind::genesis:
+      return "holds the initial configuration";
+    case RecordKind::session_open:
+      return "opens or resumes a client session";
+    case RecordKind::session_close:
+      return "closes a client session";
+    case RecordKind::skip:
+      return "skips an invocation";
+    case RecordKind::barrier:
+      return "is a barrier";
+    case RecordKind::membership:
+      break;
+  }
+  return "changes the cluster membership";
+}
+
+Result<std::string> explain_empty_trace(const DataDirectory& directory, const TraceRoots& roots) {
+  const Position& at = roots.through;
+  if (at.invocation)
+    return fail(
+        ErrorCode::usage,
+        fmt::format("{}: batch {} does not contain {}; trace a range that includes seq {} to list the invocations",
+                    directory.path(), at.batch, at.text(), at.seq));
+  if (roots.has_timers) return "no request or timer ran in this range";
+  RecordFinder records(directory);
+  const RecordView record = LOCKSTEP_TRY(records.find(at.seq));
+  return fmt::format("seq {} ran no handler: the record {}", at.seq, why_no_handler(record.header->kind));
+}
+
+}  // namespace
+
+Result<TraceSummary> trace(const DataDirectory& directory, const Application& application, const TraceOptions& options,
+                           const std::function<void(const CausalTree&)>& receive) {
+  const TraceRoots roots = LOCKSTEP_TRY(resolve_roots(directory, options));
+  const Position start = LOCKSTEP_TRY(directory.after_batch(roots.after.completed_batch()));
+  const auto replayer =
+      LOCKSTEP_TRY(Replayer::open(directory, application, start.batch, {.on_progress = options.on_progress}));
+  LOCKSTEP_TRY(replayer->run_to(start));
+  TraceSummary summary;
+  VerifiedQueue<CausalTree> trees(*replayer, options.ignore_mismatch, [&](const CausalTree& tree) {
+    ++summary.trees;
+    summary.invocations += tree.invocations.size();
+    receive(tree);
+  });
+  {
+    TreeBuilder builder(*replayer, roots, options, trees);
+    const BatchPool& pool = replayer->execution().pool();
+    const auto is_done = [&] {
+      return (builder.close_trees() && pool.executed_by_all() >= roots.through.batch) || trees.is_dropping();
+    };
+    LOCKSTEP_TRY(replayer->run_through(UINT64_MAX, is_done));
+    if (!trees.is_dropping()) builder.close_trees(true);
+  }
+  summary.verification = LOCKSTEP_TRY(trees.finish());
+  if (summary.trees == 0 && !trees.is_dropping()) summary.note = LOCKSTEP_TRY(explain_empty_trace(directory, roots));
+  return summary;
+}
+
+void to_json(nlohmann::json& out, const TraceSummary& summary) {
+  out = {{"invocations", summary.invocations}, {"verification", summary.verification}};
+  if (!summary.note.empty()) out["note"] = summary.note;
+}
+
+}  // namespace lockstep

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A ValueLocator finds the value at a path in an actor's image, and detects when the search must be repeated.
+///
+/// A search records the conditions under which its result stays valid. Checking them takes a few comparisons per
+/// invocation. Most conditions still hold after other elements of the same containers change. Not thread-safe.
+
+#include "replay/history/actor_path.hpp"
+#include "replay/history/change_tracker.hpp"
+
+namespace lockstep {
+
+class ValueLocator {
+ public:
+  ValueLocator(const StateDescriptor& descriptor, std::vector<PathStep> steps)
+      : descriptor_(descriptor), steps_(std::move(steps)) {}
+
+  /// Searches `image`, which is empty if the actor does not exist. Throws StateError if the image is corrupt.
+  [[nodiscard]] std::optional<StateView> find(std::span<const std::byte> image);
+  /// Returns false if the result of the last search certainly has the same offset or is still absent. Must be called
+  /// for each committed invocation.
+  [[nodiscard]] bool may_have_moved(const WrittenImage& image) const;
+
+ private:
+  /// Holds while the integer at `offset` is between `low` and `high`.
+  struct Condition {
+    std::uint64_t offset, low, high;
+    bool is_byte = false;  ///< Otherwise, the integer has 32 bits.
+  };
+  /// A map entry that the last search did not find.
+  struct MissingEntry {
+    std::string_view key;
+    bool is_string;
+    std::uint64_t bytes;
+  };
+
+  [[nodiscard]] std::optional<StateEntry> take_step(const StateView& view, const PathStep& step,
+                                                    std::span<const std::byte> image);
+  void watch_entry(const StateType& map, std::string_view key, const std::optional<StateEntry>& entry);
+  [[nodiscard]] bool has_missing_key(std::span<const std::byte> image, std::uint64_t offset) const;
+
+  const StateDescriptor& descriptor_;
+  std::vector<PathStep> steps_;
+  bool has_actor_ = false;
+  std::vector<Condition> conditions_;
+  std::vector<std::uint64_t> blocks_;  // An offset in each block that must not be freed.
+  std::optional<MissingEntry> missing_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A VerifiedQueue holds the results of a replay until the next recorded hash has been compared. If that hash differs,
+/// the results are not what the node computed, and they are dropped. Not thread-safe.
+
+#include <deque>
+#include <functional>
+
+#include "replay/history/replayer.hpp"
+
+namespace lockstep {
+
+template <class T>
+class VerifiedQueue {
+ public:
+  using Receive = std::function<void(const T&)>;
+
+  /// With `ignore_mismatch`, no result is held or dropped.
+  VerifiedQueue(Replayer& replayer, bool ignore_mismatch, Receive receive)
+      : replayer_(replayer), ignore_mismatch_(ignore_mismatch), receive_(std::move(receive)) {}
+
+  /// Adds a result that depends on the batches up to `batch`.
+  void add(std::uint64_t batch, T result) {
+    held_.emplace_back(batch, std::move(result));
+    release(ignore_mismatch_ ? batch : replayer_.recorded().last_equal_batch());
+  }
+  [[nodiscard]] bool is_dropping() const { return replayer_.has_diverged() && !ignore_mismatch_; }
+
+  /// Calls Replayer::verify() and releases the remaining results.
+  [[nodiscard]] Result<Verification> finish() {
+    const Verification verification = LOCKSTEP_TRY(replayer_.verify());
+    release(is_dropping() ? verification.equal_up_to_batch : UINT64_MAX);
+    return verification;
+  }
+
+ private:
+  /// Bounds the memory if no hash follows for a long time. finish() still reports a later mismatch.
+  static constexpr std::size_t max_held = 16384;
+
+  void release(std::uint64_t batch) {
+    for (; !held_.empty() && (held_.front().first <= batch || held_.size() > max_held); held_.pop_front())
+      receive_(held_.front().second);
+  }
+
+  Replayer& replayer_;
+  bool ignore_mismatch_;
+  Receive receive_;
+  std::deque<std::pair<std::uint64_t, T>> held_;
+};
+
+}  // namespace lockstep

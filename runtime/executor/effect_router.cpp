@@ -74,13 +74,15 @@ bool EffectRouter::put(const EffectHeader& effect) {
     const bool is_solicited = replies_to_frame(static_cast<SessionEvent>(effect.detail));
     return put_frame({.route = effect.request, .replies = is_solicited ? 1U : 0U}, effect);
   }
+  if (effect.session == 0) return true;  // No client is waiting, as when a timer caused the reply.
+  // Only the shard that received the request replies, so the first reply does not depend on thread timing.
+  if (effect.origin != outbox_.shard) return put_message(effect);
   if (is_durable(effect.session)) return put_session_reply(effect);
+  session_manager_.note_reply(effect);
   return put_frame({.route = effect.session, .replies = 1}, effect);
 }
 
-/// Routes a reply through the shard that received the request. Only that shard replies to the client.
 bool EffectRouter::put_session_reply(const EffectHeader& effect) {
-  if (effect.origin != outbox_.shard) return put_message(effect);
   const SessionManager::Recipient* const to = session_manager_.recipient(effect);
   if (to == nullptr) return true;
   if (!put_frame(*to, effect)) return false;

@@ -171,13 +171,7 @@ void Executor::run_request(const RecordHeader& header, std::span<const std::byte
                           .session = header.session,
                           .request = header.request,
                           .origin = home.shard};
-  std::span<const std::byte> effects = deliver(delivery, home);
-  if (is_durable(header.session)) {
-    effects = session_manager_.settle(delivery, effects);
-  } else if (effects.empty()) {
-    effects = empty_reply(header.session, header.request);
-  }
-  router_.post({effects, home.shard});
+  router_.post({session_manager_.settle(delivery, deliver(delivery, home)), home.shard});
 }
 
 bool Executor::run_messages() {
@@ -242,6 +236,7 @@ void Executor::defer() {
     shard.defer(frame);
   };
   backlog_.end_batch(keep);
+  session_manager_.forget_answered();
   for (const Mailbox::Entry& entry : router_.received()) keep(entry.shard, entry.frame());
   router_.clear_received();
 }

@@ -215,6 +215,26 @@ TEST_CASE("a handler that does not reply produces no_reply") {
   CHECK(test.run.replies.back().request == 2);
 }
 
+TEST_CASE("a request without a session gets one result, whether its actor messages reply, trap or do neither") {
+  Workload load(1);
+  std::vector<Outcome> expected;
+  for (std::uint64_t key = 1; key <= 8; ++key) {
+    load.add(Op::whisper, key, key, 0);
+    load.add(Op::pass, key, key, 5);
+    load.add(Op::fail_far, key, 0, key + 1);
+    expected.insert(expected.end(), {Outcome::no_reply, Outcome::reply, Outcome::incomplete});
+  }
+  for (int i = 0; i < 12; ++i) load.seal();
+  for (const std::uint32_t executors : {1U, 2U, 4U}) {
+    Genesis genesis = workload_genesis();
+    genesis.max_rounds = executors * executors;
+    genesis.shard_send_bytes = 1;
+    Run run(executors, genesis);
+    run.run(load.history());
+    CHECK(std::ranges::equal(run.sorted_replies(), expected, {}, &Reply::outcome));
+  }
+}
+
 TEST_CASE("a long chain of actor messages continues in later batches with any number of executors") {
   Workload load(1);
   load.add(Op::pass, 1, 20, 5);

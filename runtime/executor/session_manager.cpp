@@ -93,12 +93,12 @@ std::span<const std::byte> SessionManager::emit(std::uint64_t session, std::uint
   effect.session = session;
   effect.request = route;
   effect.detail = static_cast<std::uint8_t>(event);
-  EffectStage& stage = host_.begin_own_effects();
-  stage.add_bytes(effect, {});
+  EffectStage& output = host_.begin_own_effects();
+  output.add_bytes(effect, {});
   if (moved_from != 0) {
     effect.request = moved_from;
     effect.detail = static_cast<std::uint8_t>(SessionEvent::moved);
-    stage.add_bytes(effect, {});
+    output.add_bytes(effect, {});
   }
   return host_.end_own_effects(home);
 }
@@ -135,8 +135,7 @@ void SessionManager::emit(const RecordHeader& record, std::uint32_t shard, const
 std::span<const std::byte> SessionManager::settle(const Delivery& delivery, std::span<const std::byte> effects) {
   if (has_reply(effects)) return effects;
   if (!effects.empty()) {
-    table(delivery.origin).wait(delivery.session, delivery.request);
-    has_waiting_ = true;
+    await_reply(delivery);
     return effects;
   }
   EffectHeader nothing;
@@ -146,15 +145,41 @@ std::span<const std::byte> SessionManager::settle(const Delivery& delivery, std:
   nothing.cause_time_ns = delivery.stamp_ns;
   nothing.session = delivery.session;
   nothing.request = delivery.request;
-  host_.begin_own_effects().add_bytes(nothing, {});
-  return host_.end_own_effects(delivery.origin);
+  return stage(nothing, {});
+}
+
+void SessionManager::await_reply(const Delivery& request) {
+  if (is_durable(request.session)) {
+    table(request.origin).wait(request.session, request.request);
+    has_waiting_ = true;
+  } else if (request.session != 0) {
+    // Under backpressure, the requests of different shards run out of order.
+    const auto position = std::ranges::upper_bound(sessionless_, request.cause_seq, {}, &Sessionless::seq);
+    sessionless_.insert(position, {request.cause_seq, request.session, request.request});
+  }
+}
+
+void SessionManager::mark_answered(const EffectHeader& effect) {
+  const auto found = std::ranges::lower_bound(sessionless_, effect.cause_seq, {}, &Sessionless::seq);
+  if (found != sessionless_.end() && found->route == effect.session && found->request == effect.request)
+    found->is_answered = true;
+}
+
+void SessionManager::forget_answered() {
+  std::erase_if(sessionless_, [](const Sessionless& each) { return each.is_answered; });
+  next_sessionless_ = 0;
+}
+
+/// Returns a copy of a reply for the client. Hashes the reply if its session is durable.
+std::span<const std::byte> SessionManager::stage(const EffectHeader& effect, std::span<const std::byte> payload) {
+  EffectStage& output = host_.begin_own_effects();
+  output.add_bytes(effect, payload);
+  return is_durable(effect.session) ? host_.end_own_effects(effect.origin) : output.staged();
 }
 
 std::span<const std::byte> SessionManager::accept_forwarded_reply(const EffectHeader& effect) {
-  recipient_ = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
-  if (!recipient_) return {};
-  host_.begin_own_effects().add_bytes(effect, effect_payload(effect));
-  return host_.end_own_effects(effect.origin);
+  if (is_durable(effect.session) && recipient(effect) == nullptr) return {};
+  return stage(effect, effect_payload(effect));
 }
 
 void SessionManager::resume() {
@@ -162,6 +187,10 @@ void SessionManager::resume() {
 }
 
 std::span<const std::byte> SessionManager::next_outstanding() {
+  if (next_sessionless_ < sessionless_.size()) {
+    const Sessionless& next = sessionless_[next_sessionless_++];
+    return settle({.cause_seq = next.seq, .session = next.route, .request = next.request}, {});
+  }
   if (!has_waiting_) return {};
   for (const std::uint32_t shard : host_.owned()) {
     const auto waiting = table(shard).take_waiting();

@@ -7,12 +7,16 @@
 /// A new request runs its handler; a retry gets the cached reply. A reply produced in another shard is first forwarded
 /// to the shard that received the request (the origin shard), which holds the cache.
 ///
-/// Returned output is already in the shard's output hash and is valid until the next ActorHost call. Executor thread
-/// only.
+/// A request without a durable session, such as a Redis command, is not deduplicated. Its replies take the same path,
+/// and the client I/O thread uses the first one.
+///
+/// Output for a durable session is already in the shard's output hash. All output is valid until the next ActorHost
+/// call. Executor thread only.
 
 #include <cstdint>
 #include <optional>
 #include <span>
+#include <vector>
 
 #include "journal/format/batch.hpp"
 #include "runtime/core/frames.hpp"
@@ -58,7 +62,26 @@ class SessionManager {
   [[nodiscard]] const Recipient* recipient(const EffectHeader& effect);
   void delivered() { recipient_.reset(); }
 
+  /// Records a reply to a request that has no durable session.
+  void note_reply(const EffectHeader& effect) {
+    if (!sessionless_.empty()) mark_answered(effect);
+  }
+  /// Drops the requests that note_reply() has completed. Call after each batch, before next_outstanding().
+  void forget_answered();
+
  private:
+  /// A request without a durable session whose handler sent messages but did not reply. It is not replicated state,
+  /// because its connection does not survive a restart.
+  struct Sessionless {
+    std::uint64_t seq = 0;
+    std::uint64_t route = 0;
+    std::uint64_t request = 0;
+    bool is_answered = false;
+  };
+
+  void await_reply(const Delivery& request);
+  void mark_answered(const EffectHeader& effect);
+  [[nodiscard]] std::span<const std::byte> stage(const EffectHeader& effect, std::span<const std::byte> payload);
   [[nodiscard]] SessionTable& table(std::uint32_t shard) { return host_.shard(shard).sessions(); }
   [[nodiscard]] std::span<const std::byte> open(const RecordView& record);
   [[nodiscard]] std::span<const std::byte> close(const RecordView& record);
@@ -71,6 +94,8 @@ class SessionManager {
   std::span<const std::byte> admission_reply_;
   std::optional<Recipient> recipient_;  ///< Recipient of the reply being delivered.
   bool has_waiting_ = false;
+  std::vector<Sessionless> sessionless_;  ///< Sorted by seq.
+  std::size_t next_sessionless_ = 0;      ///< next_outstanding() has completed all earlier entries.
 };
 
 }  // namespace lockstep

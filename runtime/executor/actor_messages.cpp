@@ -36,16 +36,16 @@ void Mailbox::add(std::uint32_t shard, std::span<const std::byte> frame) {
     kept = chunks_.emplace_back(std::max(mailbox_chunk_bytes, frame.size())).frames.allocate_bytes(bytes);
   std::memcpy(kept, frame.data(), frame.size());
   const auto& effect = *reinterpret_cast<const EffectHeader*>(kept);
-  entries_.push_back({shard, effect.cause_seq, effect.sender(), effect.counter, entries_.size(), &effect});
+  entries_.push_back({shard, effect.cause_seq, effect.sender(), entries_.size(), &effect});
 }
 
 void Mailbox::sort(bool out_of_order) {
   // Sorting by cause_seq could then reorder the messages of one sender, so sort by sender and arrival alone.
   if (out_of_order)
-    for (Entry& entry : entries_) entry.cause_seq = entry.counter = 0;
+    for (Entry& entry : entries_) entry.cause_seq = 0;
   std::ranges::sort(entries_, [](const Entry& a, const Entry& b) {
-    return std::tie(a.shard, a.cause_seq, a.sender, a.counter, a.arrival_index) <
-           std::tie(b.shard, b.cause_seq, b.sender, b.counter, b.arrival_index);
+    return std::tie(a.shard, a.cause_seq, a.sender, a.arrival_index) <
+           std::tie(b.shard, b.cause_seq, b.sender, b.arrival_index);
   });
 }
 

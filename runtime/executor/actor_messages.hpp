@@ -7,7 +7,7 @@
 /// replies or failures returning to the shard that received the client's request.
 ///
 /// A Mailbox buffers one pass of an executor's incoming messages and sorts them by (shard, originating journal record,
-/// sender, send counter). That order is independent of the number of executors. A Mailbox is single-threaded.
+/// sender, order of sending). That order is independent of the number of executors. A Mailbox is single-threaded.
 
 #include <algorithm>
 #include <cstddef>
@@ -102,8 +102,7 @@ class Mailbox {
     std::uint32_t shard = 0;
     std::uint64_t cause_seq = 0;
     Address sender;
-    std::uint64_t counter = 0;
-    std::size_t arrival_index = 0;         ///< Insertion order; the final tie-breaker when sorting.
+    std::size_t arrival_index = 0;         ///< Insertion order. One sender's messages arrive in the order sent.
     const EffectHeader* effect = nullptr;  ///< Message header, followed in memory by the 16-byte aligned payload.
 
     [[nodiscard]] std::span<const std::byte> frame() const {

@@ -143,6 +143,35 @@ TEST_CASE("the test kit gives one result to a request whose sends reply several 
   CHECK(kit.expect_none());
 }
 
+/// Makes three calls to one actor, of which the last fails, and replies with the order of their outcomes.
+struct TripleCaller {
+  static constexpr auto name = "triple_caller";
+  using Accepts = lockstep::Accepts<Alarm>;
+  using Receives = lockstep::Receives<Do>;
+  using Calls = lockstep::Calls<Call<Do, Count>>;
+
+  std::uint64_t digits = 0;
+
+  void on(const Alarm&, Context& cx) {
+    for (const std::uint32_t op : {1U, 2U, 3U}) cx.call<Do>(ref<TripleCaller>(2), op, 0U, 0U, "");
+  }
+  void on(const Do& request, Context& cx) {
+    if (request.op() != 3) cx.answer<Count>(0);
+  }
+  void answered(const Do& request, const Count&, Context& cx) { note(request, cx); }
+  void failed(const Do& request, TrapKind, Context& cx) { note(request, cx); }
+  void note(const Do& request, Context& cx) {
+    digits = 10 * digits + request.op();
+    if (digits > 100) cx.reply<Done>(0U, digits, 0U);
+  }
+};
+
+TEST_CASE("the failure of a call does not overtake earlier answers from the same callee") {
+  TestKit<TripleCaller> kit;
+  kit.send<Alarm>(ref<TripleCaller>(1), 0U);
+  kit.expect<Done>([](const Done& m) { CHECK(m.a() == 123); });
+}
+
 constexpr std::uint64_t purses = 8;
 constexpr std::uint64_t payment_batches = 30;
 

@@ -67,6 +67,8 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
           : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or run: lockstep "
                         "skip {2} --data {0}",
                         config_.data, CrashMarkers::file_name, id.text()));
+  if (poison->invocation.kind == InvocationKind::timer)
+    log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
 }
 
 CrashHistory StateMachine::crash_history() const {

@@ -168,7 +168,8 @@ class Context {
   }
   /// Sets a timer that delivers an M at now() + period, now() + 2 * period and so on, until it is cancelled. A late,
   /// failed or skipped firing does not change the later deadlines. If several deadlines have passed, as after downtime,
-  /// the timer fires once for all of them. Aborts this handler unless `period` is positive.
+  /// the timer fires once for all of them. If an operator skips two consecutive firings, the timer is cancelled. Aborts
+  /// this handler unless `period` is positive.
   template <Message M, class... Args>
   TimerId every(Duration period, const Args&... fields) {
     if (period <= Duration::zero()) detail::trap(TrapKind::misuse, "every() requires a positive period");

@@ -41,7 +41,8 @@ class ActorHost {
   /// report if it failed. The result is already included in the shard's output hash and is valid until the next call.
   [[nodiscard]] std::span<const std::byte> deliver(const Delivery& delivery, const Home& home, std::uint64_t batch);
 
-  /// Fails `delivery` without running the handler. Returns the effect that reports the failure.
+  /// Fails `delivery` without running the handler. Returns the effect that reports the failure. Cancels a periodic
+  /// timer whose previous firing was also rejected.
   [[nodiscard]] std::span<const std::byte> reject(const Delivery& delivery, const Home& home, TrapKind kind);
 
   /// Runs a read-only query on the current state. Returns its replies, or one trap effect if the handler failed.
@@ -114,6 +115,7 @@ class ActorHost {
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;
+  TimerId fired_timer_ = TimerId::none;  // The timer that take_timer() last returned.
   std::vector<std::byte> timer_payload_;
   std::uint64_t batch_ = 0;       // Index of the current batch.
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.

@@ -235,6 +235,21 @@ TEST_CASE("a request without a session gets one result, whether its actor messag
   }
 }
 
+TEST_CASE("only consecutive skipped firings cancel a periodic timer") {
+  WorkerFixture test;
+  const Actor& actor = *test.run.replica.host(0).find(ref<Worker>(1).address());
+  const FinalStep step(*actor.arena);
+  ActorTimers timers(*actor.arena, actor.header());
+  const TimerId id = timers.set(0, 1, message_id<Alarm>, {});
+  std::int64_t now_ns = 0;
+  for (const bool is_skipped : {true, false, true, false, false, true, true}) {
+    REQUIRE(timers.find(id).has_value());
+    now_ns = timers.fire(id, now_ns).value();
+    if (is_skipped) timers.note_skip(id);
+  }
+  CHECK_FALSE(timers.find(id).has_value());
+}
+
 TEST_CASE("a long chain of actor messages continues in later batches with any number of executors") {
   Workload load(1);
   load.add(Op::pass, 1, 20, 5);

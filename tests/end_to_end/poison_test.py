@@ -93,6 +93,20 @@ def halted_node_resumes_its_periodic_timer(data):
         node.wait("the timer fires again", lambda: poison_probe(node)["beats"] > 4)
 
 
+def second_skip_cancels_a_periodic_timer(data):
+    run(lockstep, "skip", crash_twice(data, "beat", "null", SIGSEGV), "--data", data)
+    for _ in range(2):
+        with serve(data, wait=False) as node:
+            invocation = blamed(node, SIGSEGV, "timer poison.Beat")
+    run(lockstep, "skip", invocation, "--data", data)
+    with serve(data) as node:
+        assert poison_probe(node)["beats"] == 3
+        assert send_fault(node, "beat", "none").read() == 0  # The first timer would crash before this one fires.
+        node.wait("the new timer fires", lambda: poison_probe(node)["beats"] > 4)
+        node.stop()
+    assert run_json(poison, "replay", "verify", "--data", data)["traps"] == 2
+
+
 def killed_invocation_is_not_blamed(data):
     for attempt, signal in enumerate((SIGKILL, SIGKILL, SIGABRT, SIGABRT)):
         with serve(data, 1, wait=attempt == 0) as node:
@@ -113,7 +127,7 @@ def acknowledged_invocation_cannot_be_skipped(data):
     fails(2, ["was executed"], lockstep, "skip", invocation, "--data", data)
 
 
-for test in (every_handler_can_be_skipped, halted_node_resumes_its_periodic_timer, killed_invocation_is_not_blamed,
-             acknowledged_invocation_cannot_be_skipped):
+for test in (every_handler_can_be_skipped, halted_node_resumes_its_periodic_timer, second_skip_cancels_a_periodic_timer,
+             killed_invocation_is_not_blamed, acknowledged_invocation_cannot_be_skipped):
     with tempfile.TemporaryDirectory() as work:
         test(work + "/data")

@@ -2,6 +2,7 @@
 #include "lockstep/detail/timers.hpp"
 
 #include <cstring>
+#include <utility>
 
 namespace lockstep {
 
@@ -40,8 +41,16 @@ std::optional<std::int64_t> ActorTimers::fire(TimerId id, std::int64_t now_ns) {
   }
   const std::int64_t wait_ns = slot.period_ns - (now_ns - slot.deadline_ns) % slot.period_ns;
   arena_.before_write(&slot, sizeof slot);
+  if (slot.next_free != 0) --slot.next_free;
   if (__builtin_add_overflow(now_ns, wait_ns, &slot.deadline_ns)) slot.deadline_ns = INT64_MAX;
   return slot.deadline_ns;
+}
+
+void ActorTimers::note_skip(TimerId id) {
+  if (!contains(id)) return;
+  TimerSlot& slot = slots()[slot_of(id)];
+  arena_.before_write(&slot, sizeof slot);
+  if (std::exchange(slot.next_free, 2U) != 0) cancel(id);
 }
 
 bool ActorTimers::cancel(TimerId id) {

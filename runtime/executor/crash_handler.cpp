@@ -2,7 +2,6 @@
 #include "runtime/executor/crash_handler.hpp"
 
 #include <dlfcn.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <array>
@@ -143,17 +142,10 @@ void crash_if_in_user_code() {
   raise(SIGABRT);
 }
 
-[[noreturn]] void exit_through(const char* function, int status) {
+/// Reports a call to quick_exit(). Even a query cannot recover, because the C library has begun to shut down.
+void on_quick_exit() {
+  if (active_crash_context != nullptr) active_crash_context->recovery = nullptr;
   crash_if_in_user_code();
-  reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, function))(status);
-  std::abort();
-}
-
-/// Searches all actor types, because the outcome of a call has the type of a message that the caller does not handle.
-const char* message_name_of(const Application& application, std::uint32_t message_type) {
-  for (const ActorType& actor : application.actors())
-    if (const Handler* const handler = application.find(actor.id, message_type)) return handler->message_name;
-  return "?";
 }
 
 }  // namespace
@@ -168,6 +160,7 @@ void install_crash_handler() {
     action.sa_flags = SA_SIGINFO | SA_ONSTACK | SA_NODEFER | SA_RESTART;
     for (const auto& [signal, cause] : crash_causes)
       sigaction(signal, &action, &previous_actions[static_cast<std::size_t>(signal)]);
+    std::at_quick_exit(on_quick_exit);
     has_crash_handler.store(true, std::memory_order_relaxed);
   });
 }
@@ -190,7 +183,7 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
   if (id.is_valid()) fmt::format_to(out, "invocation {}.{}.{} (", id.batch, id.shard, id.ordinal);
   if (invocation.is_starting != 0) fmt::format_to(out, "constructor or start() before ");
   fmt::format_to(out, "{} {} to {}/{}", kind < kinds.size() ? kinds[kind] : "?",
-                 message_name_of(application, invocation.message_type), actor != nullptr ? actor->name : "?",
+                 application.message_name(invocation.message_type), actor != nullptr ? actor->name : "?",
                  invocation.key);
   if (invocation.kind == InvocationKind::request) fmt::format_to(out, ", seq {}", invocation.cause_seq);
   if (id.is_valid()) text.push_back(')');
@@ -199,24 +192,10 @@ fmt::memory_buffer describe_invocation(const Application& application, const Inv
 
 }  // namespace lockstep
 
-// These definitions take precedence over those of the C library. An atexit() handler would run too late for recovery,
-// because exit() first destroys the thread's objects.
-extern "C" {
-
-void exit(int status) noexcept {
-  lockstep::exit_through("exit", status);
-}
-
-void quick_exit(int status) noexcept {
-  lockstep::exit_through("quick_exit", status);
-}
-
-void _Exit(int status) noexcept {
+// This definition takes precedence over that of the C library. An atexit() handler would run too late to abandon a
+// query, because exit() first destroys the thread's objects. Sanitizers intercept _exit(), which is left unchanged.
+extern "C" void exit(int status) noexcept {
   lockstep::crash_if_in_user_code();
-  for (;;) syscall(SYS_exit_group, status);  // dlsym() is not signal-safe.
-}
-
-void _exit(int status) {
-  _Exit(status);
-}
+  reinterpret_cast<void (*)(int)>(dlsym(RTLD_NEXT, "exit"))(status);
+  std::abort();
 }

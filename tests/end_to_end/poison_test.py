@@ -57,7 +57,7 @@ def every_handler_can_be_skipped(data):
                  ("timer", "divide", SIGFPE, "(timer poison.Strike to faulty/1)", "division by zero"),
                  ("start", "exit", SIGABRT, "start() before actor message poison.Strike to faulty/13", "exit()"),
                  ("call", "terminate", SIGABRT, "poison.Work to faulty/2", "std::terminate()"),
-                 ("answered", "abort", SIGABRT, "(answer for call poison.Work to faulty/1)"),
+                 ("answered", "quick_exit", SIGABRT, "(answer for call poison.Work to faulty/1)", "exit()"),
                  ("failed", "jump", SIGSEGV, "(failure of call poison.Work to faulty/1)", "segmentation fault")):
         run(lockstep, "skip", crash_twice(data, *case), "--data", data)
     with serve(data) as node:

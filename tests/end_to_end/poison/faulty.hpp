@@ -47,7 +47,7 @@ __attribute__((noinline, no_sanitize("undefined"))) inline void misbehave(std::s
   if (how == "abort") std::abort();
   if (how == "terminate") std::terminate();
   if (how == "exit") std::exit(0);
-  if (how == "_exit") _exit(0);
+  if (how == "quick_exit") std::quick_exit(0);
   if (how.starts_with("recurse")) recurse(how == "recurse_in_malloc");
   if (how == "leak") {
     std::vector<char> leaked(100 << 20, 1);

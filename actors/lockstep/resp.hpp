@@ -15,6 +15,7 @@
 ///     }
 ///
 /// Both functions run on a client I/O thread. They must not block and should leave application logic to the actor.
+/// If either function throws, the client gets an error reply.
 
 #include <charconv>
 #include <cstdint>

@@ -76,6 +76,9 @@ Consumed::Then RespCodec::run(Connection& connection, const Now& now) {
                                                            : wire::WireError::too_large);
     reply_now(connection, reply_);
     return Then::more;
+  } catch (...) {
+    reply_now(connection, "-ERR the command was not executed, because translate() threw an exception\r\n");
+    return Then::more;
   }
   return run_translated(connection, command, now);
 }
@@ -149,9 +152,15 @@ bool RespCodec::send_reply(Connection& connection, const ReplyFrame& reply, cons
 void RespCodec::render(const RespSession::Pending& slot, const ReplyFrame& reply, const std::byte* payload,
                        std::string& output) const {
   resp::Writer out(output);
+  const std::size_t start = output.size();
   switch (reply.outcome) {
     case Outcome::reply:
-      application_.render({slot.shape, reply.message_type, payload}, out);
+      try {
+        application_.render({slot.shape, reply.message_type, payload}, out);
+      } catch (...) {
+        output.resize(start);
+        out.error("ERR the command was executed, but render() threw an exception");
+      }
       break;
     case Outcome::trapped:
     case Outcome::incomplete: {

@@ -19,7 +19,7 @@ struct RespFixture : PerimeterFixture {
     LOCKSTEP_ASSERT(perimeter.listen({}, CodecKind::resp).has_value(), "listen must succeed on a fake network");
   }
   static Options with_resp(Options options) {
-    options.perimeter.resp = bank_resp_application();
+    if (!options.perimeter.resp) options.perimeter.resp = bank_resp_application();
     return options;
   }
   io::ConnectionId client() { return network.connect(1); }
@@ -134,6 +134,22 @@ TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler th
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) ==
         "-ERR the handler failed and its writes were undone (trap effect_bytes)\r\n+OK\r\n");
+}
+
+TEST_CASE("an exception in translate() or render() fails only that command") {
+  RespFixture::Options options;
+  options.perimeter.resp.emplace().translate = [](resp::Command& command) {
+    if (command.name() == "THROW") throw std::exception();
+    translate_bank(command);
+  };
+  options.perimeter.resp->render = [](const resp::Reply&, resp::Writer& out) {
+    out.array(2);
+    throw std::exception();
+  };
+  RespFixture fixture(options);
+  CHECK(fixture.talk(fixture.client(), "THROW\r\nDEPOSIT 1 1\r\nPING\r\n") ==
+        "-ERR the command was not executed, because translate() threw an exception\r\n"
+        "-ERR the command was executed, but render() threw an exception\r\n+PONG\r\n");
 }
 
 TEST_CASE_FIXTURE(Connected, "a second reply to the same command is ignored") {

@@ -20,6 +20,7 @@
 #include "journal/format/record.hpp"
 #include "lockstep/detail/assert.hpp"
 #include "runtime/io/endpoint.hpp"
+#include "server/thread_layout.hpp"
 
 namespace lockstep {
 namespace {
@@ -203,8 +204,8 @@ std::vector<Key> make_config_keys() {
           "snapshots", "keep", [](auto& c) -> auto& { return c.snapshots_kept; }, 2, 64,
           "Number of snapshots to keep. The journal after the second newest snapshot is always kept."),
       integer(
-          "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 1 << 20, 1LL << 40,
-          "Memory limit for copies of pages modified during a snapshot."),
+          "snapshots", "quota_bytes", [](auto& c) -> auto& { return c.snapshot_quota_bytes; }, 0, 1LL << 40,
+          "Memory limit for copies of pages modified during a snapshot. 0 derives the size."),
       integer(
           "snapshots", "journal_bytes", [](auto& c) -> auto& { return c.journal_kept_bytes; }, 0, any,
           "Journal bytes to retain for replay, beyond those the snapshots need."),
@@ -371,6 +372,10 @@ void derive_sizes(NodeConfig& config, const Genesis& genesis, std::size_t schema
   if (config.max_frame_bytes == 0) config.max_frame_bytes = genesis.message_bytes;
   if (config.output_limit_bytes == 0) config.output_limit_bytes = std::max(8U << 20U, 32 * genesis.message_bytes);
   config.output_limit_bytes = std::max({config.output_limit_bytes, 64U << 10U, 4 * genesis.message_bytes});
+  const std::uint64_t eight_messages_each = 8ULL * genesis.message_bytes * ThreadLayout(config).executors();
+  if (config.snapshot_quota_bytes == 0)
+    config.snapshot_quota_bytes = std::max<std::uint64_t>(64U << 20U, eight_messages_each);
+  config.snapshot_quota_bytes = std::max<std::uint64_t>(config.snapshot_quota_bytes, 1U << 20U);
   const std::size_t largest = round_up_to_block(std::max(record_bytes(config.max_frame_bytes), schema_bytes));
   config.max_batch_bytes = std::max(config.max_batch_bytes, static_cast<std::uint32_t>(largest));
   config.segment_bytes = std::max(config.segment_bytes, std::uint64_t{3} * block_total_bytes(config.max_batch_bytes));

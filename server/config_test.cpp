@@ -61,6 +61,20 @@ TEST_CASE("the error for an unreadable configuration file includes its path") {
   CHECK(must_fail(load_config("/nonexistent/node.toml", config)).message.contains("/nonexistent/node.toml"));
 }
 
+TEST_CASE("the snapshot quota grows with the message size unless it is set") {
+  const auto quota_mib = [](std::uint64_t configured, std::uint32_t message_bytes) {
+    NodeConfig config;
+    config.executors = 4;
+    config.snapshot_quota_bytes = configured;
+    derive_sizes(config, Genesis({.message_bytes = message_bytes}, 0), 0);
+    return config.snapshot_quota_bytes >> 20U;
+  };
+  CHECK(quota_mib(0, 1 << 20) == 64);
+  CHECK(quota_mib(0, 16 << 20) == 512);
+  CHECK(quota_mib(2 << 20, 16 << 20) == 2);
+  CHECK(quota_mib(1, 256) == 1);
+}
+
 TEST_CASE("validation errors name the invalid setting") {
   NodeConfig config;
   CHECK(validate(config).error().message.find("--data") != std::string::npos);

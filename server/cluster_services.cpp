@@ -172,6 +172,8 @@ Result<void> ClusterServices::open_mesh(const NodeConfig& config, io::Network& n
   options.hello.node = config.cluster_node;
   options.hello.build = own_build();
   options.hello.upgrades = config.cluster_upgrade ? 1 : 0;
+  options.hello.batch_slabs = config.batch_slabs;
+  options.hello.max_batch_bytes = config.max_batch_bytes;
   options.key = key_;
   options.peers = std::move(peers);
   options.max_batch_bytes = config.max_batch_bytes;

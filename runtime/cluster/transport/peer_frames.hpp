@@ -60,7 +60,7 @@
 namespace lockstep::cluster {
 
 inline constexpr std::uint64_t peer_magic = magic("LKSTPEER");
-inline constexpr std::uint32_t peer_version = 1;
+inline constexpr std::uint32_t peer_version = 2;
 /// Required alignment of a frame body passed to a decoder.
 inline constexpr std::size_t peer_body_alignment = 16;
 
@@ -96,7 +96,8 @@ struct PeerFrameHeader {
 static_assert(sizeof(PeerFrameHeader) == 16 && alignof(PeerFrameHeader) == 8);
 static_assert(offsetof(PeerFrameHeader, kind) == 4 && offsetof(PeerFrameHeader, check) == 8);
 
-/// The first handshake message. Both sides must have the same cluster, application, schema and genesis record.
+/// The first handshake message. Both sides must have the same cluster, application, schema, genesis record and batch
+/// sizes.
 struct PeerHello {
   std::uint64_t magic = peer_magic;
   std::uint32_t version = peer_version;
@@ -111,11 +112,13 @@ struct PeerHello {
   Digest genesis;  ///< Hash of the genesis record, the first record in the journal.
   BuildId build;
   std::uint8_t nonce[32] = {};  ///< Random challenge that the peer must include in its HMAC.
+  std::uint32_t batch_slabs = 0;
+  std::uint32_t max_batch_bytes = 0;
 };
-static_assert(sizeof(PeerHello) == 120 && std::has_unique_object_representations_v<PeerHello>);
+static_assert(sizeof(PeerHello) == 128 && std::has_unique_object_representations_v<PeerHello>);
 static_assert(offsetof(PeerHello, version) == 8 && offsetof(PeerHello, is_empty) == 12);
 static_assert(offsetof(PeerHello, upgrades) == 13 && offsetof(PeerHello, is_log_only) == 14);
-static_assert(offsetof(PeerHello, cluster_id) == 16);
+static_assert(offsetof(PeerHello, cluster_id) == 16 && offsetof(PeerHello, batch_slabs) == 120);
 static_assert(offsetof(PeerHello, node) == 32 && offsetof(PeerHello, application) == 40);
 static_assert(offsetof(PeerHello, schema_id) == 48 && offsetof(PeerHello, genesis) == 56);
 static_assert(offsetof(PeerHello, build) == 72 && offsetof(PeerHello, nonce) == 88);

@@ -134,7 +134,7 @@ TEST_CASE("an append request stops before an unavailable or oversized batch") {
   CHECK(std::get<AppendRequest>(read[0]->message.body).entries.size() == 1);
 }
 
-TEST_CASE("version 1 frames match the golden file") {
+TEST_CASE("frames match the golden file") {
   History history({5, 0});
   std::string frames;
   PeerHello hello;
@@ -144,6 +144,8 @@ TEST_CASE("version 1 frames match the golden file") {
   hello.schema_id = 0x5555;
   hello.genesis = {0x6666, 0x7777};
   hello.upgrades = 1;
+  hello.batch_slabs = 16;
+  hello.max_batch_bytes = 1 << 20;
   hello.is_log_only = 1;
   hello.build = {{0x88, 0x99}};
   for (std::uint8_t i = 0; i < 32; ++i) hello.nonce[i] = i;

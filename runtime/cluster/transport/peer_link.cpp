@@ -82,8 +82,8 @@ void PeerLink::finish_frame() {
 
 void PeerLink::take_hello(std::span<const std::byte> body) {
   PeerHello hello;
-  if (body.size() < sizeof hello) return fail_with("hello frame is too short");
-  std::memcpy(&hello, body.data(), sizeof hello);
+  std::memcpy(static_cast<void*>(&hello), body.data(), std::min(body.size(), sizeof hello));
+  if (body.size() < sizeof hello && hello.version == peer_version) return fail_with("hello frame is too short");
   const PeerHello& own = hello_;
   if (hello.magic != peer_magic || hello.cluster_id != own.cluster_id)
     return fail_with("peer belongs to another cluster");
@@ -112,6 +112,11 @@ void PeerLink::take_hello(std::span<const std::byte> body) {
         fmt::format("node {} runs build {}, but this node runs {}; use the same executable on all members, or set "
                     "[cluster] upgrade = true on the new build for a rolling upgrade",
                     hello.node, hello.build.text(), own.build.text()));
+  if (same_program && (hello.batch_slabs != own.batch_slabs || hello.max_batch_bytes != own.max_batch_bytes))
+    return fail_with(
+        fmt::format("node {} has {} batch buffers of {} bytes, but this node has {} of {} bytes; use the same "
+                    "[batches] slabs, [batches] max_bytes and [limits] max_frame_bytes on all members",
+                    hello.node, hello.batch_slabs, hello.max_batch_bytes, own.batch_slabs, own.max_batch_bytes));
   peer_ = hello;
   stage_ = Stage::proof;
   if (side_ == PeerSide::dialer)

@@ -102,7 +102,7 @@ TEST_CASE("the handshake rejects incompatible peers and non-members") {
   };
   CHECK(rejection([](auto& self) { ++self.hello.cluster_id.low; }).find("another cluster") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.magic; }).find("another cluster") != std::string::npos);
-  CHECK(rejection([](auto& self) { ++self.hello.version; }).find("version 2") != std::string::npos);
+  CHECK(rejection([](auto& self) { ++self.hello.version; }).find("version 3") != std::string::npos);
   CHECK(rejection([](auto& self) { self.hello.node = 9; }).find("node 9") != std::string::npos);
   CHECK(rejection([](auto& self) { self.hello.node = 2; }).find("node 2") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.application; }).find("another program") != std::string::npos);
@@ -111,6 +111,8 @@ TEST_CASE("the handshake rejects incompatible peers and non-members") {
   CHECK(builds.find("runs build abcd00000000, but this node runs 000000000000") != std::string::npos);
   CHECK(builds.find("upgrade = true") != std::string::npos);
   CHECK(rejection([](auto& self) { ++self.hello.genesis.low; }).find("another genesis") != std::string::npos);
+  CHECK(rejection([](auto& self) { self.hello.batch_slabs = 8; }).contains("8 batch buffers"));
+  CHECK(rejection([](auto& self) { self.hello.max_batch_bytes = 8192; }).contains("buffers of 8192 bytes"));
   CHECK(rejection([](auto& self) { self.key[31] = std::byte{8}; }).find("another cluster key") != std::string::npos);
 }
 

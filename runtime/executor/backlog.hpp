@@ -45,7 +45,8 @@ class Backlog {
   void note_sent(std::uint32_t shard, const EffectHeader& effect) {
     Usage& usage = usage_[shard];
     if (usage.pass != pass_) usage = {.pass = pass_};
-    usage.sent_bytes += effect_bytes(effect.length);
+    // A failure report must not pause the shard, or part of a runaway cascade would survive the batch and grow again.
+    if (effect.trap == TrapKind::none) usage.sent_bytes += effect_bytes(effect.length);
     report_.sent = true;
     report_.out_of_order |= effect.cause_seq < std::exchange(usage.cause_seq, effect.cause_seq);
     if (usage.sent_bytes >= limits_.shard_send_bytes) [[unlikely]]

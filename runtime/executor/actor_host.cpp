@@ -206,7 +206,7 @@ std::span<const std::byte> ActorHost::reject(const Delivery& delivery, const Hom
   if (delivery.is_timer && !delivery.is_outcome()) {
     const Actor& actor = *find(delivery.target);
     const FinalStep step(*actor.arena);
-    ActorTimers(*actor.arena, actor.header()).note_skip(fired_timer_);
+    ActorTimers(*actor.arena, actor.header()).note_skip(TimerId{delivery.call});
   }
   hash_effects(*shards_[home.shard], stage_.staged());
   return stage_.staged();
@@ -230,7 +230,6 @@ std::optional<Delivery> ActorHost::take_timer(const TimerIndex::Entry& entry, st
   if (!due) return std::nullopt;
   if (const CallRecord* stuck = calls_of(*actor).find(entry.id)) return calls_.retry_of(entry.actor, entry.id, *stuck);
   // Commit the firing now. Otherwise rolling back a failed handler would make the timer due again, forever.
-  fired_timer_ = entry.id;
   timer_payload_.assign(due->payload.begin(), due->payload.end());
   const std::uint32_t message_type = due->message_type;
   if (const auto next_ns = timers.fire(entry.id, now_ns)) timers_.add({*next_ns, entry.actor, entry.id, entry.born});

@@ -115,7 +115,6 @@ class ActorHost {
   TimerIndex timers_;
   std::vector<std::unique_ptr<Shard>> shards_;  // Indexed by shard; null if owned by another executor.
   std::vector<std::uint32_t> owned_;
-  TimerId fired_timer_ = TimerId::none;  // The timer that take_timer() last returned.
   std::vector<std::byte> timer_payload_;
   std::uint64_t batch_ = 0;       // Index of the current batch.
   std::vector<Address> stopped_;  // Actors that stopped in the current batch, in order.

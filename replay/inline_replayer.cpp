@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "runtime/executor/snapshot_load.hpp"
+
 namespace lockstep {
 
 InlineReplayer::InlineReplayer(const Application& application, const Genesis& genesis, const Options& options)
@@ -20,13 +22,21 @@ InlineReplayer::InlineReplayer(const Application& application, const Genesis& ge
                                .executors = options.executors,
                                .message_rings = message_rings_ ? &*message_rings_ : nullptr,
                                .collector = &collector_,
-                               .due = &due_[index]};
+                               .due = &due_[index],
+                               .monitor = {.skips = options.skips}};
     if (options.replies != nullptr) executor.replies.push_back(options.replies);
     if (options.queries != nullptr) executor.queries.push_back(options.queries);
     executors_.push_back(std::make_unique<Executor>(executor));
     executors_.back()->log_to(options.log);
     executors_.back()->traps().report_to(options.traps);
   }
+}
+
+Result<void> InlineReplayer::restore(SnapshotReader& snapshot) {
+  if (snapshot.header().shard_count != shards_)
+    return fail(ErrorCode::corrupt, snapshot.path() + ": the number of shards differs from the genesis record");
+  last_ = batch_at(position_of(snapshot.header()));
+  return load_snapshot(snapshot, executors_);
 }
 
 bool InlineReplayer::poll_once(const BatchView& batch) {

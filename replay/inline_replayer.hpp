@@ -9,6 +9,7 @@
 #include <vector>
 
 #include "journal/format/batch.hpp"
+#include "journal/snapshot/snapshot_reader.hpp"
 #include "lockstep/application.hpp"
 #include "runtime/core/checkpoint.hpp"
 #include "runtime/core/genesis.hpp"
@@ -26,9 +27,13 @@ class InlineReplayer {
     ByteRing* queries = nullptr;                  ///< Supplies QueryFrames; requires a single executor.
     LogSink* log = nullptr;                       ///< Receives Context::log() output; may be null.
     TrapSink* traps = nullptr;                    ///< Receives every trap; may be null.
+    std::vector<InvocationId> skips = {};         ///< Sorted.
   };
 
   InlineReplayer(const Application& application, const Genesis& genesis, const Options& options);
+
+  /// Loads a verified snapshot that has the same genesis. Call before the first batch.
+  [[nodiscard]] Result<void> restore(SnapshotReader& snapshot);
 
   /// Runs one batch to completion. Calls `drain` between steps; it must free space in the reply ring.
   template <class Drain>

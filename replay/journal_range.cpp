@@ -3,10 +3,15 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
+
 #include <optional>
 #include <string>
 
 #include "base/decimal.hpp"
+#include "journal/read/reader.hpp"
+#include "replay/history/data_directory.hpp"
+#include "replay/record_printer.hpp"
 
 namespace lockstep {
 namespace {
@@ -30,6 +35,23 @@ std::optional<std::uint64_t> parse_bound(std::string_view text, std::uint64_t la
   return *number > last_seq ? 1 : last_seq + 1 - *number;
 }
 
+/// Returns the sequence number of the last record before the timestamp `text`. Pruned records count as earlier.
+Result<std::uint64_t> last_seq_before(const DataDirectory& directory, const std::string& text) {
+  const auto time_ns = parse_timestamp(text);
+  if (!time_ns)
+    return fail(ErrorCode::usage, fmt::format("'{}' is not a timestamp such as 2026-01-07T10:36:02Z", text));
+  if (*time_ns > directory.last().time_ns && !directory.corruption()) return directory.last().seq;
+  if (const auto position = directory.resolve(time_text(*time_ns - 1))) return position->seq;
+  // A journal can have records before its oldest snapshot, and those have no Position.
+  auto reader = LOCKSTEP_TRY(JournalReader::open(directory.disk(), directory.path(), 0));
+  for (;;) {
+    const auto batch = LOCKSTEP_TRY(reader.next());
+    if (!batch) return reader.position().seq;
+    for (RecordCursor records(batch->payload); const auto record = records.next();)
+      if (record->header->timestamp_ns >= *time_ns) return record->header->seq - 1;
+  }
+}
+
 }  // namespace
 
 Result<SeqRange> parse_seq_range(std::string_view text, std::uint64_t last_seq) {
@@ -44,6 +66,21 @@ Result<SeqRange> parse_seq_range(std::string_view text, std::uint64_t last_seq) 
         fmt::format("'{}' is not a range of sequence numbers; use N, A..B (B excluded), A..end or -N..end", text));
   if (*past_end <= *first) return fail(ErrorCode::usage, fmt::format("the range {} is empty", text));
   return SeqRange{*first, *past_end - 1};
+}
+
+Result<SeqRange> limit_to_times(SeqRange range, const std::string& since, const std::string& until, Disk& disk,
+                                const std::string& directory) {
+  if (since.empty() && until.empty()) return range;
+  const auto opened = LOCKSTEP_TRY(DataDirectory::open(disk, directory));
+  if (!since.empty()) range.first = std::max(range.first, LOCKSTEP_TRY(last_seq_before(opened, since)) + 1);
+  if (!until.empty()) range.last = std::min(range.last, LOCKSTEP_TRY(last_seq_before(opened, until)));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, directory, 0));
+  if (std::max(range.first, reader.position().seq + 1) <= std::min(range.last, opened.last().seq)) return range;
+  const auto oldest = LOCKSTEP_TRY(reader.next());
+  return fail(ErrorCode::usage,
+              fmt::format("{} has no records in that period; its timestamps run from {} to {}", directory,
+                          time_text(oldest ? oldest->header->first_time_ns : opened.last().time_ns),
+                          time_text(opened.last().time_ns)));
 }
 
 }  // namespace lockstep

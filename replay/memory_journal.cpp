@@ -23,6 +23,9 @@ MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, st
   seal(time_ns);
 }
 
+MemoryJournal::MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, const JournalPosition& start)
+    : genesis_(genesis), schema_id_(schema_id), end_(start), seq_(start.seq), time_ns_(start.time_ns) {}
+
 void MemoryJournal::add(const Message& message, std::span<const std::byte> payload, std::int64_t time_ns) {
   append({.actor_type = message.target.type,
           .message_type = message.message_type,
@@ -65,15 +68,22 @@ void MemoryJournal::append(RecordHeader header, std::span<const std::byte> paylo
 
 BatchView MemoryJournal::seal(std::int64_t time_ns) {
   if (open_records_ == 0) first_time_ns_ = time_ns_ = std::max(time_ns_, time_ns);
-  const JournalPosition after = batches_.empty() ? JournalPosition{} : position_after(batches_.back()->header);
-  const BatchHeader header = seal_batch(after, {.payload = open_,
-                                                .record_count = open_records_,
-                                                .first_time_ns = first_time_ns_,
-                                                .last_time_ns = time_ns_,
-                                                .schema_id = schema_id_});
-  batches_.push_back(std::make_unique<Sealed>(header, AlignedBytes(open_)));
+  const BatchHeader header = seal_batch(end_, {.payload = open_,
+                                               .record_count = open_records_,
+                                               .first_time_ns = first_time_ns_,
+                                               .last_time_ns = time_ns_,
+                                               .schema_id = schema_id_});
+  const BatchView sealed = copy({&header, open_});
   open_.clear();
   open_records_ = 0;
+  return sealed;
+}
+
+BatchView MemoryJournal::copy(const BatchView& next) {
+  batches_.push_back(std::make_unique<Sealed>(*next.header, AlignedBytes(next.payload)));
+  end_ = position_after(*next.header);
+  seq_ = end_.seq;
+  time_ns_ = end_.time_ns;
   return batch(batches_.size() - 1);
 }
 

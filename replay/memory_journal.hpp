@@ -20,6 +20,8 @@ class MemoryJournal {
  public:
   /// Creates a journal whose first batch holds the `genesis` record, with timestamp `time_ns`.
   MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, std::int64_t time_ns);
+  /// Creates an empty journal that continues from `start`.
+  MemoryJournal(const Genesis& genesis, std::uint64_t schema_id, const JournalPosition& start);
 
   /// Record header fields for add().
   struct Message {
@@ -38,10 +40,14 @@ class MemoryJournal {
   void add_session_close(std::uint64_t session, std::uint64_t route, std::int64_t time_ns);
   /// Finishes the current batch. A batch without records only advances time to `time_ns`.
   BatchView seal(std::int64_t time_ns);
+  /// Appends a copy of a batch that continues from end(). No batch may be open.
+  BatchView copy(const BatchView& next);
 
   [[nodiscard]] std::size_t size() const { return batches_.size(); }
   /// Returns batch `i` (zero-based). The view stays valid as the journal grows.
   [[nodiscard]] BatchView batch(std::size_t i) const;
+  /// Returns the position after the last sealed batch.
+  [[nodiscard]] const JournalPosition& end() const { return end_; }
   [[nodiscard]] std::uint64_t last_seq() const { return seq_; }
   [[nodiscard]] const Genesis& genesis() const { return genesis_; }
 
@@ -61,6 +67,7 @@ class MemoryJournal {
 
   Genesis genesis_;
   std::uint64_t schema_id_;
+  JournalPosition end_;
   std::uint64_t seq_ = 0;
   std::int64_t time_ns_ = 0;
   std::int64_t first_time_ns_ = 0;

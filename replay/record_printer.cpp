@@ -4,12 +4,12 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <cstring>
 #include <ctime>
 #include <nlohmann/json.hpp>
 #include <string_view>
 #include <utility>
 
-#include "base/decimal.hpp"
 #include "base/json_text.hpp"
 #include "control_generated.h"
 #include "lockstep/detail/message.hpp"
@@ -23,6 +23,15 @@ std::string time_text(std::int64_t time_ns) {
   char date[32];
   std::strftime(date, sizeof date, "%Y-%m-%dT%H:%M:%S", gmtime_r(&seconds, &utc));
   return fmt::format("{}.{:09}Z", date, time_ns % 1'000'000'000);
+}
+
+std::string period_text(std::int64_t period_ns) {
+  constexpr std::pair<std::int64_t, const char*> units[] = {
+      {3'600'000'000'000, "h"}, {60'000'000'000, "min"}, {1'000'000'000, "s"}, {1'000'000, "ms"}, {1'000, "us"}};
+  for (const auto& [unit_ns, name] : units) {
+    if (period_ns % unit_ns == 0) return fmt::format("{}{}", period_ns / unit_ns, name);
+  }
+  return fmt::format("{}ns", period_ns);
 }
 
 namespace {
@@ -46,6 +55,52 @@ std::string kind_name(RecordKind kind) {
       return "membership";
   }
   return {};
+}
+
+nlohmann::json genesis_fields(const Genesis& genesis) {
+  nlohmann::json fields{{"application", fmt::format("{:016x}", genesis.application)},
+                        {"cluster_seed", genesis.cluster_seed}};
+  for (const LimitField& field : limit_fields()) fields[field.name] = field.get(genesis);
+  return fields;
+}
+
+nlohmann::json membership_fields(const control::Membership& membership) {
+  nlohmann::json fields{{"members", nlohmann::json::array()}};
+  if (membership.members() == nullptr) return fields;
+  for (const control::Member* member : *membership.members())
+    fields["members"].push_back({{"id", member->id()},
+                                 {"address", flatbuffers::GetString(member->address())},
+                                 {"role", control::EnumNameMemberRole(member->role())}});
+  return fields;
+}
+
+/// Returns the fields of a control record, or null if its payload is invalid.
+nlohmann::json control_fields(const RecordView& record) {
+  const RecordKind kind = record.header->kind;
+  const auto payload = record.payload;
+  if (kind == RecordKind::genesis) {
+    const auto genesis = decode_genesis(payload);
+    if (genesis) return genesis_fields(*genesis);
+  }
+  if (kind == RecordKind::session_open && verify<control::SessionOpen>(payload)) {  // Never print the session secret.
+    const bool resumes = record.header->session != 0;
+    return {{"session", resumes ? record.header->session : record.header->seq}, {"resumes", resumes}};
+  }
+  if (kind == RecordKind::session_close && verify<control::SessionClose>(payload)) {
+    const auto& close = decode<control::SessionClose>(payload.data());
+    return {{"session", record.header->session},
+            {"reason", control::EnumNameCloseReason(close.reason())},
+            {"last_activity_ns", close.last_activity_ns()}};
+  }
+  if (kind == RecordKind::membership && verify<control::Membership>(payload))
+    return membership_fields(decode<control::Membership>(payload.data()));
+  if (kind == RecordKind::barrier && payload.empty()) return nlohmann::json::object();
+  if (std::uint64_t term = 0; kind == RecordKind::barrier && payload.size() == sizeof term) {
+    std::memcpy(&term, payload.data(), sizeof term);
+    return {{"term", term}};
+  }
+  if (const auto skipped = skipped_by(record)) return {{"invocation", skipped->text()}};
+  return nullptr;
 }
 
 /// Returns the case-insensitive edit distance. Ignores the namespace of `name` if `wanted` has none.
@@ -76,6 +131,7 @@ void RecordPrinter::use_schema(const JournalReader& reader, std::uint64_t schema
   if (schema.empty()) return;
   if (auto loaded = MessageDecoder::from_schema(schema)) {
     decoder_ = std::move(*loaded);
+    manifest_ = Manifest::decode(schema).value();
     for (std::string& name : decoder_->names()) names_.push_back(std::move(name));
   } else {
     fmt::print(stderr, "note: messages are shown without their fields: {}\n", loaded.error().message);
@@ -99,58 +155,42 @@ Result<void> RecordPrinter::check_type() const {
   return fail(ErrorCode::usage, fmt::format("no type in this journal matches '{}'; similar types: {}", type_, similar));
 }
 
+std::string RecordPrinter::type_of(const RecordHeader& header) const {
+  std::string name = kind_name(header.kind);
+  if (name.empty() && decoder_) name = decoder_->name(header.message_type);
+  return name.empty() ? fmt::format("{:08x}", header.message_type) : name;
+}
+
+Result<std::string> RecordPrinter::body_of(const RecordView& record) const {
+  if (record.header->kind == RecordKind::message)
+    return decoder_ ? decoder_->json(record.header->message_type, record.payload) : "null";
+  const nlohmann::json fields = control_fields(record);
+  if (fields.is_null()) return fail(ErrorCode::corrupt, "the payload is not a valid control record");
+  return json_text(fields);
+}
+
 bool RecordPrinter::matches(const RecordView& record) const {
-  if (type_.empty()) return true;
-  std::string name = kind_name(record.header->kind);
-  if (name.empty() && decoder_) name = decoder_->name(record.header->message_type);
-  return name.find(type_) != std::string::npos;
+  return actors_.contains({record.header->actor_type, 0, record.header->key}) &&
+         (type_.empty() || type_of(*record.header).contains(type_));
 }
 
 bool RecordPrinter::print(const RecordView& record, std::uint64_t batch) const {
   const RecordHeader& header = *record.header;
-  std::string type = kind_name(header.kind);
-  std::string body;
-  bool good = true;
-  if (header.kind == RecordKind::genesis) {
-    const auto genesis = decode_genesis(record.payload);
-    good = genesis.has_value();
-    if (good)
-      body = json_text(nlohmann::json{{"application", fmt::format("{:016x}", genesis->application)},
-                                      {"cluster_seed", genesis->cluster_seed},
-                                      {"shards", genesis->shards},
-                                      {"max_rounds", genesis->max_rounds},
-                                      {"checkpoint_interval", genesis->checkpoint_interval}});
-  } else if (header.kind == RecordKind::session_open) {  // Never print the session secret.
-    good = verify<control::SessionOpen>(record.payload);
-    body = json_text(nlohmann::json{{"resumes", header.session != 0}});
-  } else if (const auto skipped = skipped_by(record)) {
-    body = json_text(nlohmann::json{{"invocation", skipped->text()}});
-  } else if (header.kind == RecordKind::session_close) {
-    good = verify<control::SessionClose>(record.payload);
-    if (good) {
-      const auto& close = decode<control::SessionClose>(record.payload.data());
-      body = json_text(nlohmann::json{{"reason", control::EnumNameCloseReason(close.reason())},
-                                      {"last_activity_ns", close.last_activity_ns()}});
-    }
-  } else if (header.kind == RecordKind::message && decoder_) {
-    type = decoder_->name(header.message_type);
-    const auto decoded = decoder_->json(header.message_type, record.payload);
-    good = decoded.has_value();
-    body = decoded ? *decoded : json_text(nlohmann::json(decoded.error().message));
-  }
-  if (type.empty()) type = fmt::format("{:08x}", header.message_type);
-  if (body.empty()) body = "null";
+  const bool has_actor = header.kind == RecordKind::message;
+  const auto decoded = body_of(record);
+  const std::string body = decoded ? *decoded : json_text(decoded.error().message);
   if (json_) {
     fmt::print(
-        "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":\"{:08x}\",\"key\":{},"
+        "{{\"schema\":\"lockstep.msg/1\",\"seq\":{},\"batch\":{},\"time_ns\":{},\"actor_type\":{},\"key\":{},"
         "\"session\":{},\"request\":{},\"type\":{},\"body\":{}}}\n",
-        header.seq, batch, header.timestamp_ns, header.actor_type, header.key, header.session, header.request,
-        json_text(nlohmann::json(type)), body);
+        header.seq, batch, header.timestamp_ns,
+        has_actor ? json_text(actor_type_name(manifest_, header.actor_type)) : "null", header.key, header.session,
+        header.request, json_text(type_of(header)), body);
   } else {
-    fmt::print("{:>10}  {}  {:08x}/{:<6}  {:<24} {:>6} B  {}\n", with_separators(header.seq),
-               time_text(header.timestamp_ns), header.actor_type, header.key, type, header.length, body);
+    fmt::print("{:>10}  {}  {:<16}  {:<16}  {}\n", header.seq, time_text(header.timestamp_ns),
+               has_actor ? actor_name(manifest_, {header.actor_type, 0, header.key}) : "-", type_of(header), body);
   }
-  return good;
+  return decoded.has_value();
 }
 
 }  // namespace lockstep

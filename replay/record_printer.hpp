@@ -11,16 +11,20 @@
 
 #include "journal/read/reader.hpp"
 #include "replay/message_decoder.hpp"
+#include "replay/state/state_names.hpp"
 
 namespace lockstep {
 
 /// Formats a timestamp as 2026-01-07T10:36:02.118197000Z.
 [[nodiscard]] std::string time_text(std::int64_t time_ns);
+/// Formats a duration in the largest unit that divides it, as in "24h" or "1500ms".
+[[nodiscard]] std::string period_text(std::int64_t period_ns);
 
 class RecordPrinter {
  public:
-  /// A non-empty `type` selects records whose type name contains it.
-  RecordPrinter(std::string type, bool json) : type_(std::move(type)), json_(json) {}
+  /// A non-empty `type` selects records whose type name contains it. `actors` selects messages by their target.
+  RecordPrinter(std::string type, StateSelection actors, bool json)
+      : type_(std::move(type)), actors_(std::move(actors)), json_(json) {}
 
   /// Loads the schema for the reader's current batch.
   void use_schema(const JournalReader& reader, std::uint64_t schema_id);
@@ -31,8 +35,13 @@ class RecordPrinter {
   bool print(const RecordView& record, std::uint64_t batch) const;
 
  private:
+  [[nodiscard]] std::string type_of(const RecordHeader& header) const;
+  [[nodiscard]] Result<std::string> body_of(const RecordView& record) const;
+
   std::string type_;
+  StateSelection actors_;
   bool json_;
+  Manifest manifest_{{}, {}};
   std::optional<MessageDecoder> decoder_;
   std::uint64_t schema_id_ = 0;
   std::vector<std::string> names_;  ///< Type names from all schemas loaded so far.

@@ -77,7 +77,7 @@ Result<void> RecordedRoots::pass(std::uint64_t batch) {
 }
 
 Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoint& now) {
-  ++compared_;
+  if (now.batch != last_equal_batch_) ++compared_;  // The final state can also be a checkpoint.
   if (then.state_root == now.root && then.effects == now.effects && then.chain == now.chain) {
     last_equal_batch_ = now.batch;
     return {};

@@ -12,29 +12,16 @@
 #include <set>
 
 #include "base/clock.hpp"
-#include "replay/inline_replayer.hpp"
-#include "replay/memory_journal.hpp"
+#include "replay/record_printer.hpp"
+#include "replay/test_input.hpp"
 #include "replay/write_checker.hpp"
 #include "runtime/core/frames.hpp"
 
 namespace lockstep {
 namespace {
 
-constexpr std::size_t ring_bytes = std::size_t{2} << 20U;
-constexpr std::uint32_t replay_executors = 3;
+constexpr std::size_t test_ring_bytes = std::size_t{2} << 20U;
 constexpr std::uint64_t client_session = session_number(0, 0, 1);
-
-Genesis genesis_of(const Application& application, const TestKitOptions& options) {
-  Genesis genesis(options.limits, application.digest(), options.seed);
-  if (const auto valid = validate(genesis); !valid) throw TestFailure("lockstep test kit: " + valid.error().message);
-  // Tests are short, so they need more frequent checkpoints than a node to compare intermediate states.
-  if (genesis.checkpoint_interval == Limits{}.checkpoint_interval) genesis.checkpoint_interval = 16;
-  return genesis;
-}
-
-std::int64_t ns_of(Time time) {
-  return time.time_since_epoch().count();
-}
 
 struct LinesToStderr final : LogSink {
   void write(std::string_view line) override { std::fwrite(line.data(), 1, line.size(), stderr); }
@@ -77,59 +64,11 @@ std::string describe(const ReplyFrame& frame) {
     case Outcome::no_reply:
       return "no reply";
     case Outcome::rejected:
+      return "a rejection by the client's session";
     case Outcome::session:
-      break;  // These outcomes need a client session, which the test kit never opens.
+      break;
   }
   return "an unexpected outcome";
-}
-
-/// Replays the journal twice, batch by batch, and describes the first difference.
-std::string first_difference(const Application& application, const MemoryJournal& journal) {
-  InlineReplayer one(application, journal.genesis(), {.executors = 1});
-  InlineReplayer other(application, journal.genesis(), {.executors = replay_executors});
-  for (std::size_t i = 0; i < journal.size(); ++i) {
-    const BatchView batch = journal.batch(i);
-    one.run(batch);
-    other.run(batch);
-    const Checkpoint a = one.end();
-    const Checkpoint b = other.end();
-    if (a == b) continue;
-    std::string where =
-        fmt::format("first in batch {}, {}", batch.header->index, a.root != b.root ? "in state" : "in effects only");
-    RecordCursor records(batch.payload);
-    while (const auto record = records.next()) {
-      where += fmt::format(", seq {} {} to key {}", record->header->seq,
-                           application.message_name(record->header->message_type), record->header->key);
-    }
-    return where;
-  }
-  return "two further replays, run to locate the state difference, agreed with each other";
-}
-
-/// A query, which is kept so that a test can be run again.
-struct PastQuery {
-  std::size_t batches = 0;  ///< Number of batches that ran before the query.
-  Delivery delivery;        ///< Excludes the payload.
-  std::vector<std::byte> payload;
-};
-
-/// Runs the test's input again, and returns `write` with its exact invocation and field.
-UntrackedWrite trace_write(const Application& application, const MemoryJournal& journal,
-                           std::span<const PastQuery> queries, UntrackedWrite write) {
-  InlineReplayer again(application, journal.genesis(), {});
-  WriteChecker checker(again.host(0), write);
-  // Keep the last finding. Earlier writes to the same byte have already been reported.
-  for (std::size_t i = 0; i < journal.size(); ++i) {
-    again.run(journal.batch(i));
-    if (checker.has_finding()) write = *checker.take_finding();
-    for (; !queries.empty() && queries.front().batches == i + 1; queries = queries.subspan(1)) {
-      Delivery query = queries.front().delivery;
-      query.payload = queries.front().payload;
-      static_cast<void>(again.host(0).reply(query, home_of(query.target, journal.genesis().shards)));
-      if (checker.has_finding()) write = *checker.take_finding();
-    }
-  }
-  return write;
 }
 
 }  // namespace
@@ -137,24 +76,49 @@ UntrackedWrite trace_write(const Application& application, const MemoryJournal& 
 struct TestKitCore::Core {
   Core(const Application& app, const TestKitOptions& options)
       : application(app),
-        clock(ns_of(options.start)),
-        replies(ring_bytes, effect_bytes(options.limits.message_bytes)),
-        queries(ring_bytes, effect_bytes(options.limits.message_bytes)),
-        journal(genesis_of(app, options), app.schema_id(), ns_of(options.start)),
-        live(app, journal.genesis(), {.replies = &replies, .queries = &queries, .log = &log, .traps = &traps}) {
-    run(journal.batch(0));
+        input(app, options),
+        clock(journal.end().time_ns),
+        replies(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
+        queries(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
+        live(input.start({.replies = &replies, .queries = &queries, .log = &log, .traps = &traps})) {
+    if (journal.size() != 0) run(journal.batch(0));
   }
 
   void run(const BatchView& batch) {
-    live.run(batch, [this] { collect(); });
+    live->run(batch, [this] { collect(); });
     collect();
-    if (live.next_due_ns() != NextDue::messages_deferred) finish_unanswered();
+    if (live->next_due_ns() != NextDue::messages_deferred) finish_unanswered();
     check_writes();
   }
-  std::uint64_t open_request() { return *unanswered.insert(++requests).first; }
+  /// Runs the recorded batches up to `last_batch`. Keeps only the reply to the request `reply_seq`, if that is nonzero.
+  void run_recorded(std::uint64_t last_batch, std::uint64_t reply_seq = 0) {
+    if (last_batch < journal.end().index + (reply_seq != 0 ? 1 : 0))
+      return fail(
+          fmt::format("lockstep test kit: that position has already run; whole batches are replayed, and the last one "
+                      "ended at seq {}",
+                      journal.last_seq()));
+    while (journal.end().index < last_batch) {
+      const BatchView batch = input.take_recorded();
+      for (RecordCursor records(batch.payload); const auto record = records.next();)
+        if (record->header->seq == reply_seq) await_reply(*record->header);
+      clock.advance(std::max<std::int64_t>(0, batch.header->last_time_ns - clock.real_ns()));
+      run(batch);
+    }
+  }
+  void await_reply(const RecordHeader& record) {
+    if (record.kind != RecordKind::message) return;
+    // Every shard knows the route of every durable session.
+    const auto route =
+        is_durable(record.session) ? live->host(0).shard(0).sessions().route_of(record.session) : record.session;
+    if (route) unanswered.emplace(*route, record.request);
+  }
+  std::uint64_t open_request() {
+    unanswered.emplace(client_session, ++requests);
+    return requests;
+  }
   /// Gives an empty reply to each open request, as a node does once all actor messages are delivered.
   void finish_unanswered() {
-    for (const std::uint64_t request : unanswered)
+    for (const auto& [route, request] : unanswered)
       received.emplace_back(object_bytes(ReplyFrame{.request = request, .outcome = Outcome::no_reply}));
     unanswered.clear();
   }
@@ -163,12 +127,14 @@ struct TestKitCore::Core {
   }
   std::string take_untracked_write() {
     had_untracked_write = true;
-    return "lockstep test kit: " + trace_write(application, journal, past_queries, *checker.take_finding()).text;
+    return "lockstep test kit: " + input.trace_write(*checker.take_finding()).text;
   }
   void collect() {
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       // A client gets only the first result of a request.
-      if (unanswered.erase(frame_at<ReplyFrame>(frame).request) != 0) received.emplace_back(frame);
+      const auto& reply = frame_at<ReplyFrame>(frame);
+      if (reply.outcome != Outcome::session && unanswered.erase({reply.route, reply.request}) != 0)
+        received.emplace_back(frame);
       replies.release();
     }
   }
@@ -208,40 +174,38 @@ struct TestKitCore::Core {
     if (checker.has_finding()) fail_at_end(take_untracked_write());
     if (!had_untracked_write) replay();  // The replay is unchecked, so an untracked write could crash it.
   }
-  void replay() const {
-    InlineReplayer again(application, journal.genesis(), {.executors = replay_executors});
-    for (std::size_t i = 0; i < journal.size(); ++i) again.run(journal.batch(i));
-    InlineReplayer& original = const_cast<InlineReplayer&>(live);
-    if (again.end() == original.end() && again.checkpoints() == original.checkpoints()) return;
+  void replay() {
+    const std::string difference = input.compare_with_rerun(*live);
+    if (difference.empty()) return;
     const std::string text = fmt::format(
         "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and "
         "Context; check for clocks, addresses, globals and unordered iteration",
-        first_difference(application, journal));
+        difference);
     fail_at_end(text);
   }
 
   const Application& application;
+  TestInput input;
+  MemoryJournal& journal = input.journal();
   LinesToStderr log;
   KeptTraps traps;
   ManualClock clock;
   ByteRing replies;
   ByteRing queries;
-  MemoryJournal journal;
-  InlineReplayer live;
-  WriteChecker checker{live.host(0)};
-  std::vector<PastQuery> past_queries;
+  std::unique_ptr<InlineReplayer> live;
+  WriteChecker checker{live->host(0)};
   bool had_untracked_write = false;
   std::deque<Received> received;
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
   std::uint64_t requests = 0;
-  std::set<std::uint64_t> unanswered;
+  std::set<std::pair<std::uint64_t, std::uint64_t>> unanswered;  // The route and number of each request.
   bool together = false;
   int exceptions = std::uncaught_exceptions();
 };
 
 TestKitCore::TestKitCore(const Application& application, const TestKitOptions& options)
-    : builder_(genesis_of(application, options).message_bytes), core_(std::make_unique<Core>(application, options)) {}
+    : core_(std::make_unique<Core>(application, options)), builder_(core_->journal.genesis().message_bytes) {}
 
 TestKitCore::~TestKitCore() {
   // Skip the replay during unwinding, so that it does not hide the original failure.
@@ -269,12 +233,9 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   std::memcpy(slot.data(), &query, sizeof query);
   std::memcpy(slot.data() + sizeof query, payload.data(), payload.size());
   core_->queries.publish();
-  core_->live.serve_queries();
+  core_->live->serve_queries();
   core_->collect();
-  const std::size_t batches = core_->journal.size();
-  const std::int64_t stamp_ns = core_->journal.batch(batches - 1).header->last_time_ns;
-  core_->past_queries.push_back(
-      {batches, {.target = to, .message_type = message_type, .stamp_ns = stamp_ns}, {payload.begin(), payload.end()}});
+  core_->input.add_query(to, message_type, payload);
   core_->check_writes();
 }
 
@@ -333,11 +294,39 @@ bool TestKitCore::expect_no_traps() {
 void TestKitCore::advance(Duration by) {
   const std::int64_t until_ns = core_->clock.real_ns() + by.count();
   // Like the sequencer, emit an empty batch whenever a timer is due or deferred messages are pending.
-  for (std::int64_t due_ns = core_->live.next_due_ns(); due_ns <= until_ns; due_ns = core_->live.next_due_ns()) {
+  for (std::int64_t due_ns = core_->live->next_due_ns(); due_ns <= until_ns; due_ns = core_->live->next_due_ns()) {
     if (due_ns > core_->clock.real_ns()) core_->clock.advance(due_ns - core_->clock.real_ns());
     core_->run(core_->journal.seal(core_->clock.real_ns()));
   }
   core_->clock.advance(until_ns - core_->clock.real_ns());
+}
+
+void TestKitCore::replay_before(std::uint64_t seq) {
+  core_->run_recorded(std::max<std::uint64_t>(core_->input.find_recorded(std::to_string(seq)).batch, 1) - 1);
+}
+
+void TestKitCore::replay_through(std::uint64_t seq) {
+  core_->run_recorded(core_->input.find_recorded(std::to_string(seq)).batch, seq);
+}
+
+void TestKitCore::replay_through(Time time) {
+  core_->run_recorded(core_->input.find_recorded(time_text(time.time_since_epoch().count())).batch);
+}
+
+void TestKitCore::replay_all() {
+  core_->run_recorded(core_->input.find_recorded("end").batch);
+}
+
+bool TestKitCore::expect_recorded_hashes() {
+  const std::string difference = core_->input.compare_with_recorded(*core_->live);
+  if (!difference.empty()) core_->fail("lockstep test kit: expected the recorded hashes, but " + difference);
+  return difference.empty();
+}
+
+StateView TestKitCore::state_of(const Address& address, const char* type) const {
+  const Actor* const actor = core_->live->host(0).find(address);
+  if (actor == nullptr) throw TestFailure(fmt::format("lockstep test kit: {}/{} does not exist", type, address.key));
+  return {core_->application.manifest().states().at(type), actor->arena->image()};
 }
 
 Time TestKitCore::now() const {
@@ -345,7 +334,7 @@ Time TestKitCore::now() const {
 }
 
 Digest TestKitCore::hash() const {
-  return core_->live.end().root;
+  return core_->live->end().root;
 }
 
 void TestKitCore::on_failure(std::function<void(const std::string&)> handler) {

@@ -56,6 +56,7 @@ runtime_sources = files(
   'executor/shard.cpp',
   'executor/signal_stack.cpp',
   'executor/snapshot_capture.cpp',
+  'executor/snapshot_load.cpp',
   'executor/trap_log.cpp',
   'executor/trap_reporter.cpp',
   'executor/watchdog.cpp',

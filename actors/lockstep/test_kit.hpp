@@ -32,6 +32,7 @@
 #include "lockstep/actor.hpp"
 #include "lockstep/detail/encode.hpp"
 #include "lockstep/limits.hpp"
+#include "lockstep/state_view.hpp"
 
 namespace lockstep {
 
@@ -44,6 +45,11 @@ struct TestKitOptions {
   std::uint64_t seed = 1;                                                     ///< Seed for Context::random().
   Time start = Time(std::chrono::sys_days{std::chrono::year{2026} / 1 / 1});  ///< Initial time.
   Limits limits = {};  ///< Invalid limits make the constructor throw TestFailure.
+  /// A data directory to replay, usually from `journal cut`. It replaces the three options above and is only read. The
+  /// test starts before its first batch. The handlers may have changed since the recording, but the manifest must be
+  /// the same.
+  std::string journal = {};
+  bool run_skipped = false;  ///< Also runs the invocations in `journal` that an operator skipped.
 };
 
 /// The non-template base of TestKit.
@@ -107,6 +113,27 @@ class TestKitCore {
   /// Returns the hash of all actor state.
   [[nodiscard]] Digest hash() const;
 
+  /// Returns an actor's state, which is valid until the next handler runs. Throws TestFailure if the actor does not
+  /// exist.
+  template <class A>
+  [[nodiscard]] StateView state(Ref<A> actor) const {
+    return state_of(actor.address(), A::name);
+  }
+
+  // The following functions need TestKitOptions::journal, and must come before any send() or advance(). They run whole
+  // batches, because the order of execution depends on the batch boundaries.
+
+  /// Stops before the batch that contains `seq`.
+  void replay_before(std::uint64_t seq);
+  /// Stops after the batch that contains `seq`. Keeps the reply to that request for expect(), and discards other
+  /// replies.
+  void replay_through(std::uint64_t seq);
+  /// Stops after the last batch that started at or before `time`.
+  void replay_through(Time time);
+  void replay_all();
+  /// Expects that the node recorded at least one hash for the replayed batches, and that all such hashes match.
+  bool expect_recorded_hashes();
+
   /// Reports failures to `handler`, as one line of text, instead of throwing or aborting.
   void on_failure(std::function<void(const std::string&)> handler);
 
@@ -118,9 +145,10 @@ class TestKitCore {
   void open_batch();
   void close_batch();
   [[nodiscard]] const std::byte* take_reply(std::uint32_t message_type, const char* name);
+  [[nodiscard]] StateView state_of(const Address& address, const char* type) const;
 
-  MessageBuilder builder_;
   std::unique_ptr<Core> core_;
+  MessageBuilder builder_;
 };
 
 template <class... As>

@@ -12,6 +12,7 @@
 #include "journal/snapshot/snapshots.hpp"
 #include "replay/journal_range.hpp"
 #include "replay/record_printer.hpp"
+#include "replay/state/state_names.hpp"
 #include "replay/stored_manifest.hpp"
 
 namespace lockstep {
@@ -71,10 +72,7 @@ Result<void> DataDirectory::require_durable_batches() const {
 }
 
 std::string DataDirectory::name_of(const Address& actor) const {
-  for (const auto& [name, descriptor] : manifest_.states()) {
-    if (name_id(name) == actor.type) return fmt::format("{}/{}", name, actor.key);
-  }
-  return fmt::format("{:08x}/{}", actor.type, actor.key);
+  return actor_name(manifest_, actor);
 }
 
 const StateDescriptor* DataDirectory::descriptor_of(std::uint32_t actor_type) const {

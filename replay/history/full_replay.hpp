@@ -25,6 +25,7 @@ struct FullReplay {
   std::uint64_t handlers = 0;
   std::uint64_t traps = 0;
   double seconds = 0;
+  std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().
 };
 
 /// Fails with ErrorCode::diverged at the first hash that differs, or at an untracked write, which is stored in

@@ -17,16 +17,6 @@ const char* invocation_kind_name(InvocationKind kind) {
   return names[std::to_underlying(kind)];
 }
 
-/// Formats a duration in the largest unit that divides it, as in "24h" or "1500ms".
-std::string period_text(std::int64_t period_ns) {
-  constexpr std::pair<std::int64_t, const char*> units[] = {
-      {3'600'000'000'000, "h"}, {60'000'000'000, "min"}, {1'000'000'000, "s"}, {1'000'000, "ms"}, {1'000, "us"}};
-  for (const auto& [unit_ns, name] : units) {
-    if (period_ns % unit_ns == 0) return fmt::format("{}{}", period_ns / unit_ns, name);
-  }
-  return fmt::format("{}ns", period_ns);
-}
-
 std::string timer_record_text(const char* verb, const TimerRecord& timer) {
   return fmt::format("{} timer {} for {}{}", verb, timer.message.text(), time_text(timer.deadline_ns),
                      timer.period_ns == 0 ? "" : ", every " + period_text(timer.period_ns));

@@ -7,11 +7,12 @@
 #include <set>
 
 #include "journal/format/block.hpp"
-#include "journal/snapshot/snapshot_writer.hpp"
 #include "journal/write/writer.hpp"
 #include "replay/inline_replayer.hpp"
 #include "replay/memory_journal.hpp"
+#include "replay/state/save_snapshot.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
+#include "runtime/storage/snapshot_agent.hpp"
 
 namespace lockstep::testing {
 
@@ -30,31 +31,11 @@ inline Result<void> append_durably(JournalWriter& writer, const BatchView& batch
 
 inline Result<void> write_snapshot(Disk& disk, const std::string& path, const Application& application,
                                    const Genesis& genesis, InlineReplayer& node) {
-  const Checkpoint at = node.end();
-  auto writer = LOCKSTEP_TRY(SnapshotWriter::create(disk, path, at.batch));
-  for (std::uint32_t number = 0; number < genesis.shards; ++number) {
-    Shard& shard = node.host(0).shard(number);
-    writer.begin_shard(shard.effects);
-    for (std::uint32_t i = 0; i < shard.memory().arena_count(); ++i) {
-      const Address owner = i < Shard::own_arenas ? Address{.key = i} : shard.owner_of(i);
-      writer.begin_arena(owner.type, owner.key, shard.memory().image(i).size());
-      LOCKSTEP_TRY(writer.add_pages(shard.memory().image(i)));
-    }
-  }
-  const std::vector<std::byte> encoded = encode(genesis);
-  SnapshotHeader header{.checksum = {},
-                        .cluster_id = LOCKSTEP_TRY(load_hard_state(disk, path)).cluster_id,
-                        .index = at.batch,
-                        .seq = at.seq,
-                        .time_ns = at.time_ns,
-                        .chain = at.chain,
-                        .root = at.root,
-                        .effects = at.effects,
-                        .genesis_bytes = static_cast<std::uint32_t>(encoded.size())};
-  std::memcpy(header.genesis, encoded.data(), encoded.size());
-  LOCKSTEP_TRY(writer.seal(header, application.schema()));
-  for (bool verified = false; !verified;) verified = LOCKSTEP_TRY(writer.verify());
-  return writer.publish();
+  std::vector<Shard*> shards;
+  for (const std::uint32_t number : node.host(0).owned()) shards.push_back(&node.host(0).shard(number));
+  const HardState state = LOCKSTEP_TRY(load_hard_state(disk, path));
+  return save_shards(disk, path, shards, snapshot_header_of(node.end(), state.cluster_id, encode(genesis)),
+                     application);
 }
 
 /// Uses small segments. A batch must not exceed 64 KiB.

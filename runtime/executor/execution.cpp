@@ -10,6 +10,7 @@
 #include <utility>
 
 #include "base/decimal.hpp"
+#include "runtime/executor/snapshot_load.hpp"
 
 namespace lockstep {
 namespace {
@@ -109,21 +110,8 @@ Result<void> Execution::restore(SnapshotReader& snapshot) {
                 fmt::format("snapshot {} has {} shards and batch index {}; expected {} shards and batch index {}",
                             snapshot.path(), snapshot.header().shard_count, snapshot.header().index, genesis_.shards,
                             options_.last_index));
-  std::size_t next = 0;
-  for (std::uint32_t number = 0; number < genesis_.shards; ++number) {
-    Executor& executor = *executors_[executor_of(number, options_.executors)];
-    executor.restore_effects(number, snapshot.shards()[number].effects);
-    for (std::uint64_t i = 0; i < snapshot.shards()[number].arenas; ++i) {
-      const SnapshotArena& arena = snapshot.arenas()[next++];
-      const auto fill = [&](std::span<std::byte> image) { return snapshot.read_image(arena, image); };
-      auto restored = executor.restore_arena(number, arena.actor_type, arena.actor_key, arena.image_bytes, fill);
-      if (!restored)
-        return fail(restored.error().code, fmt::format("{}: {}", snapshot.path(), restored.error().message));
-    }
-  }
-  const JournalPosition position = position_of(snapshot.header());
-  for (const auto& executor : executors_) executor->resume(position);
-  const Checkpoint restored = end(batch_at(position));
+  LOCKSTEP_TRY(load_snapshot(snapshot, executors_));
+  const Checkpoint restored = end(batch_at(position_of(snapshot.header())));
   if (restored.root == snapshot.header().root && restored.effects == snapshot.header().effects) return {};
   return fail(ErrorCode::diverged, fmt::format("snapshot {}: restored state hashes to {}, expected {}", snapshot.path(),
                                                restored.root.hex(), snapshot.header().root.hex()));

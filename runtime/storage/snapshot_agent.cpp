@@ -161,15 +161,7 @@ Result<int> SnapshotAgent::wait() {
     return fail(ErrorCode::incomplete, "cannot verify the snapshot: its expected state hash is no longer cached");
   }
   if (execution_.pool().written().read() < index_) return 0;
-  SnapshotHeader header;
-  header.cluster_id = options_.cluster_id;
-  header.seq = checkpoint_->seq;
-  header.time_ns = checkpoint_->time_ns;
-  header.chain = checkpoint_->chain;
-  header.root = checkpoint_->root;
-  header.effects = checkpoint_->effects;
-  header.genesis_bytes = static_cast<std::uint32_t>(options_.genesis.size());
-  std::memcpy(header.genesis, options_.genesis.data(), options_.genesis.size());
+  const SnapshotHeader header = snapshot_header_of(*checkpoint_, options_.cluster_id, options_.genesis);
   LOCKSTEP_TRY(writer_->seal(header, options_.manifest));
   stage_ = Stage::verifying;
   return 1;
@@ -249,6 +241,21 @@ void SnapshotAgent::finish(const std::string& failure) {
 SnapshotAgent::Reply SnapshotAgent::reply() const {
   const std::lock_guard lock(mutex_);
   return reply_;
+}
+
+SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId& cluster_id,
+                                  std::span<const std::byte> genesis) {
+  SnapshotHeader header;
+  header.cluster_id = cluster_id;
+  header.index = checkpoint.batch;
+  header.seq = checkpoint.seq;
+  header.time_ns = checkpoint.time_ns;
+  header.chain = checkpoint.chain;
+  header.root = checkpoint.root;
+  header.effects = checkpoint.effects;
+  header.genesis_bytes = static_cast<std::uint32_t>(genesis.size());
+  std::memcpy(header.genesis, genesis.data(), genesis.size());
+  return header;
 }
 
 }  // namespace lockstep

@@ -120,4 +120,8 @@ class SnapshotAgent final : public Agent {
   Reply reply_;
 };
 
+/// Builds the header for SnapshotWriter::seal(). `genesis` is the payload of the genesis record.
+[[nodiscard]] SnapshotHeader snapshot_header_of(const Checkpoint& checkpoint, const ClusterId& cluster_id,
+                                                std::span<const std::byte> genesis);
+
 }  // namespace lockstep

@@ -23,6 +23,7 @@ end_to_end = {
   'serve_and_bench': [bank],
   'session_crash': [bank, exactly_once_client],
   'snapshot': [kv, lockstep],
+  'state': [bank, poison, lockstep],
 }
 if get_option('cluster')
   end_to_end += {

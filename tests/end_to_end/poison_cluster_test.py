@@ -83,6 +83,8 @@ def absent_members_agree(cluster):
     assert [poison_total(node) for node in cluster.nodes] == [3] * 4
     cluster.stop_and_verify()
     assert f'"invocation":"{invocation}"' in run(lockstep, "journal", "dump", cluster.data(3))
+    members = run(lockstep, "journal", "dump", cluster.data(3), "--type", "membership")
+    assert f'{{"address":"{cluster.peers[0]}","id":1,"role":"voter"}}' in members, members
 
 
 settings = cluster_settings | {"genesis.checkpoint_interval": 1, "threads.query_timeout_ms": 300, "cluster.election_ms": 500}

@@ -21,6 +21,7 @@
 #include "tools/cli/serve_command.hpp"
 #include "tools/cli/skip_command.hpp"
 #include "tools/cli/snapshot_command.hpp"
+#include "tools/cli/state_command.hpp"
 
 namespace lockstep {
 namespace {
@@ -51,7 +52,8 @@ int parse_and_run(const Application* application, const Program& program, int ar
     if (program.load != nullptr) add_bench(root, program);
     for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);
   }
-  add_journal(root);
+  add_state(root, application);
+  add_journal(root, application);
   add_hash(root);
   add_manifest(root, application);
   add_cluster(root);

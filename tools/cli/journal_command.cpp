@@ -108,7 +108,7 @@ ExitCode journal_verify_command(const JournalInspectOptions& options) {
 
 }  // namespace
 
-void add_journal(cli::Command parent) {
+void add_journal(cli::Command parent, const Application* application) {
   cli::Command group = parent.add("journal", "Inspect, copy or repair a journal");
   auto options = std::make_shared<JournalInspectOptions>();
   const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalInspectOptions&)) {
@@ -119,7 +119,7 @@ void add_journal(cli::Command parent) {
   add("info", "Show segments, batch ranges and the state of the tail", journal_info_command);
   add("verify", "Verify checksums, the hash chain, sequence numbers and timestamps", journal_verify_command);
   add_journal_readers(group);
-  add_journal_cut(group);
+  add_journal_cut(group, application);
   add_journal_repair(group);
 }
 

@@ -8,8 +8,10 @@
 #include "journal/disk/posix_disk.hpp"
 #include "journal/read/reader.hpp"
 #include "journal/repair/inspect.hpp"
+#include "replay/history/data_directory.hpp"
 #include "replay/journal_range.hpp"
 #include "replay/record_printer.hpp"
+#include "replay/stored_manifest.hpp"
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/stop_signals.hpp"
@@ -21,16 +23,19 @@ struct JournalDumpOptions {
   std::string data;
   std::string range;         ///< Sequence numbers to print; see parse_seq_range().
   std::string message_type;  ///< Substring filter on the type name.
-  std::uint64_t limit = 0;   ///< Maximum number of records to print; 0 means no limit.
-  std::uint64_t last = 10;   ///< Number of existing messages that `journal follow` prints before new ones.
+  std::string actor;         ///< TYPE or TYPE/KEY.
+  std::string since;
+  std::string until;
+  std::uint64_t limit = 0;  ///< Maximum number of records to print; 0 means no limit.
+  std::uint64_t last = 10;  ///< Number of existing messages that `journal follow` prints before new ones.
   bool json = false;
 };
 
 /// Prints matching journal records, up to a limit.
 class RecordLines {
  public:
-  RecordLines(const JournalDumpOptions& options, const SeqRange& range)
-      : printer_(options.message_type, options.json), range_(range), limit_(options.limit) {}
+  RecordLines(const JournalDumpOptions& options, const StateSelection& actors, const SeqRange& range)
+      : printer_(options.message_type, actors, options.json), range_(range), limit_(options.limit) {}
 
   /// Prints the batch's matching records. Returns false once the record limit or the end of the range is reached.
   bool print(const JournalReader& reader, const BatchView& batch) {
@@ -126,14 +131,32 @@ Result<std::uint64_t> last_readable_seq(Disk& disk, const std::string& data) {
   }
 }
 
+Result<StateSelection> actors_to_dump(Disk& disk, const JournalDumpOptions& options) {
+  if (options.actor.empty()) return StateSelection{};
+  const Manifest manifest = LOCKSTEP_TRY(read_manifest(disk, options.data));
+  auto actors = LOCKSTEP_TRY(StateSelection::parse(manifest, options.actor));
+  if (actors.field.empty()) return actors;
+  return fail(ErrorCode::usage, "--actor takes TYPE or TYPE/KEY; `replay blame` lists the changes of a field");
+}
+
+/// Returns the batch at which `range` starts. Returns 0, the oldest batch, if the search fails.
+std::uint64_t first_batch_to_dump(Disk& disk, const std::string& data, const SeqRange& range) {
+  if (range.first <= 1) return 0;
+  const auto directory = DataDirectory::open(disk, data);
+  if (!directory || range.first <= directory->first().seq) return 0;
+  return directory->at_seq(range.first).value_or(Position{}).batch;
+}
+
 Result<ExitCode> dump(const JournalDumpOptions& options) {
   constexpr std::uint64_t unbounded = UINT64_MAX / 2;  // Used as the last sequence number, to save a journal scan.
   PosixDisk disk;
   const bool counts_from_end = options.range.find('-') != std::string::npos;
   const auto last_seq = LOCKSTEP_TRY(counts_from_end ? last_readable_seq(disk, options.data) : unbounded);
-  const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
-  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, 0));
-  RecordLines lines(options, range);
+  auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
+  range = LOCKSTEP_TRY(limit_to_times(range, options.since, options.until, disk, options.data));
+  auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, first_batch_to_dump(disk, options.data, range)));
+  const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
+  RecordLines lines(options, actors, range);
   SkippingReader batches(reader);
   for (;;) {
     const auto batch = LOCKSTEP_TRY(batches.next());
@@ -156,7 +179,8 @@ Result<ExitCode> follow(const JournalDumpOptions& options) {
   // Go back one batch per requested message. Some batches are empty, so fewer messages may be shown.
   const std::uint64_t from = std::max(info.first_index, following - std::min(last, following - 1));
   auto reader = LOCKSTEP_TRY(JournalReader::open(disk, options.data, from));
-  RecordLines lines(options, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
+  const auto actors = LOCKSTEP_TRY(actors_to_dump(disk, options));
+  RecordLines lines(options, actors, {.first = info.last.seq - last + 1, .last = UINT64_MAX});
   for (int printed = 1;; ++printed) {
     const auto batch = LOCKSTEP_TRY(reader.next());
     const bool at_end = !batch;
@@ -188,19 +212,20 @@ void add_journal_readers(cli::Command parent) {
   const auto add = [&](const char* name, const char* help, ExitCode (*handler)(const JournalDumpOptions&)) {
     cli::Command command = parent.add(name, help, [options, handler] { return handler(*options); });
     command.text("DIR", &options->data, "Data directory").required();
+    command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
+    command.text("--actor", &options->actor, "Print only requests to this actor (TYPE/KEY) or actor type");
+    command.integer("--limit", &options->limit, "Stop after this many messages", 1);
     command.flag("--json", &options->json, "Print one JSON object per line");
     return command;
   };
   cli::Command dump_command = add("dump", "Print decoded messages", journal_dump_command);
   dump_command.text("RANGE", &options->range, "Sequence numbers: N, A..B (B excluded) or A..end");
   dump_command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
-  dump_command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
-  dump_command.integer("--limit", &options->limit, "Stop after this many messages", 1);
+  dump_command.text("--since", &options->since, "Print only records from this time on, such as 2026-01-07T10:36:00Z");
+  dump_command.text("--until", &options->until, "Print only records before this time");
   cli::Command follow_command =
       add("follow", "Print messages as they are appended, like tail -f", journal_follow_command);
   follow_command.integer("--last", &options->last, "Start this many messages before the end (default 10)");
-  follow_command.text("--type", &options->message_type, "Print only messages whose type name contains this text");
-  follow_command.integer("--limit", &options->limit, "Stop after this many messages", 1);
 }
 
 }  // namespace lockstep

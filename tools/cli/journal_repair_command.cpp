@@ -5,14 +5,11 @@
 #include <memory>
 #include <nlohmann/json.hpp>
 
-#include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
 #include "journal/format/format.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/repair/inspect.hpp"
 #include "journal/repair/repair.hpp"
-#include "journal/repair/slice.hpp"
-#include "replay/journal_range.hpp"
 #include "tools/cli/journal_command.hpp"
 #include "tools/cli/output.hpp"
 
@@ -22,13 +19,6 @@ namespace {
 struct JournalRepairOptions {
   std::string data;
   bool accept_tail = false;  ///< Allow truncating a corrupt end of the journal, which may lose acknowledged writes.
-  bool json = false;
-};
-
-struct JournalCutOptions {
-  std::string from;
-  std::string to;
-  std::string range;
   bool json = false;
 };
 
@@ -87,22 +77,6 @@ void print_text(const Repaired& repaired) {
   }
 }
 
-Result<Slice> cut(const JournalCutOptions& options) {
-  PosixDisk disk;
-  std::uint64_t last_seq = 0;
-  if (options.range.find('-') != std::string::npos || options.range.find("end") != std::string::npos) {
-    const auto info = LOCKSTEP_TRY(inspect_journal(disk, options.from, InspectDepth::blocks));
-    last_seq = info.last.seq;
-  }
-  const auto range = LOCKSTEP_TRY(parse_seq_range(options.range, last_seq));
-  auto slice =
-      cut_slice(disk, {.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last});
-  if (slice && !options.range.empty() && slice->last.seq < range.last)
-    fmt::print(stderr, "note: the journal ends at seq {}, so only part of the range {} was copied\n", slice->last.seq,
-               options.range);
-  return slice;
-}
-
 ExitCode journal_repair_command(const JournalRepairOptions& options) {
   const auto repaired = repair(options);
   if (!repaired) return report(repaired.error());
@@ -114,43 +88,7 @@ ExitCode journal_repair_command(const JournalRepairOptions& options) {
   return repaired->valid ? ExitCode::equal : ExitCode::corrupt;
 }
 
-ExitCode journal_cut_command(const JournalCutOptions& options) {
-  const auto slice = cut(options);
-  if (!slice) return report(slice.error());
-  if (options.json) {
-    nlohmann::json out{{"schema", "lockstep.journal.cut/1"},
-                       {"from", options.from},
-                       {"to", options.to},
-                       {"first_batch", slice->before.index + 1},
-                       {"last_batch", slice->last.index},
-                       {"first_seq", slice->before.seq + 1},
-                       {"last_seq", slice->last.seq},
-                       {"chain", slice->last.chain.hex()},
-                       {"snapshot", nullptr}};
-    if (slice->snapshot) out["snapshot"] = *slice->snapshot;
-    print_json_line(out);
-  } else {
-    fmt::print("{}: batches {}..{}   seq {}..{}   {}\n", options.to, with_separators(slice->before.index + 1),
-               with_separators(slice->last.index), with_separators(slice->before.seq + 1),
-               with_separators(slice->last.seq),
-               slice->snapshot ? fmt::format("after the snapshot of batch {}", with_separators(*slice->snapshot))
-                               : std::string("from the first batch"));
-  }
-  return ExitCode::equal;
-}
-
 }  // namespace
-
-void add_journal_cut(cli::Command parent) {
-  auto options = std::make_shared<JournalCutOptions>();
-  cli::Command command = parent.add("cut", "Copy a range of the journal to a new data directory",
-                                    [options] { return journal_cut_command(*options); });
-  command.text("DIR", &options->from, "Source data directory; not modified").required();
-  command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
-  command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
-  command.text("-o,--out", &options->to, "Directory to create").required();
-  command.json_flag(&options->json);
-}
 
 void add_journal_repair(cli::Command parent) {
   auto options = std::make_shared<JournalRepairOptions>();

@@ -9,7 +9,7 @@
 
 #include "base/decimal.hpp"
 #include "journal/disk/posix_disk.hpp"
-#include "replay/history/full_replay.hpp"
+#include "replay/history/parallel_replay.hpp"
 #include "runtime/executor/crash_handler.hpp"
 #include "tools/cli/blame_command.hpp"
 #include "tools/cli/history_output.hpp"
@@ -26,6 +26,7 @@ struct ReplayCommandOptions {
   std::string to;
   std::string threads = "dedicated";
   FullReplayOptions replay;
+  std::uint32_t jobs = 1;
   bool json = false;
 };
 
@@ -40,6 +41,11 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
              static_cast<double>(run.handlers) / std::max(run.seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
              run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
+  if (run.parts > 1)
+    fmt::print("{} parts ran in {} jobs, and the snapshots between the parts match\n", run.parts,
+               std::min(run.parts, options.jobs));
+  if (run.parts < options.jobs)
+    fmt::print("note: each further job needs one more usable snapshot; raise `keep` in [snapshots]\n");
   if (options.replay.checked) fmt::print("checked mode found no untracked writes\n");
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   if (!options.verify) {
@@ -76,6 +82,7 @@ void print_json(const ReplayCommandOptions& options, const FullReplay& run) {
                      {"seconds", run.seconds}};
   if (options.verify) {
     out["checkpoints"] = verification.compared + verification.not_recorded;  // Also counts the hash of the final state.
+    out["parts"] = run.parts;
     out["verdict"] = run.not_compared.empty() ? "equal" : "incomplete";
     if (!run.not_compared.empty()) out["reason"] = run.not_compared;
   }
@@ -108,7 +115,7 @@ Result<ExitCode> replay_and_print(const Application& application, const ReplayCo
   settings.replayer.scan_for_skips = options.to.empty();
   settings.replayer.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
   install_crash_handler();
-  const FullReplay run = LOCKSTEP_TRY(replay_fully(directory, application, settings, untracked));
+  const FullReplay run = LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, options.jobs, untracked));
   progress.finish();
   if (options.verify && options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
   options.json ? print_json(options, run) : print_text(options, directory, run);
@@ -137,6 +144,7 @@ void add_replay(cli::Command parent, const Application& application) {
                     "Number of executors; does not affect the result", 1, 64);
     command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
                    {"dedicated", "one"});
+    if (verify) command.integer("--jobs", &options->jobs, "Verify this many parts between snapshots at a time", 1, 256);
     command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
     command.flag("--checked", &options->replay.checked,
                  "Detect writes that bypass the write barrier, and name the field");

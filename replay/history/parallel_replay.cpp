@@ -1,0 +1,141 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/history/parallel_replay.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <mutex>
+#include <thread>
+
+#include "base/clock.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/repair/skips.hpp"
+#include "runtime/storage/checkpoint_agent.hpp"
+
+namespace lockstep {
+namespace {
+
+/// Extends `later` backwards by `earlier`, which ends where `later` starts.
+void prepend_part(const FullReplay& earlier, FullReplay& later) {
+  const bool both_compared_boundary = earlier.verification.equal_up_to_batch == later.from.batch;
+  later.verification.compared += earlier.verification.compared - (both_compared_boundary ? 1 : 0);
+  later.verification.not_recorded += earlier.verification.not_recorded;
+  later.from = earlier.from;
+  later.checkpoints += earlier.checkpoints;
+  later.handlers += earlier.handlers;
+  later.traps += earlier.traps;
+  ++later.parts;
+}
+
+class ParallelReplay {
+ public:
+  ParallelReplay(const DataDirectory& directory, const Application& application, const FullReplayOptions& options)
+      : directory_(directory), application_(application), options_(options), progress_seq_(directory.first().seq) {}
+
+  Result<FullReplay> run(std::uint32_t jobs, std::optional<UntrackedWrite>& finding) {
+    LOCKSTEP_TRY(split());
+    std::vector<std::jthread> threads;
+    while (threads.size() < std::min<std::size_t>(jobs, parts_.size())) threads.emplace_back([this] { work(); });
+    threads.clear();
+    if (first_failed_ < parts_.size()) {
+      finding = parts_[first_failed_].finding;
+      return parts_[first_failed_].result;
+    }
+    // A part whose snapshot was unusable started earlier, and so includes the parts before it.
+    FullReplay whole = *parts_.back().result;
+    for (auto part = parts_.rbegin() + 1; part != parts_.rend(); ++part)
+      if (part->end->batch == whole.from.batch) prepend_part(*part->result, whole);
+    return whole;
+  }
+
+ private:
+  struct Part {
+    Position start;
+    std::optional<Checkpoint> end = {};  ///< The hashes of the next snapshot. Unset for the last part.
+    Result<FullReplay> result = {};
+    std::optional<UntrackedWrite> finding = {};
+  };
+
+  std::string snapshot_path(std::uint64_t batch) const { return directory_.path() + "/" + snapshot_name(batch); }
+
+  Result<void> split() {
+    parts_.push_back({directory_.first()});
+    for (const Position& position : directory_.snapshots()) {
+      if (position.batch <= parts_.back().start.batch || position.batch > options_.last_batch) continue;
+      const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(directory_.disk(), snapshot_path(position.batch)));
+      parts_.back().end = checkpoint_of(snapshot.header());
+      parts_.push_back({position});
+    }
+    return {};
+  }
+
+  void work() {
+    PosixDisk disk;
+    const auto own = DataDirectory::open(disk, directory_.path());
+    std::unique_lock lock(mutex_);
+    while (next_ < std::min(parts_.size(), first_failed_)) {
+      const std::size_t index = next_++;
+      lock.unlock();
+      parts_[index].result = own ? run_part(*own, index) : std::unexpected(own.error());
+      lock.lock();
+      if (!parts_[index].result) first_failed_ = std::min(first_failed_, index);
+    }
+  }
+
+  Result<FullReplay> run_part(const DataDirectory& directory, std::size_t index) {
+    Part& part = parts_[index];
+    FullReplayOptions options = options_;
+    options.from_batch = part.start.batch;
+    if (part.end) options.last_batch = part.end->batch;
+    options.replayer.on_progress = {};
+    std::uint64_t reached_seq = part.start.seq;
+    options.replayer.on_checkpoint = [&](const Checkpoint& checkpoint) -> Result<void> {
+      const std::scoped_lock lock(mutex_);
+      if (first_failed_ < index) return fail(ErrorCode::incomplete, "an earlier part of the journal failed");
+      if (checkpoint.seq > reached_seq) progress_seq_ += checkpoint.seq - std::exchange(reached_seq, checkpoint.seq);
+      if (options_.replayer.on_progress) options_.replayer.on_progress(progress_seq_);
+      return {};
+    };
+    auto result = replay_fully(directory, application_, options, part.finding);
+    if (!result || !part.end || result->hashes == *part.end) return result;
+    return fail(
+        ErrorCode::diverged,
+        fmt::format("{} differs from a replay of batches {} to {}: stored root {} effects {}, now root {} effects {}; "
+                    "use the build that wrote the journal, or run `replay verify --matrix`",
+                    snapshot_path(part.end->batch), result->from.batch + 1, part.end->batch, part.end->root.short_hex(),
+                    part.end->effects.short_hex(), result->hashes.root.short_hex(),
+                    result->hashes.effects.short_hex()));
+  }
+
+  const DataDirectory& directory_;
+  const Application& application_;
+  const FullReplayOptions& options_;
+  std::vector<Part> parts_;  // Each part is written only by the thread that replays it.
+
+  std::mutex mutex_;  // Guards the following members.
+  std::size_t next_ = 0;
+  std::size_t first_failed_ = SIZE_MAX;
+  std::uint64_t progress_seq_;
+};
+
+}  // namespace
+
+Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Application& application,
+                                      FullReplayOptions options, std::uint32_t jobs,
+                                      std::optional<UntrackedWrite>& finding) {
+  if (jobs == 1) return replay_fully(directory, application, std::move(options), finding);
+  if (!options.log_file.empty())
+    return fail(ErrorCode::usage, "parallel jobs cannot share a log file; remove --log or --jobs");
+  SystemClock clock;
+  const std::int64_t started_ns = clock.steady_ns();
+  if (options.replayer.scan_for_skips) {  // Most journals have no skips, so the parts need not scan again.
+    const Skips skips = LOCKSTEP_TRY(read_skips(directory.disk(), directory.path(), true));
+    options.replayer.scan_for_skips = !skips.all.empty();
+  }
+  options.replayer.own_threads = options.replayer.own_threads && options.replayer.executors > 1;
+  auto result = ParallelReplay(directory, application, options).run(jobs, finding);
+  if (result) result->seconds = static_cast<double>(clock.steady_ns() - started_ns) / 1e9;
+  return result;
+}
+
+}  // namespace lockstep

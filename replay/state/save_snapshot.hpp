@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <string>
+
+#include "replay/history/replayer.hpp"
+
+namespace lockstep {
+
+/// Writes all shards of an idle node, in order, as a snapshot in the existing directory `to`.
+[[nodiscard]] Result<void> save_shards(Disk& disk, const std::string& to, std::span<Shard* const> shards,
+                                       const SnapshotHeader& header, const Application& application);
+
+/// Writes the state of `replayer`, which must be at the end of a batch, as a snapshot in the existing directory `to`.
+[[nodiscard]] Result<void> save_snapshot(Replayer& replayer, const std::string& to);
+
+/// Replays `from` and saves the state before the batch that contains `seq`. Returns the batch index of the snapshot.
+/// Fails unless the node's recorded hashes confirm that state; the caller must then remove the file.
+[[nodiscard]] Result<std::uint64_t> save_snapshot_before(const DataDirectory& from, const Application& application,
+                                                         std::uint64_t seq, const std::string& to,
+                                                         ReplayerOptions options = {});
+
+}  // namespace lockstep

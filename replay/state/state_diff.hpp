@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "replay/state/state_value.hpp"
+
+namespace lockstep {
+
+/// One page of the differences between two states.
+struct StateDiff {
+  enum class Verdict {
+    equal,
+    different,
+    incomplete,  ///< A replay is not known to match its node, so the nodes may have held other values.
+  };
+  struct Entry {
+    std::string path;                ///< A field, an actor, or a description such as `bank.Branch/3 timer 7`.
+    std::optional<StateValue> left;  ///< Empty if the entry exists only on the other side.
+    std::optional<StateValue> right;
+  };
+
+  StateOrigin left = {};
+  StateOrigin right = {};
+  Verdict verdict = Verdict::incomplete;
+  std::uint64_t offset = 0;
+  bool has_more = false;
+  std::vector<Entry> entries = {};
+
+  [[nodiscard]] std::string json() const;
+};
+
+/// Compares the fields, timers and calls that `path` selects (see StateSelection). States at the same position of one
+/// journal must also have equal images and hashes. Calls finish() on both sources.
+[[nodiscard]] Result<StateDiff> diff_states(StateSource& left, StateSource& right, const std::string& path,
+                                            const Paging& paging = {});
+
+}  // namespace lockstep

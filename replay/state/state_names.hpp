@@ -1,0 +1,37 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Converts between actor addresses and their names, using only a Manifest. All functions are pure.
+
+#include <optional>
+#include <string>
+
+#include "base/error.hpp"
+#include "lockstep/address.hpp"
+#include "lockstep/manifest.hpp"
+
+namespace lockstep {
+
+/// Returns a name such as `bank.Branch`, or the ID in hex if the manifest has no such type.
+[[nodiscard]] std::string actor_type_name(const Manifest& manifest, std::uint32_t actor_type);
+/// Returns a name such as `bank.Branch/3`.
+[[nodiscard]] std::string actor_name(const Manifest& manifest, const Address& actor);
+/// Returns the state layout of an actor. Throws StateError if the manifest has no such type.
+[[nodiscard]] const StateDescriptor& actor_descriptor(const Manifest& manifest, const Address& actor);
+/// Appends a StateView path, which may be empty, to `parent`.
+[[nodiscard]] std::string join_state_path(const std::string& parent, const std::string& field);
+
+/// Selects all actors, the actors of one type, one actor, or one value in an actor.
+struct StateSelection {
+  std::optional<std::uint32_t> type = {};
+  std::optional<std::uint64_t> key = {};
+  std::string field = {};
+
+  /// Parses "", TYPE, TYPE/KEY or TYPE/KEY.FIELD. An error lists the valid names.
+  [[nodiscard]] static Result<StateSelection> parse(const Manifest& manifest, const std::string& text);
+  [[nodiscard]] bool contains(const Address& actor) const {
+    return (!type || actor.type == *type) && (!key || actor.key == *key);
+  }
+};
+
+}  // namespace lockstep

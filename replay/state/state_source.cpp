@@ -1,0 +1,172 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/state/state_source.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <ranges>
+
+#include "base/json_text.hpp"
+#include "replay/history/replayer.hpp"
+#include "replay/state/snapshot_state.hpp"
+
+namespace lockstep {
+namespace {
+
+class ReplayedState final : public StateSource {
+ public:
+  explicit ReplayedState(DataDirectory directory) : directory_(std::move(directory)) {}
+
+  Result<void> run_to(const Position& target, const StateAccess& access) {
+    replayer_ = LOCKSTEP_TRY(
+        Replayer::open(directory_, *access.application, target.completed_batch(), {.on_progress = access.on_progress}));
+    return replayer_->run_to(target);
+  }
+
+  const Manifest& manifest() const override { return directory_.manifest(); }
+  const MessageDecoder& decoder() const override { return directory_.decoder(); }
+  Position position() const override { return replayer_->position(); }
+  Checkpoint hashes() const override { return replayer_->hashes(); }
+  std::vector<Address> actors() override { return replayer_->actors(); }
+  Result<std::span<const std::byte>> image(const Address& actor) override { return replayer_->image(actor); }
+  Result<StateOrigin> finish() override {
+    StateOrigin origin{directory_.path(), position(), true, replayer_->pending_work()};
+    origin.verification = LOCKSTEP_TRY(replayer_->verify());
+    return origin;
+  }
+
+ private:
+  DataDirectory directory_;
+  std::unique_ptr<Replayer> replayer_;
+};
+
+bool is_directory_on(Disk& disk, const std::string& path) {
+  return disk.list(path).has_value();
+}
+
+bool has_snapshot_at(const DataDirectory& directory, const Position& position) {
+  return position.ends_batch && std::ranges::count(directory.snapshots(), position.batch, &Position::batch) != 0;
+}
+
+std::string available_snapshots(const DataDirectory& directory) {
+  std::string seqs;
+  for (const Position& each : directory.snapshots()) seqs += fmt::format("{}{}", seqs.empty() ? "" : ", ", each.seq);
+  return directory.path() + (seqs.empty() ? " has no snapshot" : " has snapshots only at seq " + seqs);
+}
+
+std::unexpected<Error> needs_actor_code(const std::string& available) {
+  return fail(ErrorCode::incomplete,
+              available + "; to replay to another position, run this command with your application's executable");
+}
+
+Result<std::unique_ptr<StateSource>> open_state_at(const StateAccess& access, DataDirectory directory,
+                                                   Position position) {
+  const std::string snapshot = directory.path() + "/" + snapshot_name(position.batch);
+  if (has_snapshot_at(directory, position) && (access.application == nullptr || verify_snapshot(access.disk, snapshot)))
+    return open_snapshot_state(access.disk, snapshot);
+  if (access.application == nullptr) return needs_actor_code(available_snapshots(directory));
+  auto state = std::make_unique<ReplayedState>(std::move(directory));
+  LOCKSTEP_TRY(state->run_to(position, access));
+  return std::unique_ptr<StateSource>(std::move(state));
+}
+
+Result<std::unique_ptr<StateSource>> open_state_after(const StateAccess& access, const std::string& path,
+                                                      std::uint64_t batch) {
+  auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
+  const Position position = LOCKSTEP_TRY(directory.after_batch(batch));
+  return open_state_at(access, std::move(directory), position);
+}
+
+Result<Position> newest_common_snapshot(const DataDirectory& left, const DataDirectory& right) {
+  for (const Position& position : std::views::reverse(left.snapshots()))
+    if (has_snapshot_at(right, position)) return position;
+  return needs_actor_code(available_snapshots(left) + ", and " + available_snapshots(right));
+}
+
+Result<Position> common_position(const DataDirectory& left, const DataDirectory& right, const std::string& at) {
+  const std::uint64_t first = std::max(left.first().batch, right.first().batch);
+  const std::uint64_t last = std::min(left.last().batch, right.last().batch);
+  if (first > last)
+    return fail(
+        ErrorCode::incomplete,
+        fmt::format("no position is in both journals: {} covers seq {} to {}, and {} covers seq {} to {}", left.path(),
+                    left.first().seq, left.last().seq, right.path(), right.first().seq, right.last().seq));
+  if (at.empty())
+    return left.after_batch(std::clamp(std::min(left.last_hashed_batch(), right.last_hashed_batch()), first, last));
+  if (at == "start") return left.after_batch(first);
+  const Position on_left = LOCKSTEP_TRY(left.resolve(at));
+  const Position on_right = LOCKSTEP_TRY(right.resolve(at));
+  return on_left.batch <= on_right.batch ? on_left : on_right;
+}
+
+Result<StatePair> open_directories(const StateAccess& access, const std::string& left_path,
+                                   const std::string& right_path, const std::string& at) {
+  auto left = LOCKSTEP_TRY(DataDirectory::open(access.disk, left_path));
+  auto right = LOCKSTEP_TRY(DataDirectory::open(access.disk, right_path));
+  for (const DataDirectory* each : {&left, &right}) {
+    if (!at.empty()) break;
+    if (each->corruption()) return std::unexpected(*each->corruption());
+    if (access.application != nullptr && each->last_hashed_batch() <= each->first().batch &&
+        each->last() != each->first())
+      return fail(
+          ErrorCode::incomplete,
+          fmt::format("{} has no recorded hashes, so the state that its node held is unknown; take a snapshot of "
+                      "the node, or use --at to compare replays",
+                      each->path()));
+  }
+  const Position position =
+      LOCKSTEP_TRY(access.application == nullptr && at.empty() ? newest_common_snapshot(left, right)
+                                                               : common_position(left, right, at));
+  StatePair pair;
+  pair.left = LOCKSTEP_TRY(open_state_at(access, std::move(left), position));
+  pair.right = LOCKSTEP_TRY(open_state_at(access, std::move(right), position));
+  return pair;
+}
+
+}  // namespace
+
+std::string StateOrigin::text() const {
+  return fmt::format("{}, {} {}", position.text(), is_replayed ? "replayed from" : "read from", path);
+}
+
+std::string StateOrigin::json() const {
+  return json_text({{"path", path},
+                    {"position", position},
+                    {"replayed", is_replayed},
+                    {"pending_work", pending_work},
+                    {"verification", verification}});
+}
+
+Result<std::unique_ptr<StateSource>> open_state(const StateAccess& access, const std::string& path,
+                                                const std::string& at) {
+  if (!is_directory_on(access.disk, path)) {
+    auto state = LOCKSTEP_TRY(open_snapshot_state(access.disk, path));
+    if (at.empty() || at == std::to_string(state->position().seq)) return state;
+    return fail(ErrorCode::usage, fmt::format("{} holds only the state at {}; use a data directory for other positions",
+                                              path, state->position().text()));
+  }
+  auto directory = LOCKSTEP_TRY(DataDirectory::open(access.disk, path));
+  const bool use_snapshot = at.empty() && access.application == nullptr && !directory.snapshots().empty();
+  const Position position = LOCKSTEP_TRY(use_snapshot ? Result<Position>(directory.snapshots().back())
+                                                      : directory.resolve(at.empty() ? "end" : at));
+  return open_state_at(access, std::move(directory), position);
+}
+
+Result<StatePair> open_replicas(const StateAccess& access, const std::string& left, const std::string& right,
+                                const std::string& at) {
+  StatePair pair;
+  if (!is_directory_on(access.disk, left)) pair.left = LOCKSTEP_TRY(open_state(access, left, at));
+  if (!is_directory_on(access.disk, right)) pair.right = LOCKSTEP_TRY(open_state(access, right, at));
+  if (pair.left && pair.right) return pair;
+  if (!pair.left && !pair.right) pair = LOCKSTEP_TRY(open_directories(access, left, right, at));
+  if (!pair.left) pair.left = LOCKSTEP_TRY(open_state_after(access, left, pair.right->position().batch));
+  if (!pair.right) pair.right = LOCKSTEP_TRY(open_state_after(access, right, pair.left->position().batch));
+  if (pair.left->hashes().chain == pair.right->hashes().chain) return pair;
+  return fail(
+      ErrorCode::incompatible,
+      fmt::format("{} and {} are not replicas: their journals differ at or before batch {}; to compare unrelated "
+                  "states, give two snapshot files",
+                  left, right, pair.left->hashes().batch));
+}
+
+}  // namespace lockstep

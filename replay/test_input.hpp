@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// TestInput holds everything that a TestKit has executed, so that the test can be run again: the starting state, the
+/// batches and the queries. It also reads the recorded journal of TestKitOptions::journal.
+///
+/// Every function throws TestFailure if that journal cannot be used. Not thread-safe.
+
+#include <memory>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "journal/disk/posix_disk.hpp"
+#include "lockstep/test_kit.hpp"
+#include "replay/history/data_directory.hpp"
+#include "replay/inline_replayer.hpp"
+#include "replay/memory_journal.hpp"
+#include "replay/replay_start.hpp"
+#include "replay/write_checker.hpp"
+
+namespace lockstep {
+
+class TestInput {
+ public:
+  TestInput(const Application& application, const TestKitOptions& options);
+  TestInput(const TestInput&) = delete;
+  TestInput& operator=(const TestInput&) = delete;
+
+  [[nodiscard]] MemoryJournal& journal() { return *journal_; }
+  /// Returns executors in the state before the first batch of journal().
+  [[nodiscard]] std::unique_ptr<InlineReplayer> start(InlineReplayer::Options options);
+  /// Records a query that ran after the last batch.
+  void add_query(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload);
+
+  /// Resolves a position in the recorded journal, like DataDirectory::resolve().
+  [[nodiscard]] Position find_recorded(const std::string& position) const;
+  /// Appends the next recorded batch to journal() and returns it.
+  [[nodiscard]] BatchView take_recorded();
+  /// Returns why the hashes of `live` do not confirm the recorded run, or "" if they do.
+  [[nodiscard]] std::string compare_with_recorded(InlineReplayer& live);
+
+  /// Runs the batches again on several executors. Returns where the hashes first differ from `live`, or "".
+  [[nodiscard]] std::string compare_with_rerun(InlineReplayer& live);
+  /// Runs the input again, and returns `write` with its exact invocation and field.
+  [[nodiscard]] UntrackedWrite trace_write(UntrackedWrite write);
+
+ private:
+  struct PastQuery {
+    std::size_t batches = 0;  ///< Number of batches that ran before the query.
+    Delivery delivery;        ///< Excludes the payload.
+    std::vector<std::byte> payload;
+  };
+
+  [[nodiscard]] Result<void> open_recorded(const TestKitOptions& options);
+  void require_only_recorded() const;
+  [[nodiscard]] std::string first_difference();
+
+  const Application& application_;
+  std::optional<MemoryJournal> journal_;
+  std::vector<PastQuery> queries_;
+
+  // The recorded journal.
+  PosixDisk disk_;
+  std::optional<DataDirectory> directory_;
+  ReplayStart start_;
+  std::optional<JournalReader> reader_;
+  std::vector<InvocationId> skips_;
+  std::size_t recorded_batches_ = 0;  // Number of batches taken.
+};
+
+}  // namespace lockstep

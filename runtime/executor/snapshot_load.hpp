@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <memory>
+#include <span>
+
+#include "journal/snapshot/snapshot_reader.hpp"
+#include "runtime/executor/executor.hpp"
+
+namespace lockstep {
+
+/// Loads a verified snapshot into all the executors of a node, which must be new and have the snapshot's number of
+/// shards. The executors are unusable after an error.
+[[nodiscard]] Result<void> load_snapshot(SnapshotReader& snapshot,
+                                         std::span<const std::unique_ptr<Executor>> executors);
+
+}  // namespace lockstep

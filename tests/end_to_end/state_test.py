@@ -1,0 +1,153 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`state show`, `state diff`, the filters of `journal dump`, `journal cut --new-snapshot` and `replay verify --jobs`.
+usage: state_test.py BANK POISON LOCKSTEP"""
+
+import json
+import os
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from node import Process, Redis, run
+from support import contents, fails, flip_bit, load, run_cases, run_json, serve, with_resp
+
+bank, poison, lockstep = sys.argv[1:]
+
+
+def take_snapshot(node, send):
+    request = Process(lockstep, "snapshot", "take", node.addresses["admin"])
+    while request.running():  # The requests drive the node to its next checkpoint.
+        send()
+    request.finish()
+
+
+def snapshots(directory):
+    return sorted(str(path) for path in Path(directory).glob("snap-*.snp"))
+
+
+def dump(*arguments):
+    return [json.loads(line) for line in run(lockstep, "journal", "dump", data, "--json", *arguments).splitlines()]
+
+
+def show(*arguments, program=bank, source=None):
+    return run_json(program, "state", "show", "--data", source or data, *arguments)
+
+
+def differences(report):
+    return {each["path"]: tuple(each[side] and each[side]["value"] for side in "ab") for each in report["differences"]}
+
+
+def pages_of_a_running_node_add_up_to_its_reply():
+    with serve(bank, data, settings={"genesis.checkpoint_interval": 64}) as node:
+        for _ in range(2):
+            load(node, 500)
+            take_snapshot(node, lambda: load(node, 64))
+        load(node, 500)
+        total = run_json(bank, "query", "bank.Branch/3", "bank.GetTotal", "--connect", node.addresses["listen"])["body"]
+        pages = [show("bank.Branch/3.accounts", "--offset", str(i), "--limit", "7") for i in range(0, total["accounts"], 7)]
+        balances = {entry["path"]: entry["value"] for page in pages for entry in page["entries"]}
+        assert len(pages) > 1 and (len(balances), sum(balances.values())) == (total["accounts"], total["amount"]), pages
+        node.stop()
+    actors = show("--offset", "14")
+    assert actors["actor_counts"] == {"bank.Branch": 16}, actors
+    assert [entry["path"] for entry in actors["entries"]] == ["bank.Branch/14", "bank.Branch/15"], actors
+    timer = show("bank.Branch/3")["entries"][-1]["value"]
+    assert (timer["message"], timer["body"], timer["period_ns"]) == ("bank.Accrue", {"rate_ppm": 50}, 86400 * 10**9), timer
+
+
+def errors_say_what_is_available():
+    for path, phrase in (("bank.Brunch/3", "bank.Branch"), ("bank.Branch/99", "keys from 0 to 15"),
+                         ("bank.Branch/3.acounts", "accounts"), ("bank.Branch/3.accounts[4]", "bank.Branch/3.accounts is {")):
+        fails(2, [phrase], bank, "state", "show", path, "--data", data)
+    fails(2, ["neither"], bank, "state", "diff", "50", "60", "bank.Branch/3.accounts[4]", "--data", data)
+    fails(5, ["snapshots only at seq", "executable"], lockstep, "state", "show", "--data", data, "--at", "50")
+    fails(4, ["different application"], poison, "state", "show", "--data", data)
+
+
+def a_snapshot_needs_no_actor_code_and_equals_the_replay():
+    older, newer = snapshots(data)
+    stored = show(program=lockstep)
+    assert stored["source"]["path"] == newer, stored["source"]
+    run(lockstep, "journal", "cut", data, "-o", journal_only := f"{work}/journal-only")
+    replayed = show("--at", str(stored["source"]["position"]["seq"]), source=journal_only)
+    assert replayed["source"]["replayed"] and replayed["entries"] == stored["entries"]
+    run(bank, "state", "diff", older, journal_only)
+    everything = run_json(lockstep, "state", "diff", older, newer, "--limit", "100000", status=1)
+    page = run_json(lockstep, "state", "diff", older, newer, "--offset", "30", "--limit", "40", status=1)
+    assert page["more"] and not everything["more"] and page["differences"] == everything["differences"][30:70]
+
+
+def a_deposit_changes_one_account():
+    records = dump("200..400")
+    deposit = next(this for this, following in zip(records, records[1:])
+                   if this["type"] == "bank.Deposit" and this["batch"] == following["batch"])
+    report = run_json(bank, "state", "diff", str(deposit["seq"] - 1), str(deposit["seq"]), "--data", data, status=1)
+    (path, (before, after)), = differences(report).items()
+    assert path == f"bank.Branch/{deposit['key']}.accounts[{deposit['body']['account']}]", report
+    assert after - (before or 0) == deposit["body"]["amount"], report
+
+
+def dump_filters_by_actor_and_time():
+    records = dump()
+    assert dump("--actor", "bank.Branch/3") == [each for each in records if (each["actor_type"], each["key"]) == ("bank.Branch", 3)]
+    assert dump("--actor", "bank.Branch") == [each for each in records if each["type"].startswith("bank.")]
+    since, until = (run(lockstep, "journal", "dump", data, seq).split()[1] for seq in ("300", "1200"))
+    period = range(records[299]["time_ns"], records[1199]["time_ns"])
+    assert dump("--since", since, "--until", until) == [each for each in records if each["time_ns"] in period]
+    assert dump("--since", "2001-01-01T00:00:00Z", "--until", "2200-01-01T00:00:00Z") == records
+    fails(2, ["timestamps run from"], lockstep, "journal", "dump", data, "--until", "2001-01-01T00:00:00Z")
+    fails(2, ["bank.Branch"], lockstep, "journal", "dump", data, "--actor", "Brunch/3")
+
+
+def a_cut_with_a_new_snapshot_starts_at_its_range():
+    record, before = dump("--range=-100..end")[0], contents(data)
+    cut = run_json(bank, "journal", "cut", data, f"{record['seq']}..end", "--new-snapshot", "-o", out := f"{work}/incident")
+    assert cut["first_batch"] == record["batch"] and contents(data) == before, cut
+    run(bank, "replay", "verify", "--data", out)
+    run(bank, "state", "diff", data, out)
+    fails(5, ["no position is in both"], bank, "state", "diff", out,
+          run_json(lockstep, "journal", "cut", data, "1..100", "-o", f"{work}/early")["to"])
+
+
+def jobs_give_the_result_of_one_replay():
+    def verify(directory, *arguments):
+        report = run_json(bank, "replay", "verify", "--data", directory, *arguments)
+        return report.pop("parts"), report | {"seconds": 0, "data": ""}
+
+    _, whole = verify(data)
+    assert verify(data, "--jobs", "2") == (3, whole)
+    shutil.copytree(data, corrupt := f"{work}/corrupt")
+    flip_bit(snapshots(corrupt)[0], 5000)
+    assert verify(corrupt, "--jobs", "2") == (2, whole)
+
+
+def replicas_are_equal_only_if_the_nodes_were():
+    bad, bad_journal, good = (f"{work}/{name}" for name in ("bad", "bad-journal", "good"))
+    with serve(poison, bad, *with_resp, env={"POISON_HOST_DIFFERS": "1"}, settings={"genesis.checkpoint_interval": 4}) as node:
+        redis = Redis(node.port("resp"))
+        assert redis.ask("ADD", 664) == 665
+        take_snapshot(node, lambda: redis.ask("ADD", 0))
+        redis.ask("ADD", 0)
+        node.stop()
+    for copy in (bad_journal, good):
+        run(lockstep, "journal", "cut", bad, "-o", copy)
+    os.remove(f"{good}/hashlog")
+    fails(5, ["no recorded hashes"], poison, "state", "diff", good, bad)
+    with serve(poison, good) as node:  # Records the correct hashes for the same journal.
+        node.stop()
+    assert differences(run_json(poison, "state", "diff", good, bad, status=1)) == {"adder/1.sum": (664, 665)}
+    fails(5, ["INCOMPLETE", "replay bisect"], poison, "state", "diff", good, bad_journal)
+    fails(1, ["cannot confirm"], poison, "journal", "cut", bad_journal, "3..end", "--new-snapshot", "-o", f"{work}/unconfirmed")
+    assert not os.path.exists(f"{work}/unconfirmed")
+    # Without a hash log, only the comparison at the boundary can detect that the snapshot is wrong.
+    os.remove(f"{bad}/hashlog")
+    fails(1, [os.path.basename(snapshots(bad)[0])], poison, "replay", "verify", "--data", bad, "--jobs", "2")
+
+
+with tempfile.TemporaryDirectory() as work:
+    data = f"{work}/data"
+    run_cases(pages_of_a_running_node_add_up_to_its_reply, errors_say_what_is_available,
+              a_snapshot_needs_no_actor_code_and_equals_the_replay, a_deposit_changes_one_account, dump_filters_by_actor_and_time,
+              a_cut_with_a_new_snapshot_starts_at_its_range, jobs_give_the_result_of_one_replay,
+              replicas_are_equal_only_if_the_nodes_were)

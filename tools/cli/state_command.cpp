@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/cli/state_command.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <memory>
+
+#include "base/decimal.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "replay/record_printer.hpp"
+#include "replay/state/state_diff.hpp"
+#include "replay/state/state_page.hpp"
+#include "runtime/executor/crash_handler.hpp"
+#include "tools/cli/history_output.hpp"
+#include "tools/cli/output.hpp"
+#include "tools/cli/progress.hpp"
+
+namespace lockstep {
+namespace {
+
+struct StateOptions {
+  std::string data;
+  std::string left;
+  std::string right;
+  std::string path;
+  std::string at;
+  Paging paging;
+  bool json = false;
+};
+
+/// Shortens a value for a list, without splitting a UTF-8 character.
+std::string abbreviated(const std::string& text) {
+  std::size_t length = 160;
+  if (text.size() <= length) return text;
+  while (length > 0 && (static_cast<unsigned char>(text[length]) & 0xc0U) == 0x80U) --length;
+  return text.substr(0, length) + " [...]";
+}
+
+/// Returns the arguments that select the same state again, even if the node has continued since.
+std::string same_state(const StateOptions& options, const StateOrigin& origin) {
+  if (!options.at.empty() && options.at != "end") return " --at " + shell_word(options.at);
+  // Timers can run after the last record, so only the timestamp identifies the end of a journal.
+  return " --at " + (origin.is_replayed ? time_text(origin.position.time_ns) : std::to_string(origin.position.seq));
+}
+
+void print_entries(const StatePage& page) {
+  std::size_t width = 0;
+  for (const StatePage::Entry& entry : page.entries)
+    width = std::max(width, std::min<std::size_t>(entry.name.size(), 40));
+  for (const StatePage::Entry& entry : page.entries)
+    fmt::print("  {:<{}}  {}\n", entry.name, width,
+               entry.path.empty() ? entry.value.text : abbreviated(entry.value.text));
+}
+
+void print_state_page(const StateOptions& options, const StatePage& page) {
+  fmt::print("state at {}\n", page.origin.text());
+  if (!page.origin.pending_work.empty()) fmt::print("note: {}\n", page.origin.pending_work);
+  for (const auto& [type, count] : page.actor_counts) fmt::print("{}: {}\n", type, pluralize(count, "actor"));
+  if (page.value && page.total == 0) {
+    fmt::print("{} = {}\n", page.path, page.value->text);
+  } else if (page.value && page.value->type.starts_with("struct")) {
+    fmt::print("{}\n", page.path);
+  } else if (page.value) {
+    fmt::print("{}: {}, {}\n", page.path, page.value->type, pluralize(page.total, "element"));
+  }
+  print_entries(page);
+  const std::string path = page.path.empty() ? "" : " " + shell_word(page.path);
+  if (const std::uint64_t end = page.offset + page.entries.size(); end < page.total) {
+    const std::string next = fmt::format("state show{}{} --offset {} --limit {}", path,
+                                         same_state(options, page.origin), end, options.paging.limit);
+    fmt::print("{} more: {}\n", with_separators(page.total - end), next_command(next, options.data));
+  } else if (page.value && page.total == 0 && page.origin.is_replayed) {
+    fmt::print("next: {}\n", next_command("replay blame" + path, options.data));
+  }
+}
+
+Result<ExitCode> state_show(const StateAccess& access, const StateOptions& options, Progress& progress) {
+  const auto source = LOCKSTEP_TRY(open_state(access, options.data, options.at));
+  const StatePage page = LOCKSTEP_TRY(show_state(*source, options.path, options.paging));
+  progress.finish();
+  if (options.json) {
+    fmt::print("{}\n", page.json());
+  } else {
+    print_state_page(options, page);
+  }
+  return report_verification(page.origin.verification, options.data);
+}
+
+void print_unconfirmed(const StateOptions& options, const StateDiff& diff) {
+  fmt::print("INCOMPLETE: the replays {}, but a node may have held other values\n",
+             diff.entries.empty() ? "show no difference" : "differ as listed");
+  if ((diff.left.has_diverged() || diff.right.has_diverged()) && options.data.empty() && diff.left.is_replayed &&
+      diff.right.is_replayed)
+    fmt::print("next: {} replay bisect {} {}\n", shell_word(program_invocation_name), shell_word(options.left),
+               shell_word(options.right));
+}
+
+void print_state_diff(const StateOptions& options, const StateDiff& diff) {
+  for (const StateOrigin* side : {&diff.left, &diff.right}) {
+    fmt::print("{}: {}\n", side == &diff.left ? "A" : "B", side->text());
+    if (!side->pending_work.empty()) fmt::print("   {}\n", side->pending_work);
+    if (!side->verification.reason.empty()) fmt::print("   not confirmed: {}\n", side->verification.reason);
+  }
+  for (const StateDiff::Entry& entry : diff.entries)
+    fmt::print("  {}: {} -> {}\n", entry.path, entry.left ? entry.left->text : "(absent)",
+               entry.right ? entry.right->text : "(absent)");
+  if (diff.has_more) fmt::print("for more differences, add --offset {}\n", diff.offset + diff.entries.size());
+  if (diff.verdict == StateDiff::Verdict::incomplete) return print_unconfirmed(options, diff);
+  fmt::print("{}\n", diff.verdict == StateDiff::Verdict::equal ? "equal" : "DIFFERENT");
+}
+
+Result<StatePair> open_compared_states(const StateAccess& access, const StateOptions& options) {
+  if (options.data.empty()) {
+    const bool is_position =
+        parse_decimal<std::uint64_t>(options.left) || parse_timestamp(options.left) || options.left == "start";
+    if (is_position && !access.disk.list(options.left))
+      return fail(ErrorCode::usage, "comparing two positions needs their data directory; add --data DIR");
+    return open_replicas(access, options.left, options.right, options.at);
+  }
+  if (!options.at.empty())
+    return fail(ErrorCode::usage, "--at cannot be used with --data, because A and B are then the positions");
+  StatePair pair;
+  pair.left = LOCKSTEP_TRY(open_state(access, options.data, options.left));
+  pair.right = LOCKSTEP_TRY(open_state(access, options.data, options.right));
+  return pair;
+}
+
+Result<ExitCode> state_diff(const StateAccess& access, const StateOptions& options, Progress& progress) {
+  const StatePair pair = LOCKSTEP_TRY(open_compared_states(access, options));
+  const StateDiff diff = LOCKSTEP_TRY(diff_states(*pair.left, *pair.right, options.path, options.paging));
+  progress.finish();
+  if (options.json) {
+    fmt::print("{}\n", diff.json());
+  } else {
+    print_state_diff(options, diff);
+  }
+  if (diff.verdict == StateDiff::Verdict::incomplete) return ExitCode::incomplete;
+  return diff.verdict == StateDiff::Verdict::equal ? ExitCode::equal : ExitCode::different;
+}
+
+using StateAction = Result<ExitCode> (*)(const StateAccess&, const StateOptions&, Progress&);
+
+ExitCode run_state_action(StateAction action, const Application* application, const StateOptions& options) {
+  install_crash_handler();
+  PosixDisk disk;
+  Progress progress("replaying", "messages", 0);
+  const auto code = action({disk, application, [&](std::uint64_t seq) { progress.update(seq); }}, options, progress);
+  progress.finish();
+  return code ? *code : report(code.error());
+}
+
+}  // namespace
+
+void add_state(cli::Command parent, const Application* application) {
+  cli::Command group = parent.add("state", "Show or compare the state of actors");
+  auto options = std::make_shared<StateOptions>();
+  cli::Command show = group.add("show", "Show actors, fields, timers and open calls",
+                                [=] { return run_state_action(state_show, application, *options); });
+  show.text("--data", &options->data, "Data directory or snapshot file").required();
+  show.text("--at", &options->at,
+            application != nullptr ? "Sequence number, timestamp or invocation (default: the end of the journal)"
+                                   : "Sequence number of a snapshot (default: the newest)");
+  cli::Command diff = group.add("diff", "List the values that differ between two positions, replicas or snapshots",
+                                [=] { return run_state_action(state_diff, application, *options); });
+  diff.text("A", &options->left, "Data directory or snapshot file; with --data, a position").required();
+  diff.text("B", &options->right, "The other data directory, snapshot file or position").required();
+  diff.text("--data", &options->data, "Data directory in which A and B are positions");
+  diff.text("--at", &options->at,
+            "Position at which to compare two directories (default: the last that both have hashed)");
+  for (cli::Command command : {show, diff}) {
+    command.text("PATH", &options->path,
+                 "Actor type, actor or value, such as 'bank.Branch/3.accounts[19]' (default: all actors)");
+    command.integer("--offset", &options->paging.offset, "Number of entries to skip");
+    command.integer("--limit", &options->paging.limit, "Maximum number of entries", 1).show_default();
+    command.json_flag(&options->json);
+  }
+}
+
+}  // namespace lockstep

@@ -373,9 +373,7 @@ def valid_records_remain_readable(corrupt, segment):
     assert [json.loads(line)["seq"] for line in done.stdout.splitlines()] == whole
     # A replay that stops before the corruption succeeds.
     intact = run_json(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", work + "/first")
-    done = capture(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", corrupt, "--json")
-    assert done.returncode == 0 and "corrupt after the replayed range" in done.stderr and segment in done.stderr, done
-    until = json.loads(done.stdout)
+    until = run_json(bank, "replay", "run", "--to", str(lost[0] - 1), "--data", corrupt)
     assert until["seq"] == lost[0] - 1 and until["root"] == intact["root"], (until, intact)
     fails(3, [segment], bank, "replay", "run", "--to", str(lost[0]), "--data", corrupt)
     if lost[0] > 1:

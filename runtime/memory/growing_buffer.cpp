@@ -34,7 +34,18 @@ void free_to_heap(std::span<std::byte> bytes) {
   ::malloc_trim(0);  // free() returns only the end of the heap to the kernel.
 }
 
+/// Extends the heap ahead of demand. glibc would otherwise call mprotect(2) for each new page of a thread's heap.
+void extend_heap() {
+  // The first block may get a mapping of its own. Freeing that block raises M_MMAP_THRESHOLD; see mallopt(3).
+  for (int attempt = 0; attempt < 2; ++attempt) {
+    void* volatile block = std::malloc(GrowingBuffer::mapped_bytes);
+    std::free(block);
+  }
+  idle_heap_bytes += GrowingBuffer::mapped_bytes / 4;  // Moved buffers and other allocations use the same space.
+}
+
 std::byte* grow_on_heap(std::span<std::byte> old, std::size_t size) {
+  if (idle_heap_bytes == 0) extend_heap();
   std::byte* const memory = require_memory(std::realloc(old.data(), size), size);
   std::memset(memory + old.size(), 0, size - old.size());
   idle_heap_bytes -= std::min(idle_heap_bytes, size - old.size());

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <chrono>
 #include <memory>
 #include <thread>
 #include <vector>
@@ -84,7 +85,13 @@ class ExecutorThreads {
     if (runners_.empty())
       for (std::uint32_t i = 0; i < execution_.executors(); ++i) execution_.agent(i).do_work({});
     for (auto& runner : runners_) runner->notify();
-    if (!runners_.empty() && !fed) std::this_thread::yield();
+    idle_polls_ = fed || runners_.empty() ? 0 : idle_polls_ + 1;
+    // Small batches finish too soon for a sleep. After a long wait, the queued batches are likely to outlast one.
+    if (idle_polls_ > polls_before_sleep) {
+      std::this_thread::sleep_for(idle_sleep);
+    } else if (idle_polls_ > 0) {
+      std::this_thread::yield();
+    }
   }
 
   /// Joins all runners before any is destroyed, because they notify each other.
@@ -94,8 +101,12 @@ class ExecutorThreads {
   }
 
  private:
+  static constexpr std::uint64_t polls_before_sleep = 64;
+  static constexpr std::chrono::microseconds idle_sleep{200};
+
   Execution& execution_;
   std::vector<std::unique_ptr<Runner>> runners_;
+  std::uint64_t idle_polls_ = 0;  // Consecutive polls that fed no batch to the threads.
 };
 
 Result<void> take_checkpoints(Execution& execution, const ReplaySettings& options, ReplayResult& run) {

@@ -13,6 +13,8 @@ add_project_arguments(cpp.get_supported_arguments([
     '-Wshadow', '-Wconversion', '-Wsign-conversion', '-Wnon-virtual-dtor', '-Wold-style-cast', '-Wimplicit-fallthrough',
     '-ffp-contract=off', '-fno-fast-math', '-fno-omit-frame-pointer',
   ]), language: 'cpp')
+# g++ would clear the small structs of each message with `rep stos`, which is slower than a call to memset.
+add_project_arguments(cpp.get_supported_arguments('-mmemset-strategy=libcall:-1:noalign'), language: 'cpp')
 
 # __FILE__ is relative to the repository root, so that installed programs do not name the build directory.
 source_from_build = run_command('realpath', '--relative-to', meson.global_build_root(), meson.project_source_root(),

@@ -46,7 +46,7 @@ std::optional<Digest> Digest::from_hex(std::string_view text) {
   return digest;
 }
 
-Digest xxh3_128(std::span<const std::byte> bytes, std::uint64_t seed) {
+[[gnu::flatten]] Digest xxh3_128(std::span<const std::byte> bytes, std::uint64_t seed) {
   if (bytes.size() <= bulk_bytes) {
     const XXH128_hash_t hash = XXH3_128bits_withSeed(bytes.data(), bytes.size(), seed);
     return {hash.low64, hash.high64};

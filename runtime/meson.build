@@ -112,10 +112,12 @@ runtime_wrapped_sources = files(
   'sequencer/sequencer.cpp',
 )
 runtime_deps = [actors_dep, journal_dep, consensus_dep, control_messages_dep, uring_dep, openssl_dep, dw_dep]
-runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources,
+# g++ merges reads of adjacent fields. A merged read of freshly written fields stalls on store forwarding.
+runtime_args = cpp.get_id() == 'gcc' ? ['-fno-tree-slp-vectorize'] : []
+runtime_wrapped_lib = static_library('lockstep_runtime_wrapped', runtime_wrapped_sources, cpp_args: runtime_args,
   dependencies: [runtime_deps, pch_dep], override_options: 'unity=off', build_by_default: false)
 runtime_lib = static_library('lockstep_runtime', runtime_sources, dependencies: [runtime_deps, pch_dep],
-  objects: runtime_wrapped_lib.extract_all_objects(recursive: false))
+  cpp_args: runtime_args, objects: runtime_wrapped_lib.extract_all_objects(recursive: false))
 runtime_dep = declare_dependency(link_with: runtime_lib, dependencies: runtime_deps)
 
 runtime_tests = files(

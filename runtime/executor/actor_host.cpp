@@ -119,7 +119,7 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
     timers_.add({*deadline_ns, outcome.target, TimerId{outcome.call}, caller->header().born});
 }
 
-TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
+[[gnu::flatten]] TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const Delivery& delivery) {
   const CurrentArena current(*actor.arena);
   return traps_.guard([&] {
     if (!fresh) {
@@ -132,8 +132,9 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
       monitor_.set_starting(true);
       actor.type->construct(actor.root());
     }
-    actor.header().last_now_ns = std::max(actor.header().last_now_ns, delivery.stamp_ns);
-    actor.header().invocations += 1;
+    ActorHeader& header = actor.header();
+    header.last_now_ns = std::max(header.last_now_ns, delivery.stamp_ns);
+    header.invocations += 1;
     const Invocation invocation{.effect = header_of(delivery),
                                 .sender = delivery.sender,
                                 .cluster_seed = genesis_.cluster_seed,
@@ -142,7 +143,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
                                 .actor_name = actor.type->name,
                                 .log = log_sink_,
                                 .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
-    Context cx(invocation, *actor.arena, actor.header(), stage_);
+    Context cx(invocation, *actor.arena, header, stage_);
     if (fresh) {
       if (actor.type->start != nullptr) actor.type->start(actor.root(), cx);
       monitor_.set_starting(false);
@@ -154,7 +155,7 @@ TrapKind ActorHost::call(Actor& actor, bool fresh, const Handler& handler, const
       calls_.run(handler, delivery, calls_of(actor), actor.root(), cx);
     }
     actor.arena->check_outgrown();
-    if (actor.header().stopped != 0) CallManager::require_none_open(calls_of(actor));
+    if (header.stopped != 0) CallManager::require_none_open(calls_of(actor));
     // The answer to a call is also a send, but does not count here.
     if (delivery.is_runaway && stage_.count_sends() > (delivery.role == MessageRole::call ? 2U : 1U))
       detail::trap(TrapKind::message_flood, "cascade_bytes", genesis_.cascade_bytes);

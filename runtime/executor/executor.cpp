@@ -9,6 +9,9 @@
 namespace lockstep {
 namespace {
 
+/// Distance at which the following records are prefetched. A batch is usually not in the executor's cache.
+constexpr std::size_t record_prefetch_bytes = 256;
+
 InvocationKind invocation_kind(const Delivery& delivery) {
   if (delivery.sender.type == 0) return InvocationKind::request;
   if (delivery.is_outcome())
@@ -128,6 +131,8 @@ void Executor::run_timer(const TimerIndex::Entry& entry) {
 
 bool Executor::run_records() {
   while (const std::optional<RecordView> record = records_.next()) {
+    __builtin_prefetch(record->payload.data() + record_prefetch_bytes);
+    __builtin_prefetch(record->payload.data() + record_prefetch_bytes + 64);
     switch (record->header->kind) {
       case RecordKind::message:
         accept_request(*record);

@@ -206,8 +206,10 @@ std::span<const std::byte> SessionManager::next_outstanding() {
 }
 
 const SessionManager::Recipient* SessionManager::recipient(const EffectHeader& effect) {
-  if (!recipient_) recipient_ = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
-  return recipient_ ? &*recipient_ : nullptr;
+  if (recipient_) return &*recipient_;
+  const auto to = table(effect.origin).reply(effect.session, effect.request, reply_of(effect));
+  // Copy field by field: copying the freshly written struct would stall on store forwarding.
+  return to ? &recipient_.emplace(to->route, to->replies) : nullptr;
 }
 
 }  // namespace lockstep

@@ -108,8 +108,8 @@ std::optional<std::uint64_t> SessionTable::close(std::uint64_t number) {
   return route;
 }
 
-SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t request, std::uint32_t ack_distance,
-                                            std::int64_t stamp_ns) {
+[[gnu::flatten]] SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t request,
+                                                             std::uint32_t ack_distance, std::int64_t stamp_ns) {
   Session* const session = session_of(number);
   if (session == nullptr) return {Verdict::no_session};
   const FinalStep step(arena_);
@@ -117,16 +117,10 @@ SessionTable::Admission SessionTable::admit(std::uint64_t number, std::uint64_t 
   session->last_activity_ns = stamp_ns;
   session->ack_below = std::max(session->ack_below, request - std::min<std::uint64_t>(ack_distance, request));
   while (!session->requests.empty() && session->requests.peek(0).request < session->ack_below) drop_oldest(*session);
-  Admission admission{Verdict::stale, session->route};
-  if (request >= session->ack_below) {
-    const std::uint32_t index = lower_bound(session->requests, request);
-    if (holds(session->requests, index, request)) {
-      admission = admit_known(*session, index);
-    } else {
-      admission.verdict = insert(*session, request) ? Verdict::fresh : Verdict::no_capacity;
-    }
-  }
-  return admission;
+  if (request < session->ack_below) return {Verdict::stale, session->route};
+  const std::uint32_t index = lower_bound(session->requests, request);
+  if (holds(session->requests, index, request)) return admit_known(*session, index);
+  return {insert(*session, request) ? Verdict::fresh : Verdict::no_capacity, session->route};
 }
 
 SessionTable::Admission SessionTable::admit_known(Session& session, std::uint32_t index) {
@@ -157,16 +151,13 @@ bool SessionTable::insert(Session& session, std::uint64_t request) {
     const std::uint64_t larger = std::max<std::uint64_t>(2 * std::uint64_t{requests.capacity()}, 2);
     if (!has_capacity(larger * sizeof(SessionRequest), arena_.capacity_bytes() / 4 * 3)) return false;
   }
-  SessionRequest entry;
+  // Fill the entry in place: copying a freshly written struct would stall on store forwarding.
+  SessionRequest& entry = requests.emplace_back();
   entry.request = request;
   entry.epoch = session.epoch;
   entry.waiters = 1;
-  requests.push_back(entry);
-  for (auto at = static_cast<std::uint32_t>(requests.size() - 1); at > 0; --at) {
-    if (requests.peek(at - 1).request < request) break;
-    requests[at] = requests.peek(at - 1);
-    requests[at - 1] = entry;
-  }
+  for (std::size_t at = requests.size() - 1; at > 0 && requests.peek(at - 1).request > request; --at)
+    std::swap(requests[at], requests[at - 1]);
   return true;
 }
 
@@ -178,8 +169,8 @@ void SessionTable::drop_oldest(Session& session) {
   session.requests.pop_front();
 }
 
-std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number, std::uint64_t request,
-                                                           const Reply& reply) {
+[[gnu::flatten]] std::optional<SessionTable::Recipient> SessionTable::reply(std::uint64_t number, std::uint64_t request,
+                                                                            const Reply& reply) {
   Session* const session = session_of(number);
   if (session == nullptr) return std::nullopt;
   const FinalStep step(arena_);

@@ -9,6 +9,15 @@
 #include "lockstep/detail/assert.hpp"
 
 namespace lockstep {
+namespace {
+
+Digest hash_page(std::span<const std::byte> page) {
+  // Most of a dirty page is usually not in the cache.
+  for (std::size_t at = 0; at < page.size(); at += 64) __builtin_prefetch(&page[at]);
+  return xxh3_128(page);
+}
+
+}  // namespace
 
 ShardMemory::ShardMemory(std::uint64_t limit_bytes, WriteBarrier& barrier)
     : barrier_(barrier), quota_{limit_bytes}, shared_(barrier, *this, &quota_) {}
@@ -100,7 +109,7 @@ Digest ShardMemory::hash(Slot& slot) {
   slot.dirty = 0;
   if (!slot.pages) return xxh3_128(bytes);
   return slot.pages->update(page_count(bytes.size()),
-                            [&bytes](std::uint64_t page) { return xxh3_128(image_page(bytes, page)); });
+                            [&bytes](std::uint64_t page) { return hash_page(image_page(bytes, page)); });
 }
 
 }  // namespace lockstep

@@ -68,6 +68,11 @@ void Arena::reserve_guard(std::uint64_t min_bytes) {
   attach(memory);
 }
 
+void Arena::mark_slow(std::uint64_t offset, std::uint64_t bytes) {
+  const std::uint64_t end = (offset + bytes + page_bytes - 1) / page_bytes;
+  for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
+}
+
 void Arena::notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept {
   if (bytes != 0 && contains(address)) barrier_->observer_->on_write_event(*this, event, offset_of(address), bytes);
 }
@@ -111,7 +116,7 @@ Link Arena::allocate(std::uint32_t bytes) {
 }
 
 /// Removes a block from its free list. `link` must be the result of top_free_block().
-Link Arena::take_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
+[[gnu::always_inline]] inline Link Arena::take_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
   Link& anchor = anchor_position(list);
   const bool is_anchor = anchor == link;
   Link& referrer = is_anchor ? anchor : free_block(anchor).next;
@@ -243,7 +248,7 @@ void Arena::dispose_at_commit(std::span<const std::byte> object, void (*dispose)
 }
 
 /// Zeroes a block and adds it to its free list. Returns false if the undo log is full.
-bool Arena::push_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
+[[gnu::always_inline]] inline bool Arena::push_free_block(Link link, std::uint32_t list, std::uint32_t bytes) {
   Link& anchor = anchor_position(list);
   const bool is_anchor = anchor.is_null() || free_block(anchor).size_class != list;
   Link& referrer = is_anchor ? anchor : free_block(anchor).next;
@@ -305,7 +310,7 @@ bool Arena::save_chunks(std::uint64_t offset, std::size_t bytes) {
 
 /// Saves the part of a range that existed before the handler. join() must have succeeded first, and the caller must
 /// mark the range dirty. Returns false if the log is full.
-bool Arena::save(const void* address, std::size_t bytes) {
+inline bool Arena::save(const void* address, std::size_t bytes) {
   const std::uint64_t offset = distance_to(address);
   if (offset >= undo_limit_ || barrier_->reused_.contains(reinterpret_cast<std::uintptr_t>(address), bytes))
     return true;

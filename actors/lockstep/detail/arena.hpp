@@ -246,9 +246,10 @@ class Arena {
   }
   void mark(std::uint64_t offset, std::uint64_t bytes) {
     if (offset >= contiguous_bytes_) return;
-    const std::uint64_t end = (offset + bytes + page_bytes - 1) / page_bytes;
-    for (std::uint64_t page = offset / page_bytes; page < end; ++page) mark_page(page);
+    if (offset % page_bytes + bytes > page_bytes || !is_dirty(offset / page_bytes)) [[unlikely]]
+      mark_slow(offset, bytes);
   }
+  [[gnu::noinline]] void mark_slow(std::uint64_t offset, std::uint64_t bytes);
 
   [[gnu::cold]] void notify_observer(WriteEvent event, const void* address, std::size_t bytes) const noexcept;
   [[gnu::cold]] void inspect_free_list(std::uint32_t list) const;

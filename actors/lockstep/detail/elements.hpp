@@ -52,7 +52,7 @@ inline void free_outgrown_block(Link link, std::uint64_t bytes) noexcept {
 }
 
 template <class T>
-[[nodiscard]] T* block_at(Link link) {
+[[nodiscard, gnu::always_inline]] inline T* block_at(Link link) {
   return reinterpret_cast<T*>(Arena::current().at(link));
 }
 

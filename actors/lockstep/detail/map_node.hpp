@@ -27,6 +27,12 @@ struct MapNode {
   Label labels[Capacity];
   Link links[Capacity];
 
+  /// Starts loading the node into the cache, so that a search waits for memory only once.
+  [[gnu::always_inline]] void prefetch() const {
+    const auto* const bytes = reinterpret_cast<const std::byte*>(this);
+    for (std::size_t at = 0; at < sizeof *this; at += 64) __builtin_prefetch(bytes + at);
+    __builtin_prefetch(bytes + sizeof *this - 1);
+  }
   void insert(std::uint32_t index, Label label, Link link) {
     record_write(this, 1);
     relocate(labels + index + 1, labels + index, count - index);
@@ -66,7 +72,6 @@ static_assert(sizeof(MapLeaf) == 256 && offsetof(MapLeaf, labels) == 16 && offse
   std::uint64_t matches = 0;
 #ifdef __SSE2__
   for (std::uint32_t i = 0; i < MapLeaf::capacity; i += 16) {
-    __builtin_prefetch(leaf.links + i + 8);
     const __m128i labels = _mm_loadu_si128(reinterpret_cast<const __m128i*>(leaf.labels + i));
     const __m128i equal = _mm_cmpeq_epi8(labels, _mm_set1_epi8(static_cast<char>(label)));
     matches |= static_cast<std::uint64_t>(_mm_movemask_epi8(equal)) << i;

@@ -40,6 +40,7 @@ class MapTree {
   [[nodiscard]] Position find(Key key) const {
     if (size_ == 0) return {};
     const MapLeaf& leaf = leaf_at(descend(key));
+    leaf.prefetch();
     for (std::uint64_t matches = match_labels(leaf, label_of(key)); matches != 0; matches &= matches - 1) {
       const auto index = static_cast<std::uint32_t>(std::countr_zero(matches));
       if (has_key(leaf.links[index], key)) return position(leaf, index);
@@ -129,7 +130,7 @@ class MapTree {
     std::uint32_t depth = 0;
   };
 
-  [[nodiscard]] static MapLeaf& leaf_at(Link link) { return *block_at<MapLeaf>(link); }
+  [[nodiscard, gnu::always_inline]] static MapLeaf& leaf_at(Link link) { return *block_at<MapLeaf>(link); }
   [[nodiscard]] static Inner& inner_at(Link link) { return *block_at<Inner>(link); }
   [[nodiscard]] static std::uint32_t level_of(Link node) {
     return block_at<std::uint32_t>(node)[offsetof(MapLeaf, level) / sizeof(std::uint32_t)];
@@ -165,6 +166,7 @@ class MapTree {
     Link link = root_;
     for (std::uint32_t level = level_of(root_); level != 0; --level) {
       Inner& node = inner_at(link);
+      if (link != root_) node.prefetch();
       const std::uint32_t child = count_up_to(node.labels + 1, node.count - 1, key);
       if (path != nullptr) path->steps[path->depth++] = {&node, child};
       link = node.links[child];

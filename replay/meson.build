@@ -43,6 +43,19 @@ replay_sources = files(
   'test_input.cpp',
   'test_kit.cpp',
   'write_checker.cpp',
+  'intercept/call_checker.cpp',
+  'intercept/call_log.cpp',
+  'intercept/call_traps.cpp',
+  'intercept/imports.cpp',
+  'intercept/system_calls.cpp',
+  'variation/build_diff.cpp',
+  'variation/comparison.cpp',
+  'variation/handler_heap.cpp',
+  'variation/matrix.cpp',
+  'variation/record_stream.cpp',
+  'variation/replay_process.cpp',
+  'variation/stream_replay.cpp',
+  'variation/variation.cpp',
 )
 replay_deps = [runtime_dep, json_dep, openssl_dep]
 replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep])
@@ -57,6 +70,7 @@ replay_tests = files(
   'history/replayer_test.cpp',
   'trace/blame_test.cpp',
   'trace/trace_test.cpp',
+  'intercept/call_checker_test.cpp',
   'journal_range_test.cpp',
   'message_decoder_test.cpp',
   'message_json_test.cpp',
@@ -66,6 +80,7 @@ replay_tests = files(
   'state/state_diff_test.cpp',
   'test_input_test.cpp',
   'test_kit_test.cpp',
+  'variation/comparison_test.cpp',
   'write_checker_test.cpp',
 )
 allocation_tests += files('replay_memory_test.cpp')

@@ -5,6 +5,15 @@
 #include "replay/replay.hpp"
 
 namespace lockstep {
+namespace {
+
+Result<ReplayStart> start_after(SnapshotReader snapshot) {
+  const Genesis genesis = LOCKSTEP_TRY(decode_genesis(snapshot.genesis()));
+  const JournalPosition position = position_of(snapshot.header());
+  return ReplayStart{genesis, std::move(snapshot), position};
+}
+
+}  // namespace
 
 Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& application, const Genesis& of,
                                                           Execution::Options options) {
@@ -19,15 +28,15 @@ Result<std::unique_ptr<Execution>> ReplayStart::execution(const Application& app
 Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory, std::uint64_t last_index) {
   auto choice = LOCKSTEP_TRY(choose_snapshot(disk, directory, last_index));
   for (const std::string& why : choice.skip_reasons) log(LogLevel::warning, "snapshot", "skipped: {}", why);
+  if (choice.snapshot) return start_after(std::move(*choice.snapshot));
   ReplayStart start;
-  if (!choice.snapshot) {
-    start.genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
-    return start;
-  }
-  start.snapshot.emplace(std::move(*choice.snapshot));
-  start.position = position_of(start.snapshot->header());
-  start.genesis = LOCKSTEP_TRY(decode_genesis(start.snapshot->genesis()));
+  start.genesis = LOCKSTEP_TRY(read_genesis(disk, directory));
   return start;
+}
+
+Result<ReplayStart> start_from_snapshot(Disk& disk, const std::string& path) {
+  auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(disk, path));
+  return start_after(std::move(snapshot));
 }
 
 }  // namespace lockstep

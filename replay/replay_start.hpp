@@ -29,4 +29,7 @@ struct ReplayStart {
 [[nodiscard]] Result<ReplayStart> find_replay_start(Disk& disk, const std::string& directory,
                                                     std::uint64_t last_index = UINT64_MAX);
 
+/// Starts from the snapshot file at `path`, which can be outside the data directory.
+[[nodiscard]] Result<ReplayStart> start_from_snapshot(Disk& disk, const std::string& path);
+
 }  // namespace lockstep

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include "journal/repair/skips.hpp"
+#include "replay/intercept/stack_filler.hpp"
 #include "replay/recorded_roots.hpp"
 #include "replay/stored_manifest.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
@@ -25,6 +26,13 @@ Genesis genesis_of(const Application& application, const TestKitOptions& options
   // Tests are short, so they need more frequent checkpoints than a node to compare intermediate states.
   if (genesis.checkpoint_interval == Limits{}.checkpoint_interval) genesis.checkpoint_interval = 16;
   return genesis;
+}
+
+/// Fills the stack of each handler, so that an uninitialised variable differs from that of an ordinary run.
+std::deque<StackFiller> fill_stacks(InlineReplayer& replayer) {
+  std::deque<StackFiller> fillers;
+  for (std::uint32_t i = 0; i < replay_executors; ++i) fillers.emplace_back(replayer.host(i), garbage_byte);
+  return fillers;
 }
 
 }  // namespace
@@ -97,6 +105,7 @@ std::string TestInput::compare_with_recorded(InlineReplayer& live) {
 
 std::string TestInput::compare_with_rerun(InlineReplayer& live) {
   const auto again = start({.executors = replay_executors});
+  const auto fillers = fill_stacks(*again);
   for (std::size_t i = 0; i < journal_->size(); ++i) again->run(journal_->batch(i));
   return again->end() == live.end() && again->checkpoints() == live.checkpoints() ? "" : first_difference();
 }
@@ -105,6 +114,8 @@ std::string TestInput::compare_with_rerun(InlineReplayer& live) {
 std::string TestInput::first_difference() {
   const auto one = start({});
   const auto other = start({.executors = replay_executors});
+  const StackFiller zeros(one->host(0), 0);
+  const auto garbage = fill_stacks(*other);
   for (std::size_t i = 0; i < journal_->size(); ++i) {
     const BatchView batch = journal_->batch(i);
     one->run(batch);

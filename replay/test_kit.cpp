@@ -12,6 +12,7 @@
 #include <set>
 
 #include "base/clock.hpp"
+#include "replay/intercept/call_checker.hpp"
 #include "replay/record_printer.hpp"
 #include "replay/test_input.hpp"
 #include "replay/write_checker.hpp"
@@ -81,14 +82,15 @@ struct TestKitCore::Core {
         replies(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
         queries(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
         live(input.start({.replies = &replies, .queries = &queries, .log = &log, .traps = &traps})) {
+    if (options.check_calls) call_checker.emplace(live->host(0));
     if (journal.size() != 0) run(journal.batch(0));
   }
 
   void run(const BatchView& batch) {
-    live->run(batch, [this] { collect(); });
+    with_call_traps([&] { live->run(batch, [this] { collect(); }); });
     collect();
     if (live->next_due_ns() != NextDue::messages_deferred) finish_unanswered();
-    check_writes();
+    check_handlers();
   }
   /// Runs the recorded batches up to `last_batch`. Keeps only the reply to the request `reply_seq`, if that is nonzero.
   void run_recorded(std::uint64_t last_batch, std::uint64_t reply_seq = 0) {
@@ -122,11 +124,19 @@ struct TestKitCore::Core {
       received.emplace_back(object_bytes(ReplyFrame{.request = request, .outcome = Outcome::no_reply}));
     unanswered.clear();
   }
-  void check_writes() {
+  void with_call_traps(const std::function<void()>& run_handlers) const {
+    const auto scope = call_checker ? std::make_optional<CallTraps>() : std::nullopt;
+    run_handlers();
+  }
+  void check_handlers() {
+    if (call_checker && call_checker->has_finding()) {
+      had_finding = true;
+      fail("lockstep test kit: " + call_checker->take_finding()->text());
+    }
     if (checker.has_finding()) fail(take_untracked_write());
   }
   std::string take_untracked_write() {
-    had_untracked_write = true;
+    had_finding = true;
     return "lockstep test kit: " + input.trace_write(*checker.take_finding()).text;
   }
   void collect() {
@@ -172,14 +182,14 @@ struct TestKitCore::Core {
   void finish() {
     checker.finish();
     if (checker.has_finding()) fail_at_end(take_untracked_write());
-    if (!had_untracked_write) replay();  // The replay is unchecked, so an untracked write could crash it.
+    if (!had_finding) replay();  // The replay is unchecked, so an untracked write could crash it.
   }
   void replay() {
     const std::string difference = input.compare_with_rerun(*live);
     if (difference.empty()) return;
     const std::string text = fmt::format(
         "lockstep test kit: replay produced different hashes; {}. Handlers may depend only on state, the message and "
-        "Context; check for clocks, addresses, globals and unordered iteration",
+        "Context; check for addresses, globals and uninitialised memory",
         difference);
     fail_at_end(text);
   }
@@ -194,7 +204,8 @@ struct TestKitCore::Core {
   ByteRing queries;
   std::unique_ptr<InlineReplayer> live;
   WriteChecker checker{live->host(0)};
-  bool had_untracked_write = false;
+  std::optional<CallChecker> call_checker;
+  bool had_finding = false;
   std::deque<Received> received;
   std::optional<Received> taken;
   std::function<void(const std::string&)> handler;
@@ -233,10 +244,10 @@ void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std
   std::memcpy(slot.data(), &query, sizeof query);
   std::memcpy(slot.data() + sizeof query, payload.data(), payload.size());
   core_->queries.publish();
-  core_->live->serve_queries();
+  core_->with_call_traps([this] { core_->live->serve_queries(); });
   core_->collect();
   core_->input.add_query(to, message_type, payload);
-  core_->check_writes();
+  core_->check_handlers();
 }
 
 void TestKitCore::open_batch() {

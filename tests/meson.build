@@ -44,6 +44,7 @@ if not get_option('unit_only')
   test('layers', python, args: files('layers_test.py'))
   test('docs', python, args: files('docs_test.py'))
   subdir('compile_fail')
+  subdir('divergence')
   subdir('end_to_end')
   subdir('faults')
 endif

@@ -16,6 +16,7 @@ tools_sources = files(
   'cli/output.cpp',
   'cli/query_command.cpp',
   'cli/replay_command.cpp',
+  'cli/replay_compare_command.cpp',
   'cli/serve_command.cpp',
   'cli/skip_command.cpp',
   'cli/snapshot_command.cpp',

@@ -13,7 +13,8 @@
 /// checks that the hashes of the state and the output are the same.
 ///
 /// Every handler and query runs in checked mode (docs/reference/checked-mode.md). A write that bypasses the write
-/// barrier fails the test, and the failure names the actor, the message and the field.
+/// barrier fails the test, and the failure names the actor, the message and the field. A read of the clock, entropy,
+/// the environment or a file fails the test with a backtrace.
 ///
 /// A failed expectation throws TestFailure. A replay mismatch prints the first difference and aborts. on_failure()
 /// overrides both. Not thread-safe.
@@ -50,6 +51,7 @@ struct TestKitOptions {
   /// the same.
   std::string journal = {};
   bool run_skipped = false;  ///< Also runs the invocations in `journal` that an operator skipped.
+  bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
 };
 
 /// The non-template base of TestKit.
@@ -134,7 +136,7 @@ class TestKitCore {
   /// Expects that the node recorded at least one hash for the replayed batches, and that all such hashes match.
   bool expect_recorded_hashes();
 
-  /// Reports failures to `handler`, as one line of text, instead of throwing or aborting.
+  /// Reports failures to `handler` instead of throwing or aborting.
   void on_failure(std::function<void(const std::string&)> handler);
 
  private:

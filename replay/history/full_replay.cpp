@@ -12,19 +12,30 @@
 namespace lockstep {
 namespace {
 
-Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, std::optional<UntrackedWrite>& finding) {
-  std::deque<WriteChecker> checkers;
+Result<void> run_checked(Replayer& replayer, std::uint64_t last_batch, CheckedFindings& finding) {
+  std::deque<WriteChecker> writes;
+  std::deque<CallChecker> calls;
   Execution& execution = replayer.execution();
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) checkers.emplace_back(execution.host(i), finding);
-  auto run =
-      replayer.run_through(last_batch, [&] { return std::ranges::any_of(checkers, &WriteChecker::has_finding); });
-  // An untracked write takes precedence over a hash mismatch, because it is a likely cause.
-  for (WriteChecker& checker : checkers) {
-    checker.finish();
-    auto found = checker.take_finding();
-    if (found && (!finding || found->seq <= finding->seq)) finding = std::move(found);
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    writes.emplace_back(execution.host(i), finding.write);
+    calls.emplace_back(execution.host(i));
   }
-  if (finding) return fail(ErrorCode::diverged, finding->text);
+  const CallTraps traps;
+  auto run = replayer.run_through(last_batch, [&] {
+    return std::ranges::any_of(writes, &WriteChecker::has_finding) ||
+           std::ranges::any_of(calls, &CallChecker::has_finding);
+  });
+  const auto keep_earlier = [](auto& kept, auto found) {
+    if (found && (!kept || found->seq <= kept->seq)) kept = std::move(found);
+  };
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    writes[i].finish();
+    keep_earlier(finding.write, writes[i].take_finding());
+    keep_earlier(finding.call, calls[i].take_finding());
+  }
+  // A finding takes precedence over a hash mismatch, because it is a likely cause.
+  if (finding.write) return fail(ErrorCode::diverged, finding.write->text);
+  if (finding.call) return fail(ErrorCode::diverged, finding.call->text());
   return run;
 }
 
@@ -47,10 +58,11 @@ std::string why_not_compared(const Replayer& replayer, bool to_the_end) {
 }
 
 Result<FullReplay> replay_once(const DataDirectory& directory, const Application& application,
-                               const FullReplayOptions& options, std::optional<UntrackedWrite>& finding) {
+                               const FullReplayOptions& options, CheckedFindings& finding) {
   FullReplay result;
   ReplayerOptions settings = options.replayer;
   settings.stop_at_mismatch = true;
+  if (options.checked) settings.own_threads = false;  // CallTraps applies to the calling thread.
   settings.on_checkpoint = [&](const Checkpoint& checkpoint) {
     ++result.checkpoints;
     return options.replayer.on_checkpoint ? options.replayer.on_checkpoint(checkpoint) : Result<void>{};
@@ -77,11 +89,11 @@ Result<FullReplay> replay_once(const DataDirectory& directory, const Application
 }  // namespace
 
 Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
-                                FullReplayOptions options, std::optional<UntrackedWrite>& finding) {
+                                FullReplayOptions options, CheckedFindings& finding) {
   if (options.last_batch > directory.last().batch && directory.corruption())
     return std::unexpected(*directory.corruption());
   auto result = replay_once(directory, application, options, finding);
-  if (!finding) return result;
+  if (!finding.write) return result;
   options.log_file.clear();
   return replay_once(directory, application, options, finding);  // Identifies the exact invocation and field.
 }

@@ -4,6 +4,7 @@
 /// Replays whole batches and compares every checkpoint with the hash log, for `replay run` and `replay verify`.
 
 #include "replay/history/replayer.hpp"
+#include "replay/intercept/call_checker.hpp"
 #include "replay/write_checker.hpp"
 
 namespace lockstep {
@@ -14,6 +15,11 @@ struct FullReplayOptions {
   std::uint64_t last_batch = UINT64_MAX;  ///< By default, the end of the journal.
   std::string log_file = {};              ///< Receives the output of Context::log(), unless empty.
   bool checked = false;                   ///< See docs/reference/checked-mode.md.
+};
+
+struct CheckedFindings {
+  std::optional<UntrackedWrite> write = {};
+  std::optional<ForbiddenCall> call = {};
 };
 
 struct FullReplay {
@@ -28,9 +34,9 @@ struct FullReplay {
   std::uint32_t parts = 1;  ///< Number of parts that were replayed separately; see replay_in_parallel().
 };
 
-/// Fails with ErrorCode::diverged at the first hash that differs, or at an untracked write, which is stored in
+/// Fails with ErrorCode::diverged at the first hash that differs, or at a finding of checked mode, which is stored in
 /// `finding`.
 [[nodiscard]] Result<FullReplay> replay_fully(const DataDirectory& directory, const Application& application,
-                                              FullReplayOptions options, std::optional<UntrackedWrite>& finding);
+                                              FullReplayOptions options, CheckedFindings& finding);
 
 }  // namespace lockstep

@@ -12,17 +12,17 @@
 namespace lockstep {
 namespace {
 
-const char* invocation_kind_name(InvocationKind kind) {
-  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query"};
-  return names[std::to_underlying(kind)];
-}
-
 std::string timer_record_text(const char* verb, const TimerRecord& timer) {
   return fmt::format("{} timer {} for {}{}", verb, timer.message.text(), time_text(timer.deadline_ns),
                      timer.period_ns == 0 ? "" : ", every " + period_text(timer.period_ns));
 }
 
 }  // namespace
+
+const char* invocation_kind_name(InvocationKind kind) {
+  constexpr const char* names[] = {"request", "message", "timer", "answered", "failed", "query"};
+  return names[std::to_underlying(kind)];
+}
 
 std::string FieldChange::text() const {
   return fmt::format("{}: {} -> {}", path, before ? before->text : "none", after ? after->text : "none");

@@ -104,6 +104,8 @@ struct InvocationRecord {
   [[nodiscard]] std::vector<std::string> lines(std::size_t max_changes = SIZE_MAX) const;
 };
 
+[[nodiscard]] const char* invocation_kind_name(InvocationKind kind);
+
 void to_json(nlohmann::json& out, const DecodedMessage& message);
 void to_json(nlohmann::json& out, const FieldChange& change);
 void to_json(nlohmann::json& out, const EffectRecord& effect);

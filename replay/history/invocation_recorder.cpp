@@ -36,12 +36,18 @@ std::uint64_t digest_writes(const Actor& actor, std::vector<WrittenRange>& write
 InvocationRecorder::InvocationRecorder(Replayer& replayer, Select select, Receive receive)
     : replayer_(replayer), select_(std::move(select)), receive_(std::move(receive)) {
   Execution& execution = replayer_.execution();
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) execution.executor(i).observe_deliveries(this);
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    execution.executor(i).observe_deliveries(this);
+    execution.host(i).observe_invocations(this);
+  }
 }
 
 InvocationRecorder::~InvocationRecorder() {
   Execution& execution = replayer_.execution();
-  for (std::uint32_t i = 0; i < execution.executors(); ++i) execution.executor(i).observe_deliveries(nullptr);
+  for (std::uint32_t i = 0; i < execution.executors(); ++i) {
+    execution.executor(i).observe_deliveries(nullptr);
+    execution.host(i).observe_invocations(nullptr);
+  }
 }
 
 void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
@@ -49,7 +55,6 @@ void InvocationRecorder::begin_delivery(const ObservedDelivery& observed) {
   record_.parent = links_.take_parent(observed);
   detail_ = select_(record_);
   host_ = &observed.host;
-  host_->observe_invocations(this);
   host_->traps().report_to(this);
   if (detail_ == RecordDetail::full) host_->log_to(this);
 }
@@ -128,7 +133,6 @@ void InvocationRecorder::on_trap(const TrapReport& report) {
 }
 
 void InvocationRecorder::end_delivery(const ObservedDelivery& observed, std::span<const std::byte> effects) {
-  host_->observe_invocations(nullptr);
   host_->traps().report_to(nullptr);
   host_->log_to(nullptr);
   if (detail_ == RecordDetail::none) return;

@@ -32,7 +32,7 @@ class ParallelReplay {
   ParallelReplay(const DataDirectory& directory, const Application& application, const FullReplayOptions& options)
       : directory_(directory), application_(application), options_(options), progress_seq_(directory.first().seq) {}
 
-  Result<FullReplay> run(std::uint32_t jobs, std::optional<UntrackedWrite>& finding) {
+  Result<FullReplay> run(std::uint32_t jobs, CheckedFindings& finding) {
     LOCKSTEP_TRY(split());
     std::vector<std::jthread> threads;
     while (threads.size() < std::min<std::size_t>(jobs, parts_.size())) threads.emplace_back([this] { work(); });
@@ -53,7 +53,7 @@ class ParallelReplay {
     Position start;
     std::optional<Checkpoint> end = {};  ///< The hashes of the next snapshot. Unset for the last part.
     Result<FullReplay> result = {};
-    std::optional<UntrackedWrite> finding = {};
+    CheckedFindings finding = {};
   };
 
   std::string snapshot_path(std::uint64_t batch) const { return directory_.path() + "/" + snapshot_name(batch); }
@@ -121,8 +121,7 @@ class ParallelReplay {
 }  // namespace
 
 Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Application& application,
-                                      FullReplayOptions options, std::uint32_t jobs,
-                                      std::optional<UntrackedWrite>& finding) {
+                                      FullReplayOptions options, std::uint32_t jobs, CheckedFindings& finding) {
   if (jobs == 1) return replay_fully(directory, application, std::move(options), finding);
   if (!options.log_file.empty())
     return fail(ErrorCode::usage, "parallel jobs cannot share a log file; remove --log or --jobs");

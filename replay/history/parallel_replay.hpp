@@ -12,6 +12,6 @@ namespace lockstep {
 /// a time. `on_checkpoint` is not called.
 [[nodiscard]] Result<FullReplay> replay_in_parallel(const DataDirectory& directory, const Application& application,
                                                     FullReplayOptions options, std::uint32_t jobs,
-                                                    std::optional<UntrackedWrite>& finding);
+                                                    CheckedFindings& finding);
 
 }  // namespace lockstep

@@ -32,7 +32,8 @@ Result<std::unique_ptr<Replayer>> Replayer::open(const DataDirectory& directory,
 Result<void> Replayer::load(std::uint64_t batch) {
   Disk& disk = directory_.disk();
   const std::string& path = directory_.path();
-  auto from = LOCKSTEP_TRY(find_replay_start(disk, path, batch));
+  auto from = LOCKSTEP_TRY(options_.snapshot_file.empty() ? find_replay_start(disk, path, batch)
+                                                          : start_from_snapshot(disk, options_.snapshot_file));
   if (!from.genesis) return fail(ErrorCode::incomplete, fmt::format("{}: the journal is empty", path));
   genesis_ = *from.genesis;
   LOCKSTEP_TRY(check_application(application_, genesis_, disk, path));

@@ -25,10 +25,11 @@ namespace lockstep {
 
 struct ReplayerOptions {
   std::uint32_t executors = 1;
-  bool own_threads = false;       ///< Gives each executor a thread. By default, handlers run on the calling thread.
-  bool stop_at_mismatch = false;  ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
-  bool scan_for_skips = false;    ///< Finds skip records even if the hard state was restored from an older backup.
-  InvocationId unskip = {};       ///< Runs this invocation even if an operator skipped it.
+  bool own_threads = false;        ///< Gives each executor a thread. By default, handlers run on the calling thread.
+  bool stop_at_mismatch = false;   ///< Fails with ErrorCode::diverged at the first hash that differs from the hash log.
+  bool scan_for_skips = false;     ///< Finds skip records even if the hard state was restored from an older backup.
+  InvocationId unskip = {};        ///< Runs this invocation even if an operator skipped it.
+  std::string snapshot_file = {};  ///< Starts from this snapshot instead of one in the directory.
   std::function<void(std::uint64_t seq)> on_progress = {};
   /// Called for each checkpoint, after the comparison with the hash log. An error ends the replay.
   std::function<Result<void>(const Checkpoint&)> on_checkpoint = {};

@@ -145,10 +145,13 @@ void ActorHost::postpone(const Delivery& outcome, const Home& home, TrapKind tra
                                 .call = delivery.role == MessageRole::call ? calls_.expect_answer(delivery) : nullptr};
     Context cx(invocation, *actor.arena, header, stage_);
     if (fresh) {
+      if (observer_ != nullptr) observer_->prepare_stack();
       if (actor.type->start != nullptr) actor.type->start(actor.root(), cx);
       monitor_.set_starting(false);
       if (observer_ != nullptr) observer_->started();
     }
+    if (observer_ != nullptr) [[unlikely]]
+      observer_->prepare_stack();
     if (delivery.role == MessageRole::plain) {
       handler.handle(actor.root(), delivery.payload.data(), cx);
     } else {

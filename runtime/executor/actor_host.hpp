@@ -70,6 +70,7 @@ class ActorHost {
     observer_ = observer;
     barrier_.observe_writes(observer);
   }
+  [[nodiscard]] InvocationObserver* invocation_observer() const { return observer_; }
 
   /// Sets the sink for Context::log(). Null disables logging.
   void log_to(LogSink* sink) { log_sink_ = sink; }

@@ -14,6 +14,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from support import record_corpus
+
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/debugging.md"
 SECTION = re.compile(r"^(?=## )", re.MULTILINE)
 BLOCK = re.compile(r"(?<=^```console\n).*?(?=^```$)", re.MULTILINE | re.DOTALL)
@@ -22,6 +24,8 @@ COMMAND = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 # Each function creates a file or directory in the working directory, before the first command that names it.
 FIXTURES = {
     "data": lambda: subprocess.run(["sample_journal", "data"], check=True),
+    "fees": lambda: record_corpus("corpus", "fees", ["Fee"], rounds=3),
+    "suspect": lambda: record_corpus("corpus", "suspect", ["Control", "AddressOrder"]),
 }
 
 

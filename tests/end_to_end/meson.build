@@ -9,7 +9,7 @@ end_to_end = {
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],
-  'debugging_guide': [bank, lockstep, sample_journal],
+  'debugging_guide': [bank, corpus, corpus_second, lockstep, sample_journal],
   'full_disk': [poison],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],

@@ -110,3 +110,14 @@ def poison_probe(node, how="none"):
     done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
                    "--connect", node.addresses["listen"], "--timeout-ms", "100000")
     return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr
+
+
+def record_corpus(program, data, causes, rounds=4):
+    """Runs each named handler of tests/divergence on its own actor in a real node. Returns `data`."""
+    with serve(program, data, *with_resp) as node:
+        redis = Redis(node.port("resp"))
+        for _ in range(rounds):
+            for key, cause in enumerate(causes):
+                redis.ask("RUN", cause, key)
+        node.stop()
+    return data

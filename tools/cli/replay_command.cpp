@@ -15,6 +15,7 @@
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
+#include "tools/cli/replay_compare_command.hpp"
 #include "tools/cli/trace_command.hpp"
 
 namespace lockstep {
@@ -26,7 +27,9 @@ struct ReplayCommandOptions {
   std::string to;
   std::string threads = "dedicated";
   FullReplayOptions replay;
-  std::uint32_t jobs = 1;
+  std::uint32_t jobs = 0;  ///< 0 selects the default.
+  bool use_matrix = false;
+  MatrixOptions matrix;
   bool json = false;
 };
 
@@ -37,7 +40,7 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
   fmt::print("replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n",
              pluralize(run.hashes.batch - run.from.batch, "batch"), pluralize(run.hashes.seq - run.from.seq, "message"),
              pluralize(options.replay.replayer.executors, "executor"),
-             options.threads == "dedicated" ? "" : " (one thread)", run.seconds,
+             options.threads == "dedicated" && !options.replay.checked ? "" : " (one thread)", run.seconds,
              static_cast<double>(run.handlers) / std::max(run.seconds, 1e-9) / 1e6, pluralize(run.traps, "trap"));
   fmt::print("root {}  effects {}  chain {}  at batch {}\n", run.hashes.root.short_hex(),
              run.hashes.effects.short_hex(), run.hashes.chain.short_hex(), run.hashes.batch);
@@ -46,7 +49,7 @@ void print_text(const ReplayCommandOptions& options, const DataDirectory& direct
                std::min(run.parts, options.jobs));
   if (run.parts < options.jobs)
     fmt::print("note: each further job needs one more usable snapshot; raise `keep` in [snapshots]\n");
-  if (options.replay.checked) fmt::print("checked mode found no untracked writes\n");
+  if (options.replay.checked) fmt::print("checked mode found no untracked writes or forbidden calls\n");
   if (directory.tail()) fmt::print("note: {}\n", describe(*directory.tail()));
   if (!options.verify) {
     if (!options.to.empty())
@@ -89,20 +92,20 @@ void print_json(const ReplayCommandOptions& options, const FullReplay& run) {
   print_json_line(out);
 }
 
-void print_json_failure(const ReplayCommandOptions& options, const Error& error,
-                        const std::optional<UntrackedWrite>& write) {
+void print_json_failure(const ReplayCommandOptions& options, const Error& error, const CheckedFindings& finding) {
   nlohmann::json out{{"schema", "lockstep.replay/1"},
                      {"data", options.data},
                      {"verdict", error.code == ErrorCode::diverged ? "diverged" : "failed"},
                      {"error", error.message}};
-  if (write)
+  if (finding.call) out["forbidden_call"] = *finding.call;
+  if (const auto& write = finding.write)
     out["untracked_write"] = {
         {"actor", write->actor}, {"message", write->message}, {"seq", write->seq}, {"field", write->field}};
   print_json_line(out);
 }
 
 Result<ExitCode> replay_and_print(const Application& application, const ReplayCommandOptions& options,
-                                  std::optional<UntrackedWrite>& untracked) {
+                                  CheckedFindings& finding) {
   PosixDisk disk;
   const auto directory = LOCKSTEP_TRY(DataDirectory::open(disk, options.data));
   const Position last = LOCKSTEP_TRY(directory.resolve(options.to.empty() ? "end" : options.to));
@@ -115,17 +118,41 @@ Result<ExitCode> replay_and_print(const Application& application, const ReplayCo
   settings.replayer.scan_for_skips = options.to.empty();
   settings.replayer.on_progress = [&](std::uint64_t seq) { progress.update(seq); };
   install_crash_handler();
-  const FullReplay run = LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, options.jobs, untracked));
+  if (settings.checked && !CallTraps::why_unavailable().empty())
+    fmt::print(stderr, "note: only known library functions are checked, because {}\n", CallTraps::why_unavailable());
+  const FullReplay run =
+      LOCKSTEP_TRY(replay_in_parallel(directory, application, settings, std::max(options.jobs, 1U), finding));
   progress.finish();
   if (options.verify && options.to.empty()) LOCKSTEP_TRY(directory.require_durable_batches());
   options.json ? print_json(options, run) : print_text(options, directory, run);
   return options.verify && !run.not_compared.empty() ? ExitCode::incomplete : ExitCode::equal;
 }
 
+ExitCode verify_with_matrix(const ReplayCommandOptions& options) {
+  if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors != 1)
+    return report({ErrorCode::usage, "--matrix chooses its own settings; remove --checked, --executors and --log"});
+  MatrixOptions matrix = options.matrix;
+  if (!options.to.empty()) matrix.to = options.to;
+  if (options.jobs != 0) matrix.jobs = options.jobs;
+  return matrix_command(options.data, matrix, options.json);
+}
+
+void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
+  command.integer("--jobs", &options.jobs, "Verify this many parts between snapshots, or variations, at a time", 1,
+                  256);
+  command.flag("--matrix", &options.use_matrix, "Replay under varied conditions, and name the handlers that differ");
+  command.text("--with", &options.matrix.other_build, "With --matrix: also compare with this executable");
+  command.list("--skip", &options.matrix.skipped, "With --matrix: variations to omit").comma_separated();
+  command.text("--from", &options.matrix.from, "With --matrix: start at the last snapshot before this position");
+}
+
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
-  std::optional<UntrackedWrite> untracked;
-  const auto code = replay_and_print(application, options, untracked);
-  if (!code && options.json) print_json_failure(options, code.error(), untracked);
+  if (options.use_matrix) return verify_with_matrix(options);
+  if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty() || options.matrix.from != "start")
+    return report({ErrorCode::usage, "--with, --skip and --from require --matrix"});
+  CheckedFindings finding;
+  const auto code = replay_and_print(application, options, finding);
+  if (!code && options.json) print_json_failure(options, code.error(), finding);
   return code ? *code : report(code.error());
 }
 
@@ -144,16 +171,17 @@ void add_replay(cli::Command parent, const Application& application) {
                     "Number of executors; does not affect the result", 1, 64);
     command.choice("--threads", &options->threads, "Use a thread per executor (dedicated) or a single thread (one)",
                    {"dedicated", "one"});
-    if (verify) command.integer("--jobs", &options->jobs, "Verify this many parts between snapshots at a time", 1, 256);
+    if (verify) add_verify_options(command, *options);
     command.text("--log", &options->replay.log_file, "Append cx.log() output to this file");
     command.flag("--checked", &options->replay.checked,
-                 "Detect writes that bypass the write barrier, and name the field");
+                 "Detect untracked writes and forbidden calls, such as a clock read");
     command.json_flag(&options->json);
   };
   add("run", "Replay the journal and print the final hashes", false);
   add("verify", "Replay the journal and compare with the recorded hashes", true);
   add_trace(group, application);
   add_blame(group, application);
+  add_replay_diff(group, application);
 }
 
 }  // namespace lockstep

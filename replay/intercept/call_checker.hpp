@@ -1,0 +1,72 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// CallChecker is the part of checked mode that reports a handler which reads the clock, entropy, the environment or a
+/// file, starts a thread or makes another system call. It ignores the calls of allocators, sanitizers and test
+/// frameworks. It does not change what the handler computes.
+///
+/// Run the handlers inside the scope of a CallTraps. Without one, only known library functions are detected. Not
+/// thread-safe.
+
+#include <nlohmann/json_fwd.hpp>
+#include <optional>
+#include <string>
+#include <unordered_map>
+#include <utility>
+#include <vector>
+
+#include "replay/intercept/call_log.hpp"
+#include "replay/intercept/call_traps.hpp"
+#include "replay/intercept/chained_observer.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+struct ForbiddenCall {
+  std::string actor;  ///< Such as `bank.Branch/3`.
+  std::string message;
+  std::optional<std::uint64_t> seq;    ///< Sequence number that caused the invocation. Empty for a query.
+  std::string what;                    ///< Such as "read the clock (time); use cx.now()".
+  std::vector<std::string> backtrace;  ///< Innermost frame first.
+
+  /// Returns the report: one line, and then one line for each frame.
+  [[nodiscard]] std::string text() const;
+  /// Returns the frames, each after a newline.
+  [[nodiscard]] std::string backtrace_text() const;
+};
+
+void to_json(nlohmann::json& out, const ForbiddenCall& call);
+
+class CallChecker final : ChainedObserver {
+ public:
+  explicit CallChecker(ActorHost& host);
+
+  [[nodiscard]] bool has_finding() const { return finding_.has_value(); }
+  /// Returns the first forbidden call since the previous take_finding().
+  [[nodiscard]] std::optional<ForbiddenCall> take_finding() { return std::exchange(finding_, std::nullopt); }
+
+ private:
+  /// The functions at one address of a stack.
+  struct Site {
+    std::vector<std::string> lines;
+    bool is_exempt = false;  ///< The calls below this frame are allowed.
+    bool is_host = false;    ///< No outer frame is user code.
+  };
+
+  void enter(const Actor& actor, const Handler& handler, const Delivery& delivery) override;
+  void leave() override;
+  [[nodiscard]] const Site& site_at(std::uintptr_t address);
+  [[nodiscard]] std::optional<ForbiddenCall> check(const LoggedCall& call);
+
+  CallLog log_;
+  std::optional<Symbolizer> symbolizer_;  // Created for the first logged call.
+  std::unordered_map<std::uintptr_t, Site> sites_;
+  std::optional<ForbiddenCall> finding_;
+
+  // The current invocation.
+  const Actor* actor_ = nullptr;
+  const Handler* handler_ = nullptr;
+  std::uint64_t seq_ = 0;
+};
+
+}  // namespace lockstep

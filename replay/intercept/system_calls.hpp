@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// What CallTraps needs to know about the system calls of x86-64. All functions except rewrite_vdso() are signal-safe.
+
+#include <ucontext.h>
+
+#include "replay/intercept/call_log.hpp"
+
+/// Marks a function that can interrupt a sanitizer's runtime, and so must not call that runtime.
+#ifdef __clang__
+#define LOCKSTEP_UNINSTRUMENTED [[clang::disable_sanitizer_instrumentation, gnu::no_sanitize_address]]
+#else
+#define LOCKSTEP_UNINSTRUMENTED [[gnu::no_sanitize_thread, gnu::no_sanitize_address]]
+#endif
+
+namespace lockstep {
+
+/// Returns true for a call that manages memory, waits, or prints to stdout or stderr.
+[[nodiscard]] bool is_harmless_system_call(long number, greg_t first_argument);
+/// Returns false for a call that uses the caller's stack, passes the traps on to a child or raises a signal.
+[[nodiscard]] bool can_run_in_signal_handler(long number);
+[[nodiscard]] LoggedCall describe_system_call(long number);
+/// Makes the system call that the registers of an interrupted thread describe, and stores its result there.
+void run_system_call(greg_t* registers);
+
+/// Replaces each vDSO function with its system call. Does nothing if the kernel forbids writes to /proc/self/mem.
+void rewrite_vdso();
+/// Returns true if `address` follows the system call of a rewritten function.
+[[nodiscard]] bool is_rewritten_vdso(std::uintptr_t address);
+
+}  // namespace lockstep

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Replays one journal in several child processes at once, and compares each of them with a baseline process.
+
+#include <functional>
+#include <span>
+
+#include "replay/history/data_directory.hpp"
+#include "replay/variation/replay_process.hpp"
+
+namespace lockstep {
+
+struct InvocationDifference {
+  enum class Ran { both, only_baseline, only_other };
+
+  InvocationId id;  ///< The ID in the baseline, if the invocation ran there.
+  std::string actor;
+  std::string handler;  ///< Such as `request bank.Deposit`.
+  std::uint64_t seq;    ///< The client request that caused the invocation; 0 for a timer.
+  Ran ran;
+  std::string message;  ///< This field and the next are empty unless the batch was described.
+  std::vector<DifferingResult> results;
+};
+
+void to_json(nlohmann::json& out, const InvocationDifference& difference);
+
+using DifferenceSink = std::function<void(InvocationDifference&&)>;
+
+/// Compares the bodies of two batch frames. Reports in the baseline's order, and then the additional invocations.
+[[nodiscard]] Result<void> compare_batches(std::string_view baseline, std::string_view other,
+                                           const DifferenceSink& sink);
+
+struct ComparedReplay {
+  std::string program;
+  std::string variation;
+  DifferenceSink sink;
+  Result<StreamEnd> end = {};  ///< compare_replays() sets this field and the next.
+  bool same_hashes = false;
+};
+
+struct BaselineReplay {
+  Position from = {};
+  Position to = {};
+  std::uint64_t invocations = 0;
+  StreamEnd end = {};
+};
+
+/// Receives the completed fraction of the work.
+using ComparisonProgress = std::function<void(double)>;
+
+/// Fails if the baseline fails or runs no handler. Stops early, with an empty StreamEnd, if all the others have failed.
+[[nodiscard]] Result<BaselineReplay> compare_replays(const DataDirectory& directory, const StreamSettings& settings,
+                                                     std::span<ComparedReplay> others,
+                                                     const ComparisonProgress& progress);
+
+/// Returns settings for the batches from the last snapshot before `from` through the batch of `to`. Both are texts for
+/// DataDirectory::resolve(). Fails if a part of that range is corrupt or lost.
+[[nodiscard]] Result<StreamSettings> settings_for_range(const DataDirectory& directory, std::string_view from,
+                                                        std::string_view to);
+
+}  // namespace lockstep

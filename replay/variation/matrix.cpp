@@ -1,0 +1,181 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/variation/matrix.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <nlohmann/json.hpp>
+
+namespace lockstep {
+namespace {
+
+using MatrixVerdict = Verification::Verdict;
+
+/// Keeps the differences that an earlier difference cannot have caused. An actor message may carry a differing value.
+DifferenceSink keep_findings(VariationResult& result) {
+  return [&result, actors = std::set<std::string>(),
+          handlers = std::set<std::string>()](InvocationDifference&& found) mutable {
+    const bool had_equal_input = actors.insert(found.actor).second && found.handler.starts_with("request");
+    if (!had_equal_input && !result.findings.empty() && result.variation.name != "calls") return;
+    if (handlers.insert(found.actor.substr(0, found.actor.rfind('/') + 1) + found.handler).second)
+      result.findings.push_back(std::move(found));
+  };
+}
+
+DifferenceSink describe_findings(VariationResult& result) {
+  return [&result](InvocationDifference&& found) {
+    for (InvocationDifference& finding : result.findings)
+      if (finding.id == found.id && finding.ran == found.ran) finding = found;
+  };
+}
+
+void set_verdict(VariationResult& result, const ComparedReplay& replay) {
+  const Result<StreamEnd>& end = replay.end;
+  result.reason = end ? end->shortfall : end.error().message;
+  if (!result.findings.empty() || (!end && end.error().code == ErrorCode::diverged)) {
+    result.verdict = MatrixVerdict::diverged;
+  } else if (end && !replay.same_hashes && result.variation.name != "calls") {
+    result.verdict = MatrixVerdict::diverged;
+    result.reason = "the final hashes differ, although no invocation does; use --checked to find an untracked write";
+  } else if (result.reason.empty()) {
+    result.verdict = MatrixVerdict::equal;
+  }
+}
+
+/// Removes the findings of the variation `name` from the later variations. A handler that differs under equal
+/// conditions or depends on addresses can differ in any variation, which then says nothing about the cause.
+void omit_findings_of(std::string_view name, std::span<VariationResult> results) {
+  const auto source = std::ranges::find(results, name, [](const auto& result) { return result.variation.name; });
+  if (source == results.end()) return;
+  const auto is_known = [&](const InvocationDifference& finding) {
+    return std::ranges::any_of(source->findings, [&](const InvocationDifference& known) {
+      return known.actor == finding.actor && known.handler == finding.handler;
+    });
+  };
+  for (VariationResult& result : std::span(source + 1, results.end()))
+    if (std::erase_if(result.findings, is_known) != 0) result.same_as = name;
+}
+
+VariationResult compare_with_node(const DataDirectory& directory, const BaselineReplay& baseline) {
+  const Verification& node = baseline.end.verification;
+  VariationResult result{{"node", "the hashes that the node recorded", ""}, node.verdict, node.reason};
+  if (baseline.end.hashes.empty()) result.reason = "the baseline was stopped, because no variation reached the end";
+  // A running node has not hashed its last batches yet, but every hash that it has recorded was compared.
+  if (node.verdict == MatrixVerdict::incomplete && node.compared != 0 &&
+      node.equal_up_to_batch >= directory.last_hashed_batch()) {
+    result.verdict = MatrixVerdict::equal;
+    result.reason = fmt::format("compared up to batch {}: {}", node.equal_up_to_batch, node.reason);
+  }
+  return result;
+}
+
+Result<std::vector<VariationResult>> select_variations(const MatrixOptions& options) {
+  std::string names;
+  std::vector<VariationResult> selected;
+  for (const Variation& variation : variations) {
+    names.append(names.empty() ? "" : ", ").append(variation.name);
+    if (std::ranges::count(options.skipped, variation.name) == 0 &&
+        (variation.name != "build" || !options.other_build.empty()))
+      selected.push_back({variation});
+  }
+  for (const std::string& name : options.skipped)
+    if (std::ranges::count(variations, name, &Variation::name) == 0)
+      return fail(ErrorCode::usage, fmt::format("unknown variation '{}'; the variations are {}", name, names));
+  if (selected.empty()) return fail(ErrorCode::usage, "all variations are skipped; keep at least one");
+  return selected;
+}
+
+/// Divides the range evenly by batches and also by requests, because timers can fill most batches.
+Result<std::set<std::uint64_t>> choose_restore_batches(const DataDirectory& directory, const StreamSettings& range) {
+  constexpr std::uint64_t parts = 5;
+  const Position first = LOCKSTEP_TRY(directory.after_batch(range.from_batch));
+  const Position last = LOCKSTEP_TRY(directory.after_batch(range.last_batch));
+  std::set<std::uint64_t> batches;
+  for (std::uint64_t i = 1; i < parts; ++i) {
+    const Position by_seq = LOCKSTEP_TRY(directory.at_seq(first.seq + (last.seq - first.seq) * i / parts));
+    batches.insert({by_seq.batch, first.batch + (last.batch - first.batch) * i / parts});
+  }
+  // Batch 1 holds the genesis record, so no handler has run before its end.
+  std::erase_if(batches,
+                [&](std::uint64_t batch) { return batch <= 1 || batch <= first.batch || batch >= last.batch; });
+  return batches;
+}
+
+ComparedReplay replay_for(const VariationResult& result, const MatrixOptions& options, DifferenceSink sink) {
+  const std::string name(result.variation.name);
+  return {name == "build" ? options.other_build : this_program, name, std::move(sink)};
+}
+
+/// Runs `replays` in groups of `options.jobs`. Each group has its own baseline process.
+Result<BaselineReplay> run_in_groups(const DataDirectory& directory, const StreamSettings& settings,
+                                     std::span<ComparedReplay> replays, const MatrixOptions& options) {
+  BaselineReplay baseline;
+  for (std::size_t done = 0; done < replays.size(); done += options.jobs) {
+    const auto group = replays.subspan(done, std::min<std::size_t>(options.jobs, replays.size() - done));
+    const auto progress = [&](double fraction) {
+      const double finished = static_cast<double>(done) + fraction * static_cast<double>(group.size());
+      if (options.progress) options.progress(finished / static_cast<double>(replays.size()));
+    };
+    auto next = LOCKSTEP_TRY(compare_replays(directory, settings, group, progress));
+    if (done == 0 || !next.end.hashes.empty()) baseline = std::move(next);
+  }
+  return baseline;
+}
+
+/// Adds fields and values to the findings in a second replay, because the first compares only digests. A finding that
+/// does not recur keeps only its invocation.
+void add_details(const DataDirectory& directory, StreamSettings settings, std::span<VariationResult> results,
+                 const MatrixOptions& options) {
+  std::vector<ComparedReplay> replays;
+  for (VariationResult& result : results) {
+    if (result.findings.empty() || result.variation.name == "calls") continue;
+    for (const InvocationDifference& finding : result.findings) settings.described_batches.insert(finding.id.batch);
+    replays.push_back(replay_for(result, options, describe_findings(result)));
+  }
+  if (replays.empty()) return;
+  settings.last_batch = *settings.described_batches.rbegin();
+  static_cast<void>(run_in_groups(directory, settings, replays, options));
+}
+
+}  // namespace
+
+MatrixVerdict MatrixReport::verdict() const {
+  for (const MatrixVerdict worst : {MatrixVerdict::diverged, MatrixVerdict::incomplete})
+    if (std::ranges::count(results, worst, &VariationResult::verdict) != 0) return worst;
+  return MatrixVerdict::equal;
+}
+
+void to_json(nlohmann::json& out, const MatrixReport& report) {
+  const auto name_of = [](MatrixVerdict verdict) {
+    return std::array{"equal", "diverged", "incomplete"}[static_cast<std::size_t>(verdict)];
+  };
+  out = {{"schema", "lockstep.matrix/1"},
+         {"verdict", name_of(report.verdict())},
+         {"from", report.baseline.from},
+         {"to", report.baseline.to},
+         {"invocations", report.baseline.invocations}};
+  for (const VariationResult& result : report.results)
+    out["variations"].push_back({{"name", result.variation.name},
+                                 {"change", result.variation.change},
+                                 {"verdict", name_of(result.verdict)},
+                                 {"reason", result.reason},
+                                 {"findings", result.findings},
+                                 {"same_as", result.same_as}});
+}
+
+Result<MatrixReport> verify_matrix(const DataDirectory& directory, const MatrixOptions& options) {
+  auto results = LOCKSTEP_TRY(select_variations(options));
+  auto settings = LOCKSTEP_TRY(settings_for_range(directory, options.from, options.to));
+  settings.restore_batches = LOCKSTEP_TRY(choose_restore_batches(directory, settings));
+  std::vector<ComparedReplay> replays;
+  for (VariationResult& result : results) replays.push_back(replay_for(result, options, keep_findings(result)));
+  const auto baseline = LOCKSTEP_TRY(run_in_groups(directory, settings, replays, options));
+  for (std::size_t i = 0; i < results.size(); ++i) set_verdict(results[i], replays[i]);
+  omit_findings_of("repeat", results);
+  omit_findings_of("addresses", results);
+  add_details(directory, settings, results, options);
+  results.insert(results.begin(), compare_with_node(directory, baseline));
+  return MatrixReport{baseline, std::move(results)};
+}
+
+}  // namespace lockstep

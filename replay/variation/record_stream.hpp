@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The protocol between a command that compares replays and the child processes that run them, which can be other
+/// builds. A child is started as `PROGRAM replay stream SETTINGS` and writes frames to descriptor 3. A frame is the
+/// line `KIND NUMBER BYTES`, followed by a body of that size:
+///
+///     start VERSION   The batch after which the replay starts.
+///     batch INDEX     One StreamedInvocation per line, in execution order. Batches without invocations are omitted.
+///                     The variation "calls" lists only the invocations that made a forbidden call.
+///     end 0           A StreamEnd as JSON.
+///     error CODE      An error message. It can replace any other frame.
+
+#include <cstdint>
+#include <set>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+#include "replay/history/invocation_record.hpp"
+#include "replay/history/verification.hpp"
+
+namespace lockstep {
+
+inline constexpr std::uint64_t record_stream_version = 1;
+inline constexpr int record_stream_descriptor = 3;
+
+struct StreamSettings {
+  std::string data = {};
+  std::string variation = "repeat";
+  std::uint64_t from_batch = 0;  ///< Passed to Replayer::open().
+  std::uint64_t last_batch = 0;
+  bool describe_all = false;                       ///< Sends details for all invocations, and no digests.
+  std::set<std::uint64_t> described_batches = {};  ///< Sends details in addition to the digests for these batches.
+  std::set<std::uint64_t> restore_batches = {};    ///< In the variation "restore", a new process follows each of these.
+  std::string saved_snapshot = {};                 ///< The state that the previous process saved.
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static Result<StreamSettings> decode(std::string_view text);
+};
+
+struct StreamEnd {
+  std::string hashes = {};         ///< Of the final state and of all effects.
+  Verification verification = {};  ///< The comparison with the node's hash log.
+  std::string shortfall = {};      ///< See VariedConditions::shortfall().
+
+  [[nodiscard]] std::string encode() const;
+  [[nodiscard]] static Result<StreamEnd> decode(std::string_view text);
+};
+
+/// The tab-separated columns of a line. The views point into the frame.
+struct StreamedInvocation {
+  std::string_view id;
+  std::string_view actor;
+  std::string_view handler;  ///< The kind and the message type, such as `request bank.Deposit`.
+  std::string_view seq;      ///< Of the client request that caused the invocation; 0 for a timer.
+  std::string_view digest;
+  std::string_view message;  ///< This column and the next are the details.
+  std::string_view results;  ///< See encode_results().
+
+  /// Identifies the invocation within its batch. Unlike `id`, it does not change when other invocations are added.
+  [[nodiscard]] std::string_view key() const { return {actor.data(), seq.data() + seq.size()}; }
+};
+
+/// Splits the body of a batch frame.
+[[nodiscard]] Result<std::vector<StreamedInvocation>> parse_invocations(std::string_view body);
+
+/// One result of an invocation that differs between two replays. A side is empty if it lacks the result.
+struct DifferingResult {
+  std::string kind;  ///< "field", "timer", "trap", "stop", "forbidden_call" or an EffectRecord::kind.
+  std::string name;  ///< The path of a field, or the target of a message.
+  std::optional<std::string> baseline = {};
+  std::optional<std::string> other = {};
+};
+
+/// Returns JSON with the kind, name, text and exact value of each result of a full record. Log lines are not results.
+[[nodiscard]] std::string encode_results(const InvocationRecord& record);
+/// Returns a single result of the kind "forbidden_call".
+[[nodiscard]] std::string encode_forbidden_call(const std::string& report);
+/// Compares two `results` columns, which may be empty.
+[[nodiscard]] Result<std::vector<DifferingResult>> compare_results(std::string_view baseline, std::string_view other);
+
+}  // namespace lockstep

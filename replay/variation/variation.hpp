@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The conditions under which the matrix replays a journal. The baseline has fixed addresses, a zeroed stack and a
+/// zeroed, ascending heap. Each variation changes one condition, so a difference indicates the cause.
+
+#include <deque>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "replay/intercept/call_checker.hpp"
+#include "replay/intercept/stack_filler.hpp"
+#include "replay/variation/handler_heap.hpp"
+#include "runtime/executor/execution.hpp"
+
+namespace lockstep {
+
+struct Variation {
+  std::string_view name;
+  std::string_view change;
+  std::string_view likely_cause;
+};
+
+/// The baseline runs under the conditions of "repeat".
+inline constexpr Variation variations[] = {
+    {"calls", "forbidden calls are detected", ""},
+    {"repeat", "the same conditions again", "the clock, a random source or a thread"},
+    {"heap-order", "heap blocks in descending order", "a container that is ordered or hashed by pointer"},
+    {"heap-fill", "new and freed heap blocks hold garbage", "a read of uninitialised or freed heap memory"},
+    {"stack-fill", "the stack holds garbage", "a read of an uninitialised local variable"},
+    {"addresses", "code, stack and heap at random addresses",
+     "a pointer used as a value, or an uninitialised variable"},
+    {"executors", "three executors instead of one", "a global variable that actors share"},
+    {"restore", "new processes continue from snapshots", "a static, global or thread-local variable"},
+    {"clock", "the clock is 400 days ahead", "a read of the clock instead of cx.now()"},
+    {"environment", "other variables, time zone and locale", "an environment variable, local time or the locale"},
+    {"cpu-features", "the C library uses no FMA or AVX", "a libm function such as sin(), exp() or pow()"},
+    {"cpu-count", "another number of CPUs", "a use of the number of CPUs"},
+    {"build", "another build", "changed code, or behaviour that depends on the compiler or its library"},
+};
+
+/// Returns the environment for a process that runs `variation`, as NAME=VALUE strings.
+[[nodiscard]] std::vector<std::string> environment_for(std::string_view variation);
+
+/// Applies the part of a variation that a process controls itself. A process can have only one such object, ever.
+class VariedConditions {
+ public:
+  /// Adds observers to the hosts of `execution`. Run the handlers on the calling thread.
+  VariedConditions(std::string_view variation, Execution& execution);
+
+  /// Returns the reason why the variation has no effect, or not its full effect. Empty otherwise.
+  [[nodiscard]] const std::string& shortfall() const { return shortfall_; }
+  /// Returns null except in the variation "calls".
+  [[nodiscard]] CallChecker* call_checker() { return call_checker_ ? &*call_checker_ : nullptr; }
+
+ private:
+  std::string shortfall_;
+  std::optional<CallTraps> traps_;
+  std::optional<CallChecker> call_checker_;
+  std::deque<HandlerHeap> heaps_;
+  std::deque<StackFiller> stacks_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,147 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Each cause of nondeterminism in causes.cpp is prevented, or is caught with its handler named.
+usage: corpus_test.py CORPUS CORPUS_SECOND BANK KV MATCHING_ENGINE"""
+
+import platform
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parent.parent / "end_to_end"))
+from node import run
+from support import contents, fails, load, record_corpus, run_cases, run_json, serve, skip
+
+corpus, second, *examples = sys.argv[1:]
+
+# The compiler options of the SDK prevent Fma.
+DETERMINISTIC = ["Control", "Harmless", "Fma"]
+FORBIDDEN_CALLS = {
+    "Backpressure": "used a file",
+    "Clock": "read the clock",
+    "ClockDays": "read the clock",
+    "CoreCount": "read the environment",
+    "CycleCounter": "read the clock (rdtsc)",
+    "Entropy": "use cx.random()",
+    "File": "used a file",
+    "Threads": "started a thread",
+    "TimeZone": "read the environment",
+    "Variable": "read the environment",
+}
+VARIATIONS = {
+    "repeat": {"Clock", "CycleCounter", "Entropy"},
+    "calls": set(FORBIDDEN_CALLS),
+    "addresses": {"AddressValue"},
+    "heap-order": {"AddressOrder"},
+    "heap-fill": {"UninitialisedHeap"},
+    "stack-fill": {"UninitialisedStack"},
+    "executors": set(),
+    "restore": {"HashHistory", "Static", "ThreadLocal"},
+    "clock": {"ClockDays"},
+    "environment": {"TimeZone", "Variable"},
+    "cpu-features": {"Libm"},
+    "cpu-count": {"CoreCount"},
+    "build": {"Fee"},
+}
+# These causes differ only with another compiler or standard library.
+LINT_RULES = {"ArgumentOrder": "argument-order", "ErrorText": "compiler-text", "HashOrder": "hash-order",
+              "SortTies": "unstable-sort"}
+
+
+def record(name, causes, rounds=4):
+    return record_corpus(corpus, f"{work}/{name}", causes, rounds)
+
+
+def matrix(program, data, *arguments, status):
+    report = run_json(program, "replay", "verify", "--matrix", "--data", data, *arguments, status=status)
+    return {variation["name"]: variation for variation in report["variations"]}
+
+
+def only(name):
+    return "--skip", ",".join(VARIATIONS.keys() - {name})
+
+
+def by_cause(variation):
+    return {finding["handler"].removeprefix("request corpus."): finding for finding in variation["findings"]}
+
+
+def each_variation_names_its_causes():
+    data = record("all", sorted(set(DETERMINISTIC).union(*VARIATIONS.values())))
+    before = contents(data)
+    results = matrix(corpus, data, "--with", second, status=1)
+    assert contents(data) == before and results["node"]["verdict"] == "diverged"
+    found = {name: by_cause(results[name]).keys() for name in VARIATIONS}
+    # A container can force random addresses on every process.
+    everywhere = found["repeat"] & {"AddressValue"}
+    # A race, or midnight, can affect any variation.
+    possible = everywhere | {"Threads", "ClockDays"}
+    for name, expected in VARIATIONS.items():
+        assert expected - everywhere <= found[name] <= expected | possible, (name, results[name])
+    assert by_cause(results["heap-fill"])["UninitialisedHeap"]["results"][0]["other"] == str(0xA5A5A5A5A5A5A5A5)
+
+
+def deterministic_programs_give_no_finding():
+    data = record("clean", DETERMINISTIC)
+    assert matrix(corpus, data, "--with", second, status=0).keys() == {"node", *VARIATIONS}
+    run(corpus, "replay", "verify", "--checked", "--data", data, "--log", f"{work}/log")
+    run(corpus, "replay", "diff", "--data", data, "--with", second)
+    for program in examples:
+        data = f"{work}/{Path(program).name}"
+        with serve(program, data) as node:
+            for _ in range(2):
+                load(node, 600)
+            node.stop()
+        matrix(program, data, status=0)
+
+
+def checked_mode_prints_a_backtrace():
+    for cause, what in FORBIDDEN_CALLS.items():
+        fails(1, [f"the handler of corpus.{cause} at seq 2", what, "causes.cpp:"], corpus, "kit", cause)
+    for cause in DETERMINISTIC:
+        run(corpus, "kit", cause)
+    fails(1, ["corpus.UninitialisedStack"], corpus, "kit", "UninitialisedStack")
+    data = record("checked", ["Control", "CycleCounter"])
+    call = run_json(second, "replay", "verify", "--checked", "--executors", "2", "--data", data, status=1)["forbidden_call"]
+    assert call["actor"] == "corpus.Actor/1" and "causes.cpp:" in call["backtrace"][0], call
+
+
+def checked_mode_does_not_stop_a_debugger():
+    debug = ("gdb", "-nx", "-batch", "-readnever", "-return-child-result", "-ex", "run", "--args", corpus, "kit")
+    assert "exited normally" in run(*debug, "Harmless")
+    fails(1, ["read the clock"], *debug, "Clock")
+
+
+def a_variation_that_fails_is_not_equal():
+    data = record("short", ["RequiredVariable"], rounds=1)
+    crashed = matrix(corpus, data, *only("environment"), status=1)["environment"]
+    assert "corpus.RequiredVariable" in crashed["reason"] and "segmentation fault" in crashed["reason"], crashed
+    assert matrix(corpus, data, *only("restore"), status=5)["restore"]["verdict"] == "incomplete"
+    for other, status, reason in [("/bin/true", 4, "did not replay"), (examples[0], 4, "corpus.Actor"), ("/none", 7, "ENOENT")]:
+        assert reason in matrix(corpus, data, *only("build"), "--with", other, status=5)["build"]["reason"]
+        fails(status, [reason], corpus, "replay", "diff", "--data", data, "--with", other)
+    fails(2, ["heap-order"], corpus, "replay", "verify", "--matrix", "--skip", "heap", "--data", data)
+    fails(2, ["--matrix"], corpus, "replay", "verify", "--with", second, "--data", data)
+
+
+def diff_lists_replies_and_fields():
+    diff = (corpus, "replay", "diff", "--data", record("fee", ["Control", "Fee"]), "--with", second)
+    report = run_json(*diff, "--limit", "1", status=1)
+    assert report["differing_results"] == {"field": 2, "reply": 2} and report["not_listed"] == 1, report
+    first, = report["differences"]
+    reply, field = first["results"]
+    assert field == {"kind": "field", "name": "sum", "baseline": "30", "other": "27"} and "27" in reply["other"], first
+    assert run_json(*diff, "--replies", status=1)["differences"][0]["results"] == [reply]
+    run(*diff, "--to", str(first["seq"] - 1))
+
+
+def lint_names_the_remaining_causes():
+    findings = run_json(corpus, "lint", status=1)["findings"]
+    found = {(handler.rpartition(".")[2], finding["rule"]) for finding in findings for handler in finding["handlers"]}
+    assert LINT_RULES.items() <= found, found
+
+
+if platform.machine() != "x86_64":
+    skip("some variations require x86-64")
+with tempfile.TemporaryDirectory() as work:
+    run_cases(each_variation_names_its_causes, deterministic_programs_give_no_finding, checked_mode_prints_a_backtrace,
+              checked_mode_does_not_stop_a_debugger, a_variation_that_fails_is_not_equal, diff_lists_replies_and_fields,
+              lint_names_the_remaining_causes)

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The commands that compare replays in child processes: `replay verify --matrix` and `replay diff`.
+
+#include "replay/variation/matrix.hpp"
+#include "tools/cli/parser.hpp"
+
+namespace lockstep {
+
+ExitCode matrix_command(const std::string& data, MatrixOptions options, bool json);
+
+/// Adds `diff`, and `stream`, which the child processes run.
+void add_replay_diff(cli::Command group, const Application& application);
+
+}  // namespace lockstep

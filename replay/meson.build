@@ -1,5 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 replay_sources = files(
+  'divergence/actor_hashes.cpp',
+  'divergence/bisect.cpp',
+  'divergence/bisect_json.cpp',
+  'divergence/bundle.cpp',
+  'divergence/evidence.cpp',
+  'divergence/node_image.cpp',
+  'divergence/replica_pair.cpp',
+  'divergence/store_finder.cpp',
+  'divergence/store_watch.cpp',
+  'divergence/value_differences.cpp',
   'hash_compare.cpp',
   'hash_response.cpp',
   'history/actor_path.cpp',
@@ -64,6 +74,7 @@ replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps
 replay_tests = files(
   'actor_lifecycle_test.cpp',
   'backpressure_test.cpp',
+  'divergence/evidence_test.cpp',
   'hash_compare_test.cpp',
   'hash_response_test.cpp',
   'history/change_tracker_test.cpp',

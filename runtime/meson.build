@@ -44,6 +44,7 @@ runtime_sources = files(
   'executor/crash_handler.cpp',
   'executor/crash_markers.cpp',
   'executor/effect_router.cpp',
+  'executor/evidence_recorder.cpp',
   'executor/execution.cpp',
   'executor/executor.cpp',
   'executor/executor_agent.cpp',

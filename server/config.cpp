@@ -196,6 +196,9 @@ std::vector<Key> make_config_keys() {
       integer(
           "cluster", "heartbeat_ms", [](auto& c) -> auto& { return c.heartbeat_ms; }, 1, 6'000,
           "Interval between leader heartbeats."),
+      integer(
+          "cluster", "evidence_bytes", [](auto& c) -> auto& { return c.evidence_bytes; }, 0, 1LL << 32,
+          "Memory that records recent invocations for `replay bisect`. 0 disables divergence bundles."),
       text("log", "actor_file", &NodeConfig::actor_log, "File for cx.log() output. Empty discards the output."),
       integer(
           "snapshots", "every_bytes", [](auto& c) -> auto& { return c.snapshot_every_bytes; }, 0, any,

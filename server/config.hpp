@@ -67,6 +67,7 @@ struct NodeConfig {
   bool cluster_upgrade = false;     ///< Accept peers that run a different build.
   std::uint32_t election_ms = 150;  ///< Minimum election timeout; randomized up to twice this value.
   std::uint32_t heartbeat_ms = 15;
+  std::uint64_t evidence_bytes = 64 << 20;  ///< Memory for the recent writes of all executors; 0 disables bundles.
   /// Creates the Raft engine. Not configurable from a file; the simulator replaces it to seed and observe the engine.
   std::function<decltype(consensus::make_raft_engine)> make_engine = consensus::make_raft_engine;
 

@@ -8,6 +8,7 @@ server_sources = files(
   'admin/prometheus_text.cpp',
   'admin/skip_endpoint.cpp',
   'build_check.cpp',
+  'bundle_saver.cpp',
   'cluster_services.cpp',
   'commit_log.cpp',
   'config.cpp',

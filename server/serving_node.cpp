@@ -15,6 +15,7 @@
 #include "runtime/executor/trap_log.hpp"
 #include "runtime/perimeter/perimeter.hpp"
 #include "server/admin/admin_api.hpp"
+#include "server/bundle_saver.hpp"
 #include "server/commit_log.hpp"
 
 namespace lockstep {
@@ -52,6 +53,7 @@ class ServingNode final : public Node {
       state_->execution().agent(i).hash_when_idle(*idle_hashes_);
     }
     trap_log_.start();
+    if (state_->records_evidence()) start_bundle_saver();
     for (auto& runner : runners_) runner->start();
   }
   Result<void> stop() override;
@@ -75,6 +77,7 @@ class ServingNode final : public Node {
   void make_perimeter(std::uint32_t index);
   Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound);
   void make_runners();
+  void start_bundle_saver();
   void drain();
   void log_unfinished_work(std::uint64_t unwritten) const;
 
@@ -95,6 +98,7 @@ class ServingNode final : public Node {
   std::vector<std::unique_ptr<ByteRing>> inbound_;  // Requests to the sequencer from each I/O thread but the first.
   std::vector<std::unique_ptr<Perimeter>> perimeters_;
   std::vector<std::unique_ptr<Runner>> runners_;
+  std::optional<BundleSaver> bundles_;
   std::unique_ptr<AdminServer> admin_;
 };
 
@@ -174,11 +178,19 @@ void ServingNode::make_runners() {
         [this, writer] { journal_closed_ = writer->close([this] { env_.reactor().run_once(); }); });
 }
 
+void ServingNode::start_bundle_saver() {
+  bundles_.emplace(config_, *state_, [this] {
+    for (auto& runner : runners_) runner->notify();
+  });
+  member_->replicator()->on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
+}
+
 Result<void> ServingNode::stop() {
   if (!std::exchange(started_, false)) return {};
   drain();
   for (auto& runner : runners_) runner->request_stop();
   for (auto& runner : runners_) runner->join();
+  bundles_.reset();
   if (failed()) return std::unexpected(failure());
   LOCKSTEP_TRY(journal_closed_);
   // In halted mode the journal is read-only and has no writer. Recovery has already synced all its batches.

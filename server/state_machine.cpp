@@ -26,6 +26,9 @@ Result<void> StateMachine::restore(ReplayPlan& plan) {
   auto options = LOCKSTEP_TRY(execution_options(plan));
   if (fence_) return open_fenced(plan.journal_end, options);
   execution_ = LOCKSTEP_TRY(plan.start.execution(env_.application, genesis_, std::move(options)));
+  const std::uint32_t recorders = env_.is_member() && config_.evidence_bytes != 0 ? execution_->executors() : 0;
+  for (std::uint32_t i = 0; i < recorders; ++i)
+    recorders_.emplace_back(execution_->host(i), config_.evidence_bytes / recorders, plan.start.position.index);
   LOCKSTEP_TRY(open_hash_log(plan.journal_end.index));
   auto run = replay(plan);
   if (!run && fence_) return fence_after_mismatch(plan, run.error());
@@ -162,6 +165,7 @@ Result<void> StateMachine::fence_after_mismatch(ReplayPlan& plan, const Error& d
   watchdog_.reset();  // The watchdog reads crash_markers_, which restore() replaces.
   checkpoints_.reset();
   hash_log_.reset();
+  recorders_.clear();
   execution_.reset();
   return restore(plan);
 }

@@ -7,6 +7,7 @@
 /// No field changes after open(), so any thread may call the accessors. Each component has its own threading rules.
 
 #include <cstdint>
+#include <deque>
 #include <memory>
 #include <optional>
 
@@ -17,6 +18,7 @@
 #include "replay/replay_start.hpp"
 #include "runtime/cluster/divergence/marker_files.hpp"
 #include "runtime/executor/crash_markers.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 #include "runtime/executor/execution.hpp"
 #include "runtime/executor/watchdog.hpp"
 #include "runtime/log/actor_log.hpp"
@@ -52,6 +54,7 @@ class StateMachine {
   [[nodiscard]] const std::optional<cluster::Fence>& fence() const { return fence_; }
   [[nodiscard]] const std::optional<CrashMarkers::Crashes>& halted_before() const { return halted_before_; }
   [[nodiscard]] const Skips& skips() const { return skips_; }
+  [[nodiscard]] bool records_evidence() const { return !recorders_.empty(); }
   /// Call before the executors start.
   [[nodiscard]] CrashHistory crash_history() const;
 
@@ -92,6 +95,7 @@ class StateMachine {
   std::unique_ptr<HashLog> hash_log_;
   std::unique_ptr<ActorLog> actor_log_;
   std::unique_ptr<Execution> execution_;
+  std::deque<EvidenceRecorder> recorders_;  // One for each executor of a member.
   std::unique_ptr<CheckpointAgent> checkpoints_;
   std::unique_ptr<Disk> snapshot_disk_;  // Blocking I/O for the snapshot thread; null without that thread.
   std::unique_ptr<SnapshotAgent> snapshots_;

@@ -24,6 +24,7 @@ tools_sources = files(
   'load/load_report.cpp',
 
   'cli/bench_command.cpp',
+  'cli/bisect_command.cpp',
   'cli/command_line.cpp',
   'cli/history_output.cpp',
   'cli/doctor/host_report.cpp',

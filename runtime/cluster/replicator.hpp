@@ -79,6 +79,8 @@ class Replicator final : public Agent, private RaftHandler, private MembershipLo
 
   /// Broadcasts this member's state hashes and compares them with those of peers. Call on the replicator's thread.
   void take_checkpoint(const Checkpoint& checkpoint) { divergence_.take_checkpoint(checkpoint); }
+  /// Sets a callback that runs on the replicator's thread, once for each divergence. Call before that thread starts.
+  void on_divergence(DivergenceListener listener) { divergence_.set_listener(std::move(listener)); }
 
   /// Requests a leadership transfer, for example before shutdown. Thread-safe.
   void transfer_leadership() { transfer_.request(); }

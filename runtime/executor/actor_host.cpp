@@ -9,6 +9,7 @@
 #include "lockstep/detail/assert.hpp"
 #include "lockstep/detail/timers.hpp"
 #include "lockstep/query.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
 namespace {
@@ -69,6 +70,7 @@ TrapKind ActorHost::run(Shard& shard, const Delivery& delivery, std::uint64_t ha
   const TrapKind trap = call(*actor, fresh, handler, delivery);
   if (observer != nullptr) [[unlikely]]
     observer->after(trap, stage_.staged());
+  if (recorder_ != nullptr) recorder_->record(monitor_.current(), *actor, barrier_, trap, stage_.staged());
   trap == TrapKind::none ? barrier_.commit() : barrier_.undo();
   if (observer != nullptr) [[unlikely]]
     observer->settled();

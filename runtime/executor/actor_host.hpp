@@ -30,6 +30,8 @@
 
 namespace lockstep {
 
+class EvidenceRecorder;
+
 class ActorHost {
  public:
   /// Creates the shards assigned to executor `index` by executor_of(). `application` and `monitor` must outlive this
@@ -72,6 +74,12 @@ class ActorHost {
   }
   [[nodiscard]] InvocationObserver* invocation_observer() const { return observer_; }
 
+  /// Sets the recorder of all invocations, which may be null. Call only between batches.
+  void record_to(EvidenceRecorder* evidence) { recorder_ = evidence; }
+  [[nodiscard]] EvidenceRecorder* recorder() const { return recorder_; }
+  /// Returns the invocation that is running.
+  [[nodiscard]] const InvocationInfo& invocation() const { return monitor_.current(); }
+
   /// Sets the sink for Context::log(). Null disables logging.
   void log_to(LogSink* sink) { log_sink_ = sink; }
 
@@ -87,6 +95,7 @@ class ActorHost {
   }
   /// Returns shard `number`, which must belong to this executor.
   [[nodiscard]] Shard& shard(std::uint32_t number) { return *shards_[number]; }
+  [[nodiscard]] Shard& shard_of(const Address& address) { return shard(home_of(address, genesis_.shards).shard); }
   [[nodiscard]] bool owns(std::uint32_t number) const { return shards_[number] != nullptr; }
   /// Returns the ids of this executor's shards in ascending order.
   [[nodiscard]] std::span<const std::uint32_t> owned() const { return owned_; }
@@ -111,6 +120,7 @@ class ActorHost {
   LogSink* log_sink_ = nullptr;
   std::unique_ptr<std::byte[]> log_;  // Uninitialised, so that only the used part takes physical memory.
   InvocationObserver* observer_ = nullptr;
+  EvidenceRecorder* recorder_ = nullptr;
   WriteBarrier barrier_;
   EffectStage stage_;
   TimerIndex timers_;

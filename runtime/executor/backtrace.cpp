@@ -108,6 +108,13 @@ std::string Backtrace::text() const {
   return lines;
 }
 
+std::vector<std::uintptr_t> Backtrace::program_addresses() const {
+  std::vector<std::uintptr_t> addresses;
+  for (std::size_t i = 0; i < count_; ++i)
+    if (is_in_executable(frames_[i].address)) addresses.push_back(frames_[i].address - (i == 0 ? 0 : 1));
+  return addresses;
+}
+
 void Backtrace::print_addresses() const {
   for (const Frame& frame : std::span(frames_).first(count_)) {
     void* const address = reinterpret_cast<void*>(frame.address);  // NOLINT(performance-no-int-to-ptr)

@@ -9,6 +9,7 @@
 #include <cstddef>
 #include <cstdint>
 #include <string>
+#include <vector>
 
 namespace lockstep {
 
@@ -35,6 +36,8 @@ class Backtrace {
   /// Returns the frames, each on a new line: the function, and the source position if there is debug information.
   /// Allocates memory and reads files.
   [[nodiscard]] std::string text() const;
+  /// Returns an address within the current instruction of each frame of the executable, innermost first.
+  [[nodiscard]] std::vector<std::uintptr_t> program_addresses() const;
   /// Writes the frames to stderr as addresses, without allocating.
   void print_addresses() const;
 

@@ -5,6 +5,7 @@
 
 #include "lockstep/detail/assert.hpp"
 #include "runtime/core/frames.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
 
 namespace lockstep {
 namespace {
@@ -55,6 +56,7 @@ bool Executor::step(const BatchView& batch, bool take_snapshot) {
 void Executor::begin(const BatchView& batch) {
   batch_ = *batch.header;
   monitor_.begin_batch(batch_.index);
+  if (host_.recorder() != nullptr) host_.recorder()->begin_batch(batch_.index);
   records_ = RecordCursor(batch.payload);
   batch_round_ = 0;
   due_.clear();
@@ -273,6 +275,7 @@ bool Executor::checkpoint() {
 
 void Executor::finish() {
   monitor_.end_batch();
+  if (host_.recorder() != nullptr) host_.recorder()->end_batch();
   phase_ = Phase::idle;
   executed_ns_ = batch_.last_time_ns;
   executed_seq_ = batch_.first_seq - 1 + batch_.record_count;

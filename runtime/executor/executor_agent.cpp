@@ -3,9 +3,12 @@
 
 #include <algorithm>
 
+#include "runtime/executor/evidence_recorder.hpp"
+
 namespace lockstep {
 
 int ExecutorAgent::do_work(const Now& now) {
+  if (EvidenceRecorder* const recorder = executor_.host().recorder()) recorder->poll();
   int done = executor_.serve_queries() + executor_.capture();
   const std::uint64_t committed = pool_.committed().read();
   for (int batches = 0; batches < batches_per_poll && executed_ < committed; ++batches) {

@@ -58,6 +58,7 @@ class InvocationMonitor {
     std::atomic_signal_fence(std::memory_order_seq_cst);
     marker_.step();
   }
+  [[nodiscard]] const InvocationInfo& current() const { return marker_.invocation; }
   /// Records whether the current invocation is running the constructor or start() of a new actor.
   void set_starting(bool is_starting) { marker_.invocation.is_starting = is_starting ? 1 : 0; }
 

@@ -90,6 +90,10 @@ class Shard {
 
   /// Returns the digest of the shard's state. Call only between handlers.
   [[nodiscard]] Digest state_digest() { return memory_.digest(); }
+  /// Returns true if a page of an existing actor is unchanged since the last state_digest() call.
+  [[nodiscard]] bool matches_hash(const Address& address, std::uint64_t page) const {
+    return memory_.matches_hash(own_arenas + directory_.find(address, address_hash(address)).value(), page);
+  }
 
  private:
   struct ActorMessageHeader {  // Locates the messages deferred to the next batch. Stored first in their arena.

@@ -100,16 +100,28 @@ void ShardMemory::mark_dirty(std::uint32_t index, std::uint64_t page) {
 Digest ShardMemory::digest(std::vector<std::uint32_t>* changed) {
   return tree_.update(slots_.size(), [this, changed](std::uint64_t index) {
     if (changed != nullptr) changed->push_back(static_cast<std::uint32_t>(index));
-    return hash(slots_[index]);
+    return hash(slots_[index], index < internal_.size() ? nullptr : hash_observer_);
   });
 }
 
-Digest ShardMemory::hash(Slot& slot) {
+Digest ShardMemory::hash(Slot& slot, HashObserver* observer) {
   const std::span<const std::byte> bytes = image_at(slot.buffer.data());
   slot.dirty = 0;
-  if (!slot.pages) return xxh3_128(bytes);
-  return slot.pages->update(page_count(bytes.size()),
-                            [&bytes](std::uint64_t page) { return hash_page(image_page(bytes, page)); });
+  const auto hash_leaf = [&bytes, observer](std::uint64_t page) {
+    const Digest leaf = hash_page(image_page(bytes, page));
+    if (observer != nullptr) observer->on_page_hashed(bytes, page, leaf);
+    return leaf;
+  };
+  const Digest root = slot.pages ? slot.pages->update(page_count(bytes.size()), hash_leaf) : hash_leaf(0);
+  if (observer != nullptr) observer->on_image_hashed(bytes, root);
+  return root;
+}
+
+bool ShardMemory::matches_hash(std::uint32_t index, std::uint64_t page) const {
+  const Slot& slot = slots_[index];
+  const std::span<const Digest> leaves = slot.pages ? slot.pages->leaves() : tree_.leaves();
+  const std::uint64_t leaf = slot.pages ? page : index;
+  return leaf < leaves.size() && leaves[leaf] == xxh3_128(image_page(image(index), page));
 }
 
 }  // namespace lockstep

@@ -52,6 +52,16 @@ class MemoryObserver {
   ~MemoryObserver() = default;
 };
 
+/// Receives the hashes that ShardMemory::digest() computes for each actor: first the pages, then the whole image.
+class HashObserver {
+ public:
+  virtual void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, const Digest& hash) = 0;
+  virtual void on_image_hashed(std::span<const std::byte> image, const Digest& hash) = 0;
+
+ protected:
+  ~HashObserver() = default;
+};
+
 class ShardMemory final : private ArenaOwner {
  public:
   /// `limit_bytes` limits the total image size of the actors' arenas.
@@ -90,8 +100,11 @@ class ShardMemory final : private ArenaOwner {
   [[nodiscard]] Digest digest(std::vector<std::uint32_t>* changed = nullptr);
   /// Returns the digest of each arena as of the last digest() call.
   [[nodiscard]] std::span<const Digest> arena_digests() const { return tree_.leaves(); }
+  /// Hashes a page again, and returns true if the page is unchanged since the last digest() call.
+  [[nodiscard]] bool matches_hash(std::uint32_t index, std::uint64_t page) const;
 
-  /// Sets the observer, which may be null.
+  /// These functions set an observer, which may be null.
+  void observe_hashes(HashObserver* observer) { hash_observer_ = observer; }
   void observe(MemoryObserver* observer) { observer_ = observer; }
 
  private:
@@ -110,7 +123,7 @@ class ShardMemory final : private ArenaOwner {
   }
   ArenaMemory append(std::uint64_t capacity_bytes, std::uint64_t bytes);
   static void reserve(Slot& slot, std::uint64_t bytes);
-  [[nodiscard]] static Digest hash(Slot& slot);
+  [[nodiscard]] static Digest hash(Slot& slot, HashObserver* observer);
 
   WriteBarrier& barrier_;
   MemoryQuota quota_;
@@ -119,6 +132,7 @@ class ShardMemory final : private ArenaOwner {
   std::deque<Slot> slots_;
   HashTree tree_;
   MemoryObserver* observer_ = nullptr;
+  HashObserver* hash_observer_ = nullptr;
 };
 
 }  // namespace lockstep

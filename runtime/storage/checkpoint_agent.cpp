@@ -33,19 +33,22 @@ int CheckpointAgent::do_work(const Now&) {
   while (const auto checkpoint = collector_.poll()) {
     ++taken;
     remember(*checkpoint);
-    if (listener_) listener_(*checkpoint);
-    if (log_failed_) continue;
-    const bool is_durable = durable_ != nullptr && checkpoint->batch <= durable_->read();
-    if (const auto written = log_.append(hash_entry(*checkpoint, HashKind::checkpoint, is_durable)); !written) {
-      // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
-      // would look like a checkpoint that was never taken.
-      log_failed_ = true;
-      log(LogLevel::error, "node",
-          "cannot write the hash log; it is disabled until a restart rebuilds the missing entries: {}",
-          written.error().message);
-    }
+    if (!log_failed_) append(*checkpoint);
+    if (listener_) listener_(*checkpoint);  // May start a divergence bundle, which copies the hash log.
   }
   return taken;
+}
+
+void CheckpointAgent::append(const Checkpoint& checkpoint) {
+  const bool is_durable = durable_ != nullptr && checkpoint.batch <= durable_->read();
+  if (const auto written = log_.append(hash_entry(checkpoint, HashKind::checkpoint, is_durable)); !written) {
+    // The hash log can be rebuilt from the journal, so the node keeps running. Appends do not resume, because a gap
+    // would look like a checkpoint that was never taken.
+    log_failed_ = true;
+    log(LogLevel::error, "node",
+        "cannot write the hash log; it is disabled until a restart rebuilds the missing entries: {}",
+        written.error().message);
+  }
 }
 
 void CheckpointAgent::remember(const Checkpoint& checkpoint) {

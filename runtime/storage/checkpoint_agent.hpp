@@ -52,6 +52,8 @@ class CheckpointAgent final : public Agent {
   [[nodiscard]] std::optional<Checkpoint> find(std::uint64_t batch) const;
 
  private:
+  void append(const Checkpoint& checkpoint);
+
   CheckpointCollector& collector_;
   HashLog& log_;
   const SharedCursor* durable_;                      // Last batch synced to the local journal; may be null.

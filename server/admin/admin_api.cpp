@@ -7,6 +7,7 @@
 
 #include "base/json_text.hpp"
 #include "base/metrics.hpp"
+#include "replay/divergence/actor_hashes.hpp"
 #include "replay/hash_response.hpp"
 #include "runtime/cluster/member_metrics.hpp"
 #include "runtime/core/frames.hpp"
@@ -175,6 +176,9 @@ AdminHandlers AdminApi::handlers() const {
                     .status = [*this] { return status(); },
                     .hash = [*this] { return hashes(); },
                     .snapshot = [*this](bool request) { return snapshot(request); }};
+  all.actor_hashes = [data = env_.config.data](std::uint64_t after, std::uint64_t last) {
+    return print_actor_hashes(read_actor_hashes(data, {after, last}));
+  };
   if (auto* const member = log_.member())
     all.cluster = [member](const std::string& verb, const std::map<std::string, std::string>& parameters) {
       return verb == "skip" ? cluster::handle_skip_request(*member->replicator(), parameters)

@@ -7,6 +7,7 @@
 #include <string_view>
 #include <utility>
 
+#include "base/decimal.hpp"
 #include "runtime/io/sockets.hpp"
 
 namespace lockstep {
@@ -28,11 +29,22 @@ HttpResponse change_membership(const ClusterHandler& handler, const HttpRequest&
   return json_response(handler(verb, parameters));
 }
 
+HttpResponse get_actor_hashes(const AdminHandlers& handlers, const HttpRequest& request) {
+  std::map<std::string, std::string> parameters(request.query.begin(), request.query.end());
+  const auto after = parse_decimal<std::uint64_t>(parameters["after"]);
+  const auto last = parse_decimal<std::uint64_t>(parameters["last"]);
+  if (!after || !last || request.query.size() != 2)
+    return {400, "/hash/actors takes the batch indexes 'after' and 'last'\n"};
+  return json_response(handlers.actor_hashes(*after, *last));
+}
+
 HttpResponse route_request(const AdminHandlers& handlers, const HttpRequest& request) {
   if (std::ranges::count(http_methods, request.method) == 0) return {400};
   const std::string& path = request.path;
   const bool is_post = request.method == "POST";
   if (is_post && path.starts_with(cluster_prefix)) return change_membership(handlers.cluster, request);
+  if (request.method == "GET" && path == "/hash/actors" && handlers.actor_hashes)
+    return get_actor_hashes(handlers, request);
   // Reject unsupported parameters so that callers do not assume they took effect. /metrics is exempt because a scraper
   // may send the same parameters to every target.
   if (!request.query.empty() && path != "/metrics")

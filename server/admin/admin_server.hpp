@@ -29,6 +29,8 @@ struct AdminHandlers {
   std::function<std::string()> hash;
   std::function<std::string(bool request)> snapshot;  ///< Returns snapshot status; `request` also starts a snapshot.
   ClusterHandler cluster = {};                        ///< Serves /cluster. If empty, /cluster returns 404.
+  /// Serves /hash/actors?after=BATCH&last=BATCH.
+  std::function<std::string(std::uint64_t after, std::uint64_t last)> actor_hashes = {};
 };
 
 class AdminServer {

@@ -9,12 +9,14 @@ Each `$ command` runs in bash, with the given programs on PATH. The expected out
 import argparse
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
 from pathlib import Path
 
 from support import record_corpus
+from divergence_demo import make_bundles
 
 GUIDE = Path(__file__).resolve().parents[2] / "docs/guides/debugging.md"
 SECTION = re.compile(r"^(?=## )", re.MULTILINE)
@@ -26,6 +28,7 @@ FIXTURES = {
     "data": lambda: subprocess.run(["sample_journal", "data"], check=True),
     "fees": lambda: record_corpus("corpus", "fees", ["Fee"], rounds=3),
     "suspect": lambda: record_corpus("corpus", "suspect", ["Control", "AddressOrder"]),
+    "node1": lambda: make_bundles("node1", "node3"),
 }
 
 
@@ -55,6 +58,8 @@ def check_section(section, results):
             print(f"$ {command}\n--- the guide shows\n{expected}--- the command printed\n{output}")
         return found[0] if results[-1] else f"$ {command}\n{output}"
 
+    if "$ cards " in section and not shutil.which("cards"):  # A build without cluster support omits the program.
+        return section
     return BLOCK.sub(lambda block: COMMAND.sub(check_command, block[0]), section)
 
 

@@ -123,9 +123,6 @@ def main():
     parser.add_argument("build", type=os.path.abspath)
     parser.add_argument("--requests", type=request_count, default=1_000_000)
     options = parser.parse_args()
-    sys.stdout.reconfigure(line_buffering=True)
-    for each in stop_signals:
-        signal.signal(each, exit_on_signal)
     bank, lockstep = f"{options.build}/examples/bank/bank", f"{options.build}/tools/lockstep"
     # The data goes into the build directory because /tmp may be a tmpfs, where syncs cost nothing.
     with (tempfile.TemporaryDirectory(prefix="demo-", dir=options.build) as work,
@@ -140,7 +137,15 @@ def main():
     print("Next, write an actor (docs/guides/first-application.md) or run a cluster (docs/guides/operations.md).")
 
 
-try:
-    main()
-except (AssertionError, subprocess.SubprocessError, OSError) as failure:
-    sys.exit(f"FAIL: {failure}")
+def run_demo(demo):
+    sys.stdout.reconfigure(line_buffering=True)
+    for each in stop_signals:
+        signal.signal(each, exit_on_signal)
+    try:
+        demo()
+    except (AssertionError, subprocess.SubprocessError, OSError) as failure:
+        sys.exit(f"FAIL: {failure}")
+
+
+if __name__ == "__main__":
+    run_demo(main)

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 # Tests of whole programs over real sockets and files. Each uses its own ports and directories, so they run in parallel.
 subdir('bank_clients')
+subdir('cards')
 subdir('echo')
 subdir('poison')
 alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
+alias_target('divergence_demo', cards)
 end_to_end = {
   'actor_log': [poison],
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],
-  'debugging_guide': [bank, corpus, corpus_second, lockstep, sample_journal],
+  'debugging_guide': [bank, corpus, corpus_second, lockstep, sample_journal, get_option('cluster') ? cards : []],
   'full_disk': [poison],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
@@ -27,6 +29,7 @@ end_to_end = {
 }
 if get_option('cluster')
   end_to_end += {
+    'bisect': [cards, bank],
     'certificates': [bank, lockstep, exactly_once_client],
     'cluster': [bank, lockstep, exactly_once_client],
     'membership': [bank, lockstep, exactly_once_client],
@@ -45,6 +48,10 @@ foreach name, programs : end_to_end
     priority: name in long_tests ? 10 : 0)
 endforeach
 
+if get_option('cluster')
+  test('divergence_demo', python, args: [files('divergence_demo.py'), meson.project_build_root()], depends: cards,
+    suite: 'end_to_end', timeout: 300)
+endif
 test('linearizable', python, args: files('linearizable_test.py'), suite: 'end_to_end')
 # One round for each of seven faults; ./dev torture runs all faults. The long election timeout tolerates a loaded machine.
 if get_option('cluster')

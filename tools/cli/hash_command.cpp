@@ -16,12 +16,14 @@
 #include "journal/format/hard_state.hpp"
 #include "journal/format/hash_log.hpp"
 #include "journal/snapshot/snapshots.hpp"
+#include "replay/divergence/actor_hashes.hpp"
 #include "replay/hash_compare.hpp"
 #include "replay/hash_response.hpp"
 #include "replay/replay.hpp"
 #include "runtime/core/genesis.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 #include "server/admin/admin_client.hpp"
+#include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 
 namespace lockstep {
@@ -113,6 +115,62 @@ HashSource load_from_node(const std::string& name, const io::Endpoint& admin, in
   return source;
 }
 
+Result<ActorHashes> load_actor_hashes(const std::string& source, const BatchRange& range, int timeout_ms) {
+  const auto admin = parse_admin_address(source);
+  if (!admin) return read_actor_hashes(source, range);
+  return parse_actor_hashes(LOCKSTEP_TRY(
+      admin_get(*admin, fmt::format("/hash/actors?after={}&last={}", range.after, range.last), timeout_ms)));
+}
+
+/// The actors in which two sources differ at the first differing checkpoint.
+struct ActorComparison {
+  std::array<std::string, 2> sources;
+  Result<std::vector<DifferingActor>> actors;
+};
+
+ActorComparison compare_actors(const std::string& one, const std::string& other, const BatchRange& range,
+                               int timeout_ms) {
+  const auto left = load_actor_hashes(one, range, timeout_ms);
+  const auto right = load_actor_hashes(other, range, timeout_ms);
+  if (left && right) return {{one, other}, differing_actors(*left, *right)};
+  if (auto actors = differing_actors_in_snapshots(one, other, range.last)) return {{one, other}, std::move(actors)};
+  return {{one, other}, std::unexpected(left ? right.error() : left.error())};
+}
+
+/// Compares the first source with one source for each other state.
+std::vector<ActorComparison> compare_actors(const std::vector<HashSource>& sources, const HashVerdict& verdict,
+                                            int timeout_ms) {
+  const BatchRange range{verdict.last_equal_batch, verdict.first_different_batch};
+  std::vector<ActorComparison> comparisons;
+  std::vector<Checkpoint> seen;
+  std::string first;
+  for (const HashSource& source : sources) {
+    const auto at = std::ranges::find(source.checkpoints, range.last, &Checkpoint::batch);
+    if (at == source.checkpoints.end() || std::ranges::count(seen, *at) != 0) continue;
+    if (seen.empty()) {
+      first = source.name;
+    } else {
+      comparisons.push_back(compare_actors(first, source.name, range, timeout_ms));
+    }
+    seen.push_back(*at);
+  }
+  return comparisons;
+}
+
+void print_actor_comparison(const ActorComparison& comparison) {
+  const auto& [one, other] = comparison.sources;
+  const auto& actors = comparison.actors;
+  fmt::print("actors that differ between {} and {}: {}\n", one, other,
+             !actors           ? "unknown, because " + actors.error().message
+             : actors->empty() ? "none found"
+                               : summarize_actors(*actors));
+  const auto directory = [](const std::string& source, const char* placeholder) {
+    return parse_admin_address(source) ? placeholder : shell_word(source);
+  };
+  fmt::print("Next, run the nodes' program with: replay bisect {} {}\n", directory(one, "BUNDLE_A"),
+             directory(other, "BUNDLE_B"));
+}
+
 std::string_view verdict_name(HashVerdict::Kind kind) {
   switch (kind) {
     case HashVerdict::Kind::equal:
@@ -163,13 +221,17 @@ void add_checkpoint(nlohmann::json& object, const Checkpoint& at) {
   object["chain"] = at.chain.hex();
 }
 
-void print_json(const std::vector<HashSource>& sources, const HashVerdict& verdict) {
+void print_json(const std::vector<HashSource>& sources, const HashVerdict& verdict,
+                const std::vector<ActorComparison>& comparisons) {
   nlohmann::json out{{"schema", "lockstep.hash.compare/1"},
                      {"verdict", verdict_name(verdict.kind)},
                      {"batch", verdict.batch},
                      {"sources", nlohmann::json::array()}};
   if (verdict.kind == HashVerdict::Kind::diverged)
     out["since"] = {verdict.last_equal_batch, verdict.first_different_batch};
+  for (const auto& [pair, actors] : comparisons)
+    out["differences"].push_back(actors ? nlohmann::json{{"sources", pair}, {"actors", *actors}}
+                                        : nlohmann::json{{"sources", pair}, {"error", actors.error().message}});
   if (!verdict.reason.empty()) out["reason"] = verdict.reason;
   for (std::size_t i = 0; i < sources.size(); ++i) {
     nlohmann::json source{{"name", sources[i].name}};
@@ -227,10 +289,12 @@ ExitCode hash_compare_command(const HashCompareOptions& options) {
   sources.reserve(options.sources.size());
   for (const std::string& name : options.sources) sources.push_back(load_hash_source(name, options.timeout_ms));
   const HashVerdict verdict = compare_hashes(sources, options.at_batch);
+  const auto comparisons = compare_actors(sources, verdict, options.timeout_ms);
   if (options.json) {
-    print_json(sources, verdict);
+    print_json(sources, verdict, comparisons);
   } else {
     print_text(sources, verdict);
+    for (const ActorComparison& comparison : comparisons) print_actor_comparison(comparison);
   }
   switch (verdict.kind) {
     case HashVerdict::Kind::equal:

@@ -11,6 +11,7 @@
 #include "journal/disk/posix_disk.hpp"
 #include "replay/history/parallel_replay.hpp"
 #include "runtime/executor/crash_handler.hpp"
+#include "tools/cli/bisect_command.hpp"
 #include "tools/cli/blame_command.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
@@ -182,6 +183,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_trace(group, application);
   add_blame(group, application);
   add_replay_diff(group, application);
+  add_bisect(group, application);
 }
 
 }  // namespace lockstep

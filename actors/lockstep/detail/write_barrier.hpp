@@ -51,6 +51,26 @@ class WriteBarrier {
   /// Sets the observer of all arenas that use this barrier. It may be null. Call only between handlers.
   void observe_writes(WriteObserver* observer) { observer_ = observer; }
 
+  /// Calls visit(offset, bytes, old) for each range in the undo log, newest first. `old` is null if the range was zero.
+  /// This function and the next two require a step that has written to exactly one arena.
+  template <class Visit>
+  void for_each_saved(Visit&& visit) const {
+    for (const std::byte* at = top_; at != reinterpret_cast<const std::byte*>(last_enter_);) {
+      const Trailer entry = *std::launder(reinterpret_cast<const Trailer*>(at - sizeof(Trailer)));
+      at -= sizeof(Trailer) + (std::size_t{entry.payload} << 4);
+      if (entry.kind == Kind::write) visit(std::uint64_t{entry.at} << 4, std::size_t{entry.payload} << 4, at);
+      if (entry.kind == Kind::zero) visit(std::uint64_t{entry.at} << 4, std::size_t{entry.zeros} << 4, nullptr);
+    }
+  }
+  /// Returns the size of the arena's image before the step.
+  [[nodiscard]] std::uint64_t old_image_bytes() const { return last_enter_->high_water_bytes; }
+  /// Returns the `old` of the oldest range, which Arena::begin_step() saves.
+  [[nodiscard]] const std::byte* oldest_saved() const {
+    return begin_ + (sizeof(Enter) + 15) / 16 * 16 + sizeof(Trailer);
+  }
+  /// Returns true if commit() will free blocks. The undo log does not list those writes.
+  [[nodiscard]] bool has_disposals() const { return last_disposal_ != nullptr; }
+
  private:
   friend class Arena;
   friend class FinalStep;

@@ -84,6 +84,18 @@ void CheckpointAgreement::update_diverged(std::uint64_t number, const Batch& bat
   }
 }
 
+consensus::NodeId CheckpointAgreement::differing_peer(std::uint64_t number) const {
+  const auto found = batches_.find(number);
+  if (found == batches_.end()) return 0;
+  const Batch& batch = found->second;
+  const auto own = batch.by_node.find(self_);
+  std::pair<std::size_t, consensus::NodeId> best;
+  for (const auto& [node, checkpoint] : batch.by_node)
+    if (own == batch.by_node.end() || !is_same(checkpoint, own->second))
+      best = std::max(best, {count_equal(batch, checkpoint), node});
+  return best.second;
+}
+
 std::string CheckpointAgreement::describe(std::uint64_t number) const {
   std::string text;
   const auto found = batches_.find(number);

@@ -62,6 +62,8 @@ class CheckpointAgreement {
   [[nodiscard]] std::uint64_t agreed_batch() const { return agreed_batch_; }
   /// Returns the peers whose state differs from the majority's, each with the batch index of its latest mismatch.
   [[nodiscard]] const std::map<consensus::NodeId, std::uint64_t>& differing() const { return differing_; }
+  /// Returns the peer with the most common hashes at `batch` among the peers that differ from this member, or 0.
+  [[nodiscard]] consensus::NodeId differing_peer(std::uint64_t batch) const;
   /// Formats the checkpoints reported for `batch`, one line per member.
   [[nodiscard]] std::string describe(std::uint64_t batch) const;
 

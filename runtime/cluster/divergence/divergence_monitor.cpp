@@ -28,6 +28,7 @@ void DivergenceMonitor::on_checkpoint(consensus::NodeId peer, const Checkpoint& 
 
 void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
   if (fenced_) return;
+  raise_alarm(verdict);
   switch (verdict.kind) {
     case Agreement::pending:
     case Agreement::agreed:
@@ -47,12 +48,20 @@ void DivergenceMonitor::handle_verdict(const AgreementVerdict& verdict) {
       !written)
     log(LogLevel::error, "cluster", "{}", written.error().message);
   parts_.state.fail_with(
-      {ErrorCode::diverged,
-       fmt::format(
-           "no majority of members agreed on the state at batch {} (hashes in {}/{}); "
-           "compare their directories with 'lockstep hash compare', run 'replay verify --checked', fix the cause, then "
-           "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
-           verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
+      {ErrorCode::diverged, fmt::format("no majority of members agreed on the state at batch {} (hashes in {}/{}); "
+                                        "run 'replay bisect' on the bundles of two members, fix the cause, then "
+                                        "run 'lockstep cluster unfence --data {}' on each member and restart it:\n{}",
+                                        verdict.batch, parts_.directory, evidence_name, parts_.directory, known)});
+}
+
+void DivergenceMonitor::raise_alarm(const AgreementVerdict& verdict) {
+  const CheckpointAgreement& agreement = parts_.agreement;
+  std::erase_if(reported_, [&](consensus::NodeId peer) { return !agreement.differing().contains(peer); });
+  if (!listener_ || verdict.kind == Agreement::pending || verdict.kind == Agreement::agreed) return;
+  const bool is_in_majority = verdict.kind == Agreement::other_differs;
+  if (is_in_majority && !reported_.insert(verdict.node).second) return;
+  listener_({verdict.batch, agreement.agreed_batch(),
+             is_in_majority ? verdict.node : agreement.differing_peer(verdict.batch), is_in_majority});
 }
 
 /// Stops this member from executing or leading because its state differs. Records this in a marker file first.
@@ -67,7 +76,7 @@ void DivergenceMonitor::fence(const AgreementVerdict& verdict) {
                      verdict.batch, written.error().message)});
   log(LogLevel::error, "cluster",
       "this member diverged from the majority at batch {} (seq {}) and is fenced: it stores the log and votes, but "
-      "does not execute (hashes in {}/{}); run 'replay verify --checked', fix the cause, stop this member, run "
+      "does not execute (hashes in {}/{}); run 'replay bisect', fix the cause, stop this member, run "
       "'lockstep cluster unfence --data {}' "
       "and restart it:\n{}",
       verdict.batch, verdict.majority->seq, parts_.directory, evidence_name, parts_.directory, known);

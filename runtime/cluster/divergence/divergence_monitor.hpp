@@ -7,8 +7,11 @@
 /// Runs on the replicator's thread.
 
 #include <cstdint>
+#include <functional>
 #include <optional>
+#include <set>
 #include <string>
+#include <utility>
 
 #include "consensus/engine.hpp"
 #include "journal/disk/disk.hpp"
@@ -18,6 +21,15 @@
 #include "runtime/cluster/transport/peer_mesh.hpp"
 
 namespace lockstep::cluster {
+
+/// Reports that the hashes of this member and of `peer` differ after `batch`.
+struct DivergenceAlarm {
+  std::uint64_t batch = 0;
+  std::uint64_t agreed_batch = 0;  ///< Last batch at which this member matched the majority, or 0.
+  consensus::NodeId peer = 0;
+  bool is_in_majority = false;
+};
+using DivergenceListener = std::function<void(const DivergenceAlarm&)>;
 
 class DivergenceMonitor final : public CheckpointHandler {
  public:
@@ -33,6 +45,7 @@ class DivergenceMonitor final : public CheckpointHandler {
 
   explicit DivergenceMonitor(const Parts& parts) : parts_(parts) {}
 
+  void set_listener(DivergenceListener listener) { listener_ = std::move(listener); }
   /// Broadcasts this member's state hashes and compares them with those of peers.
   void take_checkpoint(const Checkpoint& checkpoint);
   /// If this member's state differs from the majority's, requests a restart after which it no longer applies the log.
@@ -47,11 +60,14 @@ class DivergenceMonitor final : public CheckpointHandler {
   void on_handshake_done(consensus::NodeId peer, bool is_log_only) override;
   void on_checkpoint(consensus::NodeId peer, const Checkpoint& checkpoint) override;
   void handle_verdict(const AgreementVerdict& verdict);
+  void raise_alarm(const AgreementVerdict& verdict);
   void fence(const AgreementVerdict& verdict);
 
   Parts parts_;
   std::optional<Checkpoint> newest_checkpoint_;  ///< This member's latest state hashes.
   bool fenced_ = false;
+  DivergenceListener listener_;
+  std::set<consensus::NodeId> reported_;  ///< Peers that raised an alarm and have not matched the majority since.
 };
 
 }  // namespace lockstep::cluster

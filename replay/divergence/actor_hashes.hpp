@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Finds the actors that differ between two nodes, without actor code. Blocking and read-only.
+
+#include <map>
+#include <nlohmann/json_fwd.hpp>
+#include <string>
+#include <vector>
+
+#include "replay/divergence/evidence.hpp"
+#include "replay/history/data_directory.hpp"
+
+namespace lockstep {
+
+struct ActorHash {
+  Address address = {};
+  std::uint64_t state = 0;  ///< 0 if the actor was not hashed, or has stopped.
+  std::uint64_t effects =
+      0;  ///< Covers the replies, messages and traps of each invocation. 0 if there was no invocation.
+};
+/// Maps a name such as `bank.Branch/3` to the actor's hashes.
+using ActorHashes = std::map<std::string, ActorHash>;
+
+/// Returns the hashes of the actors that ran in `range`, as of its end, which must be a checkpoint.
+[[nodiscard]] ActorHashes actor_hashes(const DataDirectory& names, const Evidence& evidence, const BatchRange& range);
+/// Like actor_hashes(), for a bundle or data directory. Fails with `incomplete` if no evidence covers the range.
+[[nodiscard]] Result<ActorHashes> read_actor_hashes(const std::string& directory, const BatchRange& range);
+
+/// These functions encode and decode the response to GET /hash/actors, which omits the addresses.
+[[nodiscard]] std::string print_actor_hashes(const Result<ActorHashes>& hashes);
+[[nodiscard]] Result<ActorHashes> parse_actor_hashes(const std::string& body);
+
+struct DifferingActor {
+  std::string name;
+  Address address;
+  bool state = false;
+  bool effects = false;
+};
+void to_json(nlohmann::json& out, const DifferingActor& actor);
+/// Returns text such as "bank.Branch/3 (state), bank.Branch/4 (effects)", with at most ten actors.
+[[nodiscard]] std::string summarize_actors(const std::vector<DifferingActor>& actors);
+
+[[nodiscard]] std::vector<DifferingActor> differing_actors(const ActorHashes& one, ActorHashes other);
+/// Compares the first snapshot at or after `batch` that both directories have. Fails with `incomplete` without one.
+[[nodiscard]] Result<std::vector<DifferingActor>> differing_actors_in_snapshots(const std::string& one,
+                                                                                const std::string& other,
+                                                                                std::uint64_t batch);
+
+}  // namespace lockstep

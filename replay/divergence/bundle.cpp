@@ -1,0 +1,146 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "replay/divergence/bundle.hpp"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <filesystem>
+#include <map>
+
+#include "journal/disk/file_copy.hpp"
+#include "journal/disk/owned_file.hpp"
+#include "journal/disk/posix_disk.hpp"
+#include "journal/format/directory.hpp"
+#include "journal/format/hard_state.hpp"
+#include "journal/repair/slice.hpp"
+#include "journal/snapshot/snapshots.hpp"
+#include "replay/history/data_directory.hpp"
+
+namespace lockstep {
+namespace {
+
+constexpr std::string_view bundle_prefix = "bundle-";
+
+/// Returns a name such as "bundle-812-node2", for a divergence that was detected after `batch`.
+std::string bundle_name(std::uint64_t batch, std::uint64_t node) {
+  return fmt::format("{}{}-node{}", bundle_prefix, batch, node);
+}
+
+std::string evidence_path(const std::string& bundle) {
+  return bundle + "/evidence";
+}
+
+/// Returns the paths of the bundles in a data directory, by batch. Ignores archives such as "bundle-8-node2.tar".
+Result<std::multimap<std::uint64_t, std::string>> list_bundles(Disk& disk, const std::string& data) {
+  const auto names = LOCKSTEP_TRY(disk.list(data));
+  std::multimap<std::uint64_t, std::string> bundles;
+  const auto node = LOCKSTEP_TRY(load_hard_state(disk, data)).replica_id;
+  for (const std::string& name : names) {
+    if (!name.starts_with(bundle_prefix)) continue;
+    const std::string rest = name.substr(bundle_prefix.size());
+    const auto batch = parse_decimal<std::uint64_t>(rest.substr(0, rest.find('-')));
+    if (batch && name == bundle_name(*batch, node)) bundles.emplace(*batch, data + "/" + name);
+  }
+  return bundles;
+}
+
+/// Keeps a bundle from filling the disk of a member that still serves.
+Result<void> require_free_space(const std::string& data, std::uint64_t bytes) {
+  constexpr std::uint64_t reserve_bytes = 256U << 20U;
+  std::error_code error;
+  if (std::filesystem::space(data, error).available >= bytes + reserve_bytes) return {};
+  return fail(ErrorCode::full, fmt::format("{} has less than {} MiB free", data, (bytes + reserve_bytes) >> 20U));
+}
+
+/// Returns the total size of the segments after a snapshot, or of all segments if `snapshot` is 0.
+Result<std::uint64_t> journal_bytes_after(Disk& disk, const std::string& data, std::uint64_t snapshot) {
+  std::vector<std::uint64_t> segments = LOCKSTEP_TRY(list_journal(disk, data)).segments;
+  if (snapshot != 0) {
+    const auto reader = LOCKSTEP_TRY(SnapshotReader::open(disk, data + "/" + snapshot_name(snapshot)));
+    segments = LOCKSTEP_TRY(segments_after_snapshot(disk, data, reader.header()));
+  }
+  std::uint64_t total = 0;
+  for (const std::uint64_t id : segments) {
+    std::error_code error;
+    const std::uint64_t bytes = std::filesystem::file_size(data + "/" + segment_name(id), error);
+    if (!error) total += bytes;
+  }
+  return total;
+}
+
+Result<std::uint64_t> link_snapshot(Disk& disk, const SliceRequest& request, std::uint64_t index) {
+  const std::string name = snapshot_name(index);
+  std::error_code error;
+  std::filesystem::create_hard_link(request.from + "/" + name, request.to + "/" + name, error);
+  if (error) LOCKSTEP_TRY(copy_file(disk, request.from + "/" + name, request.to, name));
+  return index;
+}
+
+Result<Slice> cut_bundle(Disk& disk, SliceRequest request, std::uint64_t batch, const Evidence& evidence) {
+  const auto source = LOCKSTEP_TRY(DataDirectory::open(disk, request.from));
+  // A member records a snapshot in its hard state only after the majority has confirmed the snapshot's hashes.
+  const std::uint64_t agreed = LOCKSTEP_TRY(load_hard_state(disk, request.from)).snapshot_index;
+  std::uint64_t start = source.first().batch;
+  for (const Position& snapshot : source.snapshots())
+    if (snapshot.batch <= agreed && snapshot.batch < batch) start = snapshot.batch;
+  const std::uint64_t bytes = LOCKSTEP_TRY(journal_bytes_after(disk, request.from, start));
+  LOCKSTEP_TRY(require_free_space(request.from, bytes + evidence.bytes().size()));
+  request.last_seq = LOCKSTEP_TRY(source.after_batch(std::min(evidence.header().last_batch, source.last().batch))).seq;
+  if (start != 0) request.write_snapshot = [&] { return link_snapshot(disk, request, start); };
+  return cut_slice(disk, request);
+}
+
+Result<void> write_evidence_file(Disk& disk, const std::string& bundle, const Evidence& evidence) {
+  LOCKSTEP_TRY(disk.make_directory(bundle));
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, evidence_path(bundle), OpenMode::append));
+  LOCKSTEP_TRY(disk.write(file.id(), 0, evidence.bytes()));
+  LOCKSTEP_TRY(disk.sync(file.id()));
+  return disk.sync_directory(bundle);
+}
+
+Result<std::optional<Evidence>> read_evidence_file(Disk& disk, const std::string& bundle) {
+  const std::string path = evidence_path(bundle);
+  if (std::error_code error; !std::filesystem::exists(path, error) && !error) return std::nullopt;
+  const auto file = LOCKSTEP_TRY(OwnedFile::open(disk, path, OpenMode::read));
+  std::vector<std::byte> bytes(LOCKSTEP_TRY(disk.size(file.id())));
+  LOCKSTEP_TRY(disk.read(file.id(), 0, bytes));
+  auto evidence = Evidence::decode(std::move(bytes));
+  if (evidence) return std::move(*evidence);
+  return fail(
+      evidence.error().code,
+      fmt::format(
+          "cannot read {}: {}; copy the bundle again, or remove this file to use only the bundle's journal and hashes",
+          path, evidence.error().message));
+}
+
+}  // namespace
+
+Result<std::string> save_bundle(const std::string& data, std::uint64_t batch, const Evidence& evidence) {
+  PosixDisk disk;
+  std::string path = data + "/" + bundle_name(batch, evidence.header().node);
+  const std::string unfinished = data + "/unfinished-bundle";
+  std::error_code ignored;  // A directory that remains makes a later step fail.
+  std::filesystem::remove_all(unfinished, ignored);
+  for (auto older = LOCKSTEP_TRY(list_bundles(disk, data)); older.size() > 1; older.erase(older.begin()))
+    std::filesystem::remove_all(older.begin()->second, ignored);
+  LOCKSTEP_TRY(require_free_space(data, evidence.bytes().size()));
+  const auto slice = cut_bundle(disk, {.from = data, .to = unfinished}, batch, evidence);
+  LOCKSTEP_TRY(write_evidence_file(disk, unfinished, evidence));
+  std::filesystem::remove_all(path, ignored);
+  LOCKSTEP_TRY(disk.rename(unfinished, path));
+  LOCKSTEP_TRY(disk.sync_directory(data));
+  if (!slice) return std::unexpected(slice.error());
+  return path;
+}
+
+Result<std::optional<Evidence>> read_bundle_evidence(const std::string& directory, std::uint64_t batch) {
+  PosixDisk disk;
+  const auto bundles = LOCKSTEP_TRY(list_bundles(disk, directory));
+  for (const auto& [detected, bundle] : bundles) {
+    auto evidence = LOCKSTEP_TRY(read_evidence_file(disk, bundle));
+    if (evidence && evidence->header().last_batch >= batch) return evidence;
+  }
+  return read_evidence_file(disk, directory);
+}
+
+}  // namespace lockstep

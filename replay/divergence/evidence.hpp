@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The validated contents of an evidence file (runtime/executor/evidence_format.hpp). Immutable and thread-safe.
+
+#include <span>
+#include <string>
+#include <string_view>
+#include <vector>
+
+#include "base/error.hpp"
+#include "runtime/executor/evidence_recorder.hpp"
+
+namespace lockstep {
+
+class Evidence {
+ public:
+  /// Joins the rings of a node's executors. `description` is the result of describe_host().
+  Evidence(std::uint64_t node, std::string description, std::span<const RecordedEvidence> rings);
+  /// Validates untrusted bytes. Fails with `corrupt`, or with `incompatible` for another version.
+  [[nodiscard]] static Result<Evidence> decode(std::vector<std::byte> file);
+
+  [[nodiscard]] std::span<const std::byte> bytes() const { return file_; }
+  [[nodiscard]] const EvidenceHeader& header() const { return *reinterpret_cast<const EvidenceHeader*>(file_.data()); }
+  [[nodiscard]] std::string_view host() const {
+    return {reinterpret_cast<const char*>(&header() + 1), header().host_bytes};
+  }
+  [[nodiscard]] PackedItems<EvidenceRecord> records() const {
+    return {bytes().subspan(sizeof(EvidenceHeader) + host().size())};
+  }
+
+ private:
+  explicit Evidence(std::vector<std::byte> file) : file_(std::move(file)) {}
+
+  std::vector<std::byte> file_;
+};
+
+/// The batches after `after`, up to and including `last`.
+struct BatchRange {
+  std::uint64_t after = 0;
+  std::uint64_t last = 0;
+
+  [[nodiscard]] bool contains(std::uint64_t batch) const { return batch > after && batch <= last; }
+  [[nodiscard]] bool is_covered_by(const Evidence& evidence) const {
+    return evidence.header().first_batch <= after + 1 && evidence.header().last_batch >= last;
+  }
+};
+
+/// Returns lines `NAME=VALUE` for the build, C library, CPU count, time zone and environment of this process. The value
+/// of an environment variable is replaced by a 16-bit hash, because it may be a secret.
+[[nodiscard]] std::string describe_host();
+/// Returns the names whose values differ between two results of describe_host().
+[[nodiscard]] std::vector<std::string> host_differences(std::string_view one, std::string_view other);
+
+}  // namespace lockstep

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The inputs of bisect(): two bundles or data directories, and the checkpoints between which they diverged. Blocking
+/// and read-only.
+
+#include <array>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "replay/divergence/evidence.hpp"
+#include "replay/history/data_directory.hpp"
+#include "runtime/core/checkpoint.hpp"
+
+namespace lockstep {
+
+struct ReplicaPair {
+  std::vector<DataDirectory> directories = {};
+  Checkpoint last_equal = {};                    ///< Its batch is 0 if no checkpoint is equal.
+  std::array<Checkpoint, 2> first_unequal = {};  ///< Their batch is 0 if all common checkpoints are equal.
+  std::array<std::optional<Evidence>, 2> evidence = {};
+
+  [[nodiscard]] BatchRange batches() const { return {last_equal.batch, first_unequal[0].batch}; }
+  [[nodiscard]] bool has_full_evidence(std::size_t side) const {
+    return evidence[side] && batches().is_covered_by(*evidence[side]);
+  }
+};
+
+/// Fails if the directories belong to different clusters, or if their hashes cannot be compared.
+[[nodiscard]] Result<ReplicaPair> open_replica_pair(Disk& disk, const std::array<std::string, 2>& paths);
+
+}  // namespace lockstep

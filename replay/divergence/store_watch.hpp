@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// A StoreWatch finds the instructions that write to ranges of memory. It write-protects their pages, and single-steps
+/// each instruction that faults. It needs no privileges and no instrumented code. It works only on x86-64.
+///
+/// A process can have one active watch, which replaces the handlers of SIGSEGV and SIGTRAP. The StoreWatch must not
+/// share a page with a watched range, and only one thread at a time may write to those pages.
+
+#include <array>
+#include <csignal>
+#include <cstddef>
+#include <span>
+#include <vector>
+
+#include "runtime/executor/backtrace.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+class StoreWatch {
+ public:
+#ifdef __x86_64__
+  static constexpr bool is_supported = true;
+#else
+  static constexpr bool is_supported = false;
+#endif
+  static constexpr std::size_t max_ranges = 8;
+
+  /// Adds a range of writable memory, which may be empty. Call before start().
+  void add(std::span<const std::byte> range) { ranges_.at(count_++).bytes = range; }
+  void start();
+  void stop();
+
+  /// Returns the distinct positions in user code that most recently wrote to range `index`, oldest first. A store in a
+  /// library counts for the line that called the library.
+  [[nodiscard]] std::vector<SourceFrame> stores(std::size_t index, Symbolizer& symbolizer) const;
+
+ private:
+  struct Range {
+    std::span<const std::byte> bytes;
+    std::uint64_t hash = 0;  ///< Of `bytes`, before the current instruction.
+    std::size_t hits = 0;
+    std::array<Backtrace, 8> stacks;  ///< Indexed by hit, modulo the size.
+  };
+
+  static void on_fault(int signal, siginfo_t* info, void* context);
+  static void on_step(int signal, siginfo_t* info, void* context);
+  void protect(int protection) const;
+
+  std::array<Range, max_ranges> ranges_;
+  std::size_t count_ = 0;
+  const std::byte* target_ = nullptr;  // The address that the current instruction writes.
+  Backtrace stack_;
+  struct sigaction previous_fault_ = {};
+  struct sigaction previous_step_ = {};
+};
+
+}  // namespace lockstep

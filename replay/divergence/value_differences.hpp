@@ -1,0 +1,42 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Lists the first few fields and effects in which two nodes differ. Pure functions.
+
+#include <array>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "lockstep/application.hpp"
+#include "replay/history/data_directory.hpp"
+#include "runtime/executor/evidence_format.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+struct ValueDifference {
+  enum class Kind {
+    field,
+    bytes,  ///< Bytes of the image that are not part of a value.
+    effect,
+    outcome,  ///< Whether the handler committed or trapped.
+  };
+  Kind kind;
+  std::string name;  ///< For a field, a path such as `bank.Branch/3.accounts[19]`.
+  std::array<std::string, 2> values;
+  std::uint64_t offset = 0;  ///< Position in the actor's image, or in the handler's output for an effect.
+  std::uint64_t size = 0;
+  std::vector<SourceFrame> stores = {};  ///< The code that wrote the value during a replay, in order.
+};
+using ValueDifferences = std::vector<ValueDifference>;
+
+/// Returns at most six fields. If only other bytes differ, or if an image is corrupt, returns the first such bytes.
+[[nodiscard]] ValueDifferences compare_images(const DataDirectory& directory, const Address& actor,
+                                              std::array<std::span<const std::byte>, 2> images);
+
+/// Returns the outcome if it differs, and otherwise the first effect that differs, if any.
+[[nodiscard]] ValueDifferences compare_outputs(const Application& application, const DataDirectory& directory,
+                                               const EvidenceRecord& one, const EvidenceRecord& other);
+
+}  // namespace lockstep

@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Evidence records what the handlers of one node wrote and sent. A replay cannot recover this if a handler was
+/// nondeterministic. The file `evidence` of a bundle has this layout, with little-endian integers:
+///
+///     file     EvidenceHeader | host description, padded with newlines | records of executor 0 | of executor 1 | ...
+///     record   EvidenceRecord | parts
+///     part     EvidencePart | data
+///
+/// All sizes are multiples of 8 bytes. The records of an executor are in the order of execution.
+
+#include <cstddef>
+#include <cstdint>
+#include <span>
+
+#include "journal/format/format.hpp"
+#include "lockstep/address.hpp"
+#include "lockstep/detail/actor_header.hpp"
+#include "lockstep/detail/effects.hpp"
+#include "runtime/executor/crash_marker.hpp"
+
+namespace lockstep {
+
+/// Evidence omits the changes to this many bytes at the start of an image, which hold counters and the actor's clock.
+inline constexpr std::uint64_t unrecorded_prefix_bytes = sizeof(ArenaHeader) + offsetof(ActorHeader, timer_slots);
+
+struct EvidenceHeader {
+  Digest checksum = {};  ///< XXH3-128 of the rest of the file.
+  std::uint64_t file_magic = magic("LKSTEVID");
+  std::uint32_t version = 1;
+  std::uint32_t host_bytes = 0;  ///< Size of the host description, which consists of lines `NAME=VALUE`.
+  std::uint64_t node = 0;
+  std::uint64_t first_batch = 0;  ///< The records of batches first_batch to last_batch are complete.
+  std::uint64_t last_batch = 0;
+};
+static_assert(sizeof(EvidenceHeader) == 56 && offsetof(EvidenceHeader, node) == 32);
+
+struct EvidencePart {
+  enum class Kind : std::uint8_t {
+    write,            ///< Old bytes, then as many new bytes. If writes overlap, the last part has the oldest bytes.
+    fill,             ///< New bytes of a range that was zero.
+    effect,           ///< An EvidenceEffect, then the payload. A payload that does not fit is omitted.
+    omitted_effects,  ///< XXH3-64 of the effects that did not fit in the record.
+    omitted_writes,   ///< XXH3-64 of the new bytes that did not fit in the record.
+    page_hash,        ///< Low 64 bits of the hash of a page.
+    actor_hash,       ///< Low 64 bits of the hash of the actor's image.
+    page,             ///< Contents of a page at the time when the evidence was saved.
+  };
+  std::uint32_t at = 0;              ///< Offset in the actor's image, in 16-byte units.
+  std::uint32_t bytes_and_kind = 0;  ///< The size of the data times 256, plus the kind.
+
+  [[nodiscard]] Kind kind() const { return static_cast<Kind>(bytes_and_kind & 255U); }
+  [[nodiscard]] std::uint64_t offset() const { return std::uint64_t{at} * 16; }
+  [[nodiscard]] std::size_t size() const { return sizeof *this + (bytes_and_kind >> 8U); }
+  [[nodiscard]] std::uint64_t hash() const { return *reinterpret_cast<const std::uint64_t*>(this + 1); }
+  [[nodiscard]] std::span<const std::byte> data() const {
+    return {reinterpret_cast<const std::byte*>(this + 1), size() - sizeof *this};
+  }
+};
+static_assert(sizeof(EvidencePart) == 8);
+
+/// The fields of an EffectHeader that the handler chooses.
+struct EvidenceEffect {
+  std::uint32_t length;
+  EffectKind kind;
+  std::uint8_t detail;
+  TrapKind trap;
+  std::uint32_t message_type;
+  std::uint32_t target_type;
+  std::uint64_t target_key;
+};
+static_assert(sizeof(EvidenceEffect) == 24 && offsetof(EvidenceEffect, message_type) == 8);
+
+/// Iterates over consecutive records or parts, whose sizes must be valid.
+template <class Item>
+struct PackedItems {
+  std::span<const std::byte> rest;
+
+  [[nodiscard]] PackedItems begin() const { return *this; }
+  [[nodiscard]] std::default_sentinel_t end() const { return {}; }
+  bool operator==(std::default_sentinel_t) const { return rest.empty(); }
+  const Item& operator*() const { return *reinterpret_cast<const Item*>(rest.data()); }
+  void operator++() { rest = rest.subspan((**this).size()); }
+};
+
+struct EvidenceRecord {
+  static constexpr std::uint16_t has_unrecorded_writes = 1;
+  static constexpr std::uint16_t stopped_actor = 2;
+
+  std::uint32_t bytes = 0;  ///< Includes this header.
+  std::uint16_t flags = 0;
+  TrapKind trap = TrapKind::none;
+  InvocationInfo info = {};  ///< A record of hashes or pages sets only the batch and the actor.
+
+  [[nodiscard]] bool is_invocation() const { return info.id.ordinal != 0; }
+  [[nodiscard]] std::uint64_t batch() const { return info.id.batch; }
+  [[nodiscard]] Address actor() const { return {info.actor_type, 0, info.key}; }
+  [[nodiscard]] std::size_t size() const { return bytes; }
+  [[nodiscard]] PackedItems<EvidencePart> parts() const {
+    return {{reinterpret_cast<const std::byte*>(this + 1), bytes - sizeof *this}};
+  }
+};
+static_assert(sizeof(EvidenceRecord) == 56 && offsetof(EvidenceRecord, info) == 8);
+
+}  // namespace lockstep

@@ -1,0 +1,86 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Keeps the newest evidence of one executor (evidence_format.hpp) in a ring of fixed-size chunks. The evidence
+/// consists of the writes and effects of each invocation, and of each page hash and actor hash that the executor
+/// computes. Recording does not allocate. Executor thread only, except for request().
+
+#include <atomic>
+#include <cstddef>
+#include <cstdint>
+#include <future>
+#include <memory>
+#include <optional>
+#include <span>
+#include <vector>
+
+#include "runtime/executor/evidence_format.hpp"
+#include "runtime/executor/shard.hpp"
+
+namespace lockstep {
+
+class ActorHost;
+
+/// The contents of a ring.
+struct RecordedEvidence {
+  std::unique_ptr<std::byte[]> memory = {};
+  std::vector<std::span<const std::byte>> chunks = {};  ///< Records in `memory`, oldest first.
+  std::vector<std::byte> pages = {};                    ///< Records that hold pages.
+  std::uint64_t first_batch = 0;  ///< The records of batches first_batch to last_batch are complete.
+  std::uint64_t last_batch = 0;
+};
+
+class EvidenceRecorder final : private HashObserver {
+ public:
+  /// Records the batches after `last_batch` that `host` executes. The ring has at least 2 MiB. `host` must outlive the
+  /// recorder.
+  EvidenceRecorder(ActorHost& host, std::size_t ring_bytes, std::uint64_t last_batch);
+  ~EvidenceRecorder() { attach(nullptr); }
+  EvidenceRecorder(const EvidenceRecorder&) = delete;
+  EvidenceRecorder& operator=(const EvidenceRecorder&) = delete;
+
+  void begin_batch(std::uint64_t batch) { batch_ = batch; }
+  void end_batch() { ring_.last_batch = batch_; }
+  /// Records an invocation. Call before its writes are committed or rolled back.
+  void record(const InvocationInfo& info, const Actor& actor, const WriteBarrier& barrier, TrapKind trap,
+              std::span<const std::byte> effects);
+
+  /// Returns the ring without copying it, and starts an empty one. If `pages_after` is set, also copies the pages that
+  /// changed after that batch, up to twice the size of the ring. Call between handlers.
+  [[nodiscard]] RecordedEvidence take(std::optional<std::uint64_t> pages_after);
+  /// Makes the next poll() call take(). Any thread may call this once the previous request has its result.
+  [[nodiscard]] std::future<RecordedEvidence> request(std::optional<std::uint64_t> pages_after);
+  void poll() {
+    if (requested_.load(std::memory_order_acquire)) [[unlikely]]  // Pairs with the store in request().
+      serve_request();
+  }
+
+ private:
+  static constexpr std::size_t chunk_bytes = 1U << 20U;
+
+  void on_page_hashed(std::span<const std::byte> image, std::uint64_t page, const Digest& hash) override;
+  void on_image_hashed(std::span<const std::byte> image, const Digest& hash) override;
+  void add_hash(std::span<const std::byte> image, EvidencePart::Kind kind, std::uint64_t page, const Digest& hash);
+
+  void attach(EvidenceRecorder* recorder);
+  void start_ring(std::uint64_t last_batch);
+  void open_chunk(std::size_t number);
+  void close_chunk();
+  EvidenceRecord& open_record(const InvocationInfo& info);
+  void serve_request();
+
+  ActorHost& host_;
+  std::byte* top_ = nullptr;          // End of the newest record.
+  std::byte* last_start_ = nullptr;   // A record that starts above this address may not fit in the chunk.
+  EvidenceRecord* hashes_ = nullptr;  // The record of the actor that is being hashed, or null.
+  std::uint64_t batch_;
+  std::size_t chunk_ = 0;
+  std::vector<std::uint64_t> newest_batch_;  // For each chunk.
+  RecordedEvidence ring_;                    // Its chunks are in the order of their addresses.
+
+  std::atomic<bool> requested_{false};  // Publishes the next two fields.
+  std::optional<std::uint64_t> pages_after_;
+  std::promise<RecordedEvidence> result_;
+};
+
+}  // namespace lockstep

@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Makes real members diverge in several ways (cards/faults.hpp). `replay bisect` must name the field, both values and the
+source line from the bundles alone, or state what it could not determine.
+usage: bisect_test.py CARDS OTHER_PROGRAM [CASE...]"""
+
+import concurrent.futures
+import glob
+import json
+import os
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from cluster import Cluster
+from divergence_demo import send_event, start, wait_bundle
+from node import run
+from support import cluster_settings, fails, flip_bit, run_json
+
+cards, other_program = map(os.path.abspath, sys.argv[1:3])
+source = (Path(__file__).parent / "cards/faults.hpp").read_text().splitlines()
+
+
+def prepare(cluster):
+    """Starts node 3 with another SALT and executor count than its peers."""
+    cluster.overrides[2] |= {"threads.executors": 2}
+    leader = start(cluster, [{"SALT": "0"}, {"SALT": "0"}, {"SALT": "3"}])
+    send_event(leader, "fill")
+    cluster.wait_converged()
+    return leader
+
+
+def take_bundles(cluster):
+    """Returns the bundles of nodes 1 and 3, after deleting the rest of the data directories."""
+    paths = [wait_bundle(cluster, i) for i in range(3)]
+    cluster.end()
+    moved = [shutil.move(path, cluster.work) for path in paths[::2]]
+    for i in range(3):
+        shutil.rmtree(cluster.data(i))
+    return moved
+
+
+def bundles_of(cluster, fault, **options):
+    send_event(prepare(cluster), fault, **options)
+    return take_bundles(cluster)
+
+
+def bisect(paths, salt=0, program=cards):
+    return run_json("env", f"SALT={salt}", program, "replay", "bisect", *paths, status=1)
+
+
+def expect(report, cause, name, values, fault=None):
+    """Requires exactly one difference, which the line of `fault` wrote."""
+    assert [(each["name"], each["a"], each["b"]) for each in report["differences"]] == [(name, *values)], report
+    assert report["cause"] == cause and report["actor"] == "cards.Faults/1", report
+    lines = [(Path(store["file"]).name, store["line"]) for store in report["differences"][0]["stores"]]
+    assert lines == [("faults.hpp", n) for n, text in enumerate(source, 1) if f'== "{fault}"' in text], report
+
+
+def flip(cluster, index):
+    run(cards, "query", "cards.Faults/1", "cards.FlipBit", json.dumps({"index": index}), "--stale",
+        "--connect", cluster.address(2))
+
+
+def all_three_read_the_clock(cluster):
+    report = bisect(bundles_of(cluster, "clock", status=None))
+    a, b = (report["differences"][0][side] for side in "ab")
+    assert 0 < abs(int(a) - int(b)) < min(int(a), int(b)), report
+    expect(report, "handler", "cards.Faults/1.plain", (a, b), "clock")
+    assert not report["a"]["reproduced"] and not report["b"]["reproduced"] and not report["undetermined"], report
+
+
+def only_a_reply_differs_under_load(cluster):
+    leader = prepare(cluster)
+    run(cards, "snapshot", "take", leader.addresses["admin"])
+    send_event(leader, "reply", 20_000)
+    bundles = [wait_bundle(cluster, i) for i in range(3)]
+    assert any(glob.glob(f"{path}/*.snp") for path in bundles)
+    compared = run_json(cards, "hash", "compare", cluster.admin(0), cluster.data(1), cluster.data(2), status=1)
+    assert compared["differences"][0]["actors"] == [{"actor": "cards.Faults/1", "state": False, "effects": True}], compared
+    assert "equal up to" in run(cards, "replay", "bisect", *bundles[:2])
+    values = [f'cards.Number {{"value": {n}}} to the client' for n in (0, 3)]
+    for paths in ([cluster.data(0), cluster.data(2)], bundles[1:]):
+        expect(bisect(paths, salt=9), "handler", "reply", values, "reply")
+
+
+def the_sender_precedes_the_receiver(cluster):
+    values = [f'cards.Number {{"value": {n}}} to cards.Faults/2' for n in (0, 3)]
+    expect(bisect(bundles_of(cluster, "send")), "handler", "actor message", values, "send")
+
+
+def a_new_block_differs(cluster):
+    values = [f'"a note that needs a block of its own: {n}"' for n in (0, 3)]
+    expect(bisect(bundles_of(cluster, "insert"), salt=9), "handler", "cards.Faults/1.notes[5]", values, "insert")
+
+
+def one_node_traps(cluster):
+    expect(bisect(bundles_of(cluster, "trap")), "handler", "outcome", ("committed", "trapped (exception)"))
+
+
+def the_writes_exceed_a_record(cluster):
+    report = bisect(bundles_of(cluster, "sweep"))
+    expect(report, "handler", "cards.Faults/1.values[9]", "03", "sweep")
+    assert report["values_at_batch"] == report["first_different_batch"], report
+
+
+def a_bit_flips_beside_a_write(cluster, access="write", index=1010):
+    leader = prepare(cluster)
+    flip(cluster, index)
+    send_event(leader, access)
+    report = bisect(take_bundles(cluster))
+    expect(report, "memory", f"cards.Faults/1.values[{index}]", ("0", "64"))
+    assert ("invocation" in report) == (access == "read") and "what changed the memory" in report["undetermined"][0], report
+
+
+def a_flipped_bit_is_only_read(cluster):
+    a_bit_flips_beside_a_write(cluster, "read", 1001)
+
+
+def the_majority_has_overwritten_its_evidence(cluster):
+    cluster.overrides[0] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
+    leader = prepare(cluster)
+    cluster.stop(2)
+    send_event(leader, "branch", 20_000)
+    cluster.start(2)
+    bundles = take_bundles(cluster)
+    fails(1, ["has no bundle that covers"], cards, "hash", "compare", *bundles)
+    expect(bisect(bundles), "handler", "cards.Faults/1.plain", "07")
+    assert "evidence_bytes" in bisect(bundles, salt=3)["undetermined"][0]
+
+
+def the_diverged_node_has_overwritten_its_evidence(cluster):
+    """Node 3 catches up, so its peers have hashes only for checkpoints long after the fault."""
+    cluster.overrides[2] = {"cluster.evidence_bytes": 1, "threads.executors": 1}
+    leader = start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+    cluster.stop(2)
+    send_event(leader, "afternoon", 20_000)
+    cluster.start(2)
+    report = run_json("env", "TZ=UTC", cards, "replay", "bisect", *take_bundles(cluster), status=1)
+    field, = report["differences"]
+    assert (field["name"], field["b"]) == ("cards.Issuer/7.cards[59383].last_used", "20260108"), report
+    assert "evidence_bytes" in report["undetermined"][0], report
+
+
+def missing_inputs_are_reported(cluster):
+    bundles = bundles_of(cluster, "branch")
+    report = bisect(bundles)
+    assert report["hosts_differ_in"] == ["$SALT"] and "did not write the value" in report["undetermined"][0], report
+    expect(bisect(bundles, salt=3), "handler", "cards.Faults/1.plain", "07", "branch")
+    run("strip", "--strip-debug", "-o", f"{cluster.work}/stripped", cards)
+    assert "with -g" in bisect(bundles, 3, f"{cluster.work}/stripped")["undetermined"][0]
+    fails(4, ["cards.Faults"], other_program, "replay", "bisect", *bundles)
+    fails(2, ["listed twice"], cards, "replay", "bisect", bundles[0], bundles[0] + "/")
+    flip_bit(f"{bundles[1]}/evidence", 5000)
+    fails(3, ["evidence: the checksum does not match"], cards, "replay", "bisect", *bundles)
+    os.remove(f"{bundles[1]}/evidence")
+    report = bisect(bundles)
+    assert report["cause"] == "unknown" and "has no evidence" in report["undetermined"][0], report
+
+
+def run_case(case):
+    with tempfile.TemporaryDirectory() as work, Cluster(cards, work, cluster_settings, start=False) as cluster:
+        case(cluster)
+    print(f"{case.__name__}: ok", flush=True)
+
+
+cases = [all_three_read_the_clock, only_a_reply_differs_under_load, the_sender_precedes_the_receiver, a_new_block_differs,
+         one_node_traps, the_writes_exceed_a_record, a_bit_flips_beside_a_write, a_flipped_bit_is_only_read,
+         the_majority_has_overwritten_its_evidence, the_diverged_node_has_overwritten_its_evidence,
+         missing_inputs_are_reported]
+# A case spends most of its time waiting for an election.
+with concurrent.futures.ThreadPoolExecutor(3) as pool:
+    for result in [pool.submit(run_case, case) for case in cases if case.__name__ in sys.argv[3:] or not sys.argv[3:]]:
+        result.result()

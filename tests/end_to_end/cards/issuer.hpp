@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The actor of `./dev demo divergence` applies a daily limit to card purchases. It has a deliberate bug: the date of a
+/// purchase depends on the time zone of the host.
+
+#include <lockstep/actor.hpp>
+
+#include <cstdint>
+#include <ctime>
+
+#include "cards_bfbs_generated.h"
+#include "cards_generated.h"
+
+namespace cards {
+
+/// Returns a date such as 20260107.
+inline std::int64_t local_date(std::time_t time_s) {
+  std::tm parts{};
+  localtime_r(&time_s, &parts);
+  return (parts.tm_year + 1900) * 10'000 + (parts.tm_mon + 1) * 100 + parts.tm_mday;
+}
+
+struct Card {
+  std::int64_t last_used = 0;
+  std::int64_t spent_today = 0;
+};
+
+struct Issuer {
+  static constexpr auto name = "cards.Issuer";
+  static constexpr std::int64_t daily_limit = 100'000;
+  using Accepts = lockstep::Accepts<Purchase>;
+  using Schema = PurchaseBinarySchema;
+
+  lockstep::Map<std::uint64_t, Card> cards;
+
+  void on(const Purchase& m, lockstep::Context& cx) {
+    Card& card = cards[m.card()];
+    const std::int64_t previous = card.last_used;
+    card.last_used = local_date(m.time_s());
+    if (card.last_used != previous) card.spent_today = 0;
+    const bool approved = card.spent_today + m.cents() <= daily_limit;
+    if (approved) card.spent_today += m.cents();
+    cx.reply<Decision>(approved, daily_limit - card.spent_today);
+  }
+};
+
+}  // namespace cards

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Implements ./dev demo divergence. Runs cards/issuer.hpp on three nodes, one of them in another time zone, and follows
+the alarm to the faulty line. Checks the result, and removes its processes and files on exit.
+usage: divergence_demo.py BUILD"""
+
+import os
+import re
+import shutil
+import sys
+import tempfile
+
+from cluster import Cluster
+from demo import heading, run_demo
+from node import capture, wait_until
+from support import cluster_settings, load
+
+
+def start(cluster, environments):
+    """Starts the members so that node 3 is a follower, and returns the leader's Node."""
+    cluster.env = dict(enumerate(environments))
+    cluster.start(0, 1)
+    cluster.leader()
+    cluster.start(2)
+    cluster.wait_converged()
+    return cluster.nodes[cluster.leader()]
+
+
+def send_event(leader, event, requests=2000, status=0):
+    """Sends purchases, with one special request among them (see cards/cards.cpp)."""
+    capture("env", f"EVENT={event}", leader.process.args[0], "bench", "--connect", leader.addresses["listen"],
+            "--requests", str(requests), status=status)
+
+
+def wait_bundle(cluster, i):
+    """Returns the path of a member's bundle, as its log gives it."""
+    pattern = r"saved a divergence bundle.* replay bisect (\S+)"
+    return wait_until("a bundle is saved", lambda: re.search(pattern, cluster.nodes[i].log_text()), cluster.logs)[1]
+
+
+def diverge(cluster, requests):
+    """Starts the cluster, and makes node 3 diverge after `requests` purchases. Returns the bundles of nodes 1 and 3."""
+    leader = start(cluster, [{"TZ": "UTC"}, {"TZ": "UTC"}, {"TZ": "JST-9"}])
+    load(leader, requests)
+    cluster.wait_converged()
+    send_event(leader, "afternoon")
+    return [wait_bundle(cluster, i) for i in (0, 2)]
+
+
+def make_bundles(*paths):
+    """Creates the two bundles of the debugging guide. The program `cards` must be on PATH."""
+    with tempfile.TemporaryDirectory() as work, Cluster("cards", work, cluster_settings, start=False) as cluster:
+        for bundle, path in zip(diverge(cluster, 2000), paths):
+            shutil.move(bundle, path)
+
+
+def show_divergence(program, *arguments):
+    print("$", os.path.basename(program), *arguments)
+    output = capture(program, *arguments, status=1).stdout
+    print(output, end="")
+    return output
+
+
+def main():
+    build = os.path.abspath(sys.argv[1])
+    cards = f"{build}/tests/end_to_end/cards/cards"
+    with (tempfile.TemporaryDirectory(prefix="demo-", dir=build) as work,
+          Cluster(cards, work, cluster_settings, start=False) as cluster):
+        os.chdir(work)
+        heading("1. Run a card issuer on three nodes")
+        print("Nodes 1 and 2 use UTC, and node 3 uses Tokyo time. Clients send 52,000 purchases.")
+        bundles = [os.path.relpath(path) for path in diverge(cluster, 50_000)]
+
+        heading("2. Node 3 raises the alarm, and nodes 1 and 2 continue to serve")
+        for line in cluster.nodes[2].log_text().splitlines():
+            if "this member diverged" in line or "bundle" in line:
+                print(line.replace(f"{work}/", "").replace(cards, "cards"))
+        load(cluster.nodes[cluster.leader()], 1000)
+
+        heading("3. Find the actor")
+        assert "cards.Issuer/" in show_divergence(cards, "hash", "compare", "data1", "data3")
+
+        heading("4. Find the line")
+        output = show_divergence(cards, "replay", "bisect", *bundles)
+        assert "A: 20260107\n    B: 20260108" in output and "issuer.hpp:40 " in output, "bisect must name the faulty line"
+    heading("Success: a purchase at 15:30 UTC has the next day's date in Tokyo, because local_date() uses the host's zone.")
+    print("See docs/guides/debugging.md for the other replay commands.")
+
+
+if __name__ == "__main__":
+    run_demo(main)

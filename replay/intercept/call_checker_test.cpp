@@ -66,8 +66,7 @@ struct TimedAllocation {
 
 TEST_CASE("checked mode detects calls that are in no list of functions") {
   if (!CallTraps::why_unavailable().empty()) return;
-  if (__libc_single_threaded != 0)
-    require_failure("(environ)", [] { CHECK(*environ != nullptr); });
+  if (__libc_single_threaded != 0) require_failure("(environ)", [] { CHECK(std::strlen(*environ) != 0); });
   require_failure("made system call", [] { getpriority(PRIO_PROCESS, 0); });
   require_failure("used a file", [] { CHECK(access("/", F_OK) == 0); });
   require_failure("started a thread", [] { std::thread([] {}).join(); });

@@ -9,6 +9,7 @@
 #include <sys/syscall.h>
 #include <ucontext.h>
 #include <unistd.h>
+#include <unwind.h>
 
 #include <algorithm>
 #include <cstdlib>
@@ -88,8 +89,10 @@ void forward_signal(const KernelAction& previous, int signal, siginfo_t* info, v
 void log_system_call(long number, greg_t* registers) {
   const greg_t instruction = registers[REG_RIP];
   const greg_t stack = registers[REG_RSP];
-  // The unwind tables do not describe a rewritten vDSO function, so the backtrace starts at its caller.
-  if (is_rewritten_vdso(static_cast<std::uintptr_t>(instruction))) {
+  // The unwind tables do not cover glibc's clone() or a rewritten vDSO function, so the backtrace starts at the caller.
+  const bool is_clone = (number == SYS_clone || number == SYS_clone3) &&
+                        _Unwind_FindEnclosingFunction(reinterpret_cast<void*>(instruction)) == nullptr;
+  if (is_clone || is_rewritten_vdso(static_cast<std::uintptr_t>(instruction))) {
     registers[REG_RIP] = *reinterpret_cast<const greg_t*>(stack) - 1;
     registers[REG_RSP] += greg_t{sizeof(greg_t)};
   }

@@ -9,7 +9,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parent.parent / "end_to_end"))
 from node import run
-from support import contents, fails, load, record_corpus, run_cases, run_json, serve, skip
+from support import contents, fails, load, record_corpus, run_cases, run_json, serve, skip, with_resp
 
 corpus, second, *examples = sys.argv[1:]
 
@@ -86,9 +86,13 @@ def deterministic_programs_give_no_finding():
     run(corpus, "replay", "diff", "--data", data, "--with", second)
     for program in examples:
         data = f"{work}/{Path(program).name}"
-        with serve(program, data) as node:
+        is_kv = Path(program).name == "kv"
+        with serve(program, data, *(with_resp if is_kv else ())) as node:
             for _ in range(2):
-                load(node, 600)
+                if is_kv:
+                    run("redis-benchmark", "-p", str(node.port("resp")), "-t", "set,incr,mset", "-n", "200", "-r", "500")
+                else:
+                    load(node, 600)
             node.stop()
         matrix(program, data, status=0)
 

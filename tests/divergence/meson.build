@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 corpus_messages = custom_target(input: 'corpus.fbs', kwargs: compile_schema)
-corpus_main = static_library('corpus_main', 'corpus.cpp', corpus_messages, dependencies: tools_dep,
+corpus_main = static_library('corpus_main', 'corpus.cpp', corpus_messages, dependencies: [tools_dep, debug_info_dep],
   override_options: 'optimization=0')
 corpus = executable('corpus', 'causes.cpp', corpus_messages, link_whole: corpus_main, dependencies: [tools_dep, debug_info_dep],
   cpp_args: ['-DCORPUS_SECOND_BUILD=0'], override_options: 'optimization=0')

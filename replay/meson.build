@@ -66,7 +66,25 @@ replay_sources = files(
   'variation/replay_process.cpp',
   'variation/stream_replay.cpp',
   'variation/variation.cpp',
+  'entry_points.cpp',
+  'gdb/debuggee.cpp',
+  'gdb/inspector.cpp',
+  'gdb/launch.cpp',
+  'lint/disassembly.cpp',
+  'lint/executable.cpp',
+  'lint/lint.cpp',
+  'lint/reference_graph.cpp',
+  'lint/rules.cpp',
+  'lint/source_file.cpp',
 )
+
+# The gdb extension is embedded, so that an application needs no installed files to debug a journal.
+gdb_modules = ''
+foreach name : ['commands.py', 'debuggee.py', 'navigator.py', 'printers.py']
+  gdb_modules += '{"' + name + '", R"python(' + import('fs').read('gdb' / name) + ')python"},'
+endforeach
+configure_file(input: 'gdb/gdb_modules.hpp.in', output: 'gdb_modules.hpp', configuration: {'modules': gdb_modules})
+
 replay_deps = [runtime_dep, json_dep, openssl_dep]
 replay_lib = static_library('lockstep_replay', replay_sources, dependencies: [replay_deps, pch_dep])
 replay_dep = declare_dependency(link_with: replay_lib, dependencies: replay_deps)
@@ -83,6 +101,7 @@ replay_tests = files(
   'trace/trace_test.cpp',
   'intercept/call_checker_test.cpp',
   'journal_range_test.cpp',
+  'lint/source_file_test.cpp',
   'message_decoder_test.cpp',
   'message_json_test.cpp',
   'periodic_timer_test.cpp',

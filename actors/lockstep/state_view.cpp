@@ -181,10 +181,10 @@ class StateComparison {
 }  // namespace
 
 StateView::StateView(const StateDescriptor& descriptor, std::span<const std::byte> image)
-    : descriptor_(&descriptor),
-      image_(image),
-      type_(&descriptor.root()),
-      offset_(sizeof(ArenaHeader) + sizeof(ActorHeader)) {
+    : StateView(descriptor, image, sizeof(ArenaHeader) + sizeof(ActorHeader)) {}
+
+StateView::StateView(const StateDescriptor& descriptor, std::span<const std::byte> image, std::uint64_t offset)
+    : descriptor_(&descriptor), image_(image), type_(&descriptor.root()), offset_(offset) {
   if (image.size() < offset_ + type_->bytes)
     throw StateError(fmt::format("an image of {} bytes is too small for the actor struct", image.size()));
 }

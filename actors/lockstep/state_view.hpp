@@ -55,6 +55,8 @@ class StateView {
 
   /// Views the actor struct.
   StateView(const StateDescriptor& descriptor, std::span<const std::byte> image);
+  /// Views a value of the descriptor's root type that starts `offset` bytes into the image.
+  StateView(const StateDescriptor& descriptor, std::span<const std::byte> image, std::uint64_t offset);
   StateView(StateDescriptor&&, std::span<const std::byte>) = delete;
 
   [[nodiscard]] const StateDescriptor& descriptor() const { return *descriptor_; }

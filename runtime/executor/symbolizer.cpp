@@ -9,10 +9,13 @@
 
 #include <algorithm>
 #include <array>
+#include <cctype>
+#include <charconv>
 #include <cstdlib>
 #include <filesystem>
 #include <map>
 #include <unordered_map>
+#include <utility>
 
 namespace lockstep {
 namespace {
@@ -20,7 +23,7 @@ namespace {
 std::uint32_t number_attribute(Dwarf_Die& entry, unsigned name) {
   Dwarf_Attribute attribute;
   Dwarf_Word value = 0;
-  dwarf_formudata(dwarf_attr(&entry, name, &attribute), &value);
+  dwarf_formudata(dwarf_attr_integrate(&entry, name, &attribute), &value);
   return static_cast<std::uint32_t>(value);
 }
 
@@ -29,7 +32,38 @@ const char* text_attribute(Dwarf_Die& entry, unsigned name) {
   return dwarf_formstring(dwarf_attr_integrate(&entry, name, &attribute));
 }
 
-/// Indexes the functions of one compilation unit by address. dwarf_getscopes() would scan the unit for each address.
+/// Returns the names before the first template argument of a mangled symbol. The demangler of libstdc++ 12 rejects the
+/// constraints that clang 19 encodes.
+std::string leading_names(std::string_view symbol) {
+  symbol.remove_prefix(std::min(symbol.find_first_not_of("_ZNKL"), symbol.size()));
+  std::string name = symbol.starts_with("St") ? "std" : "";
+  if (!name.empty()) symbol.remove_prefix(2);
+  while (true) {
+    std::size_t length = 0;
+    symbol = {std::from_chars(symbol.begin(), symbol.end(), length).ptr, symbol.end()};
+    if (length == 0 || length > symbol.size()) return name;
+    name.append(name.empty() ? "" : "::").append(symbol.substr(0, length));
+    symbol.remove_prefix(length);
+  }
+}
+
+bool has_const_type(Dwarf_Die entry) {
+  bool is_const = false;
+  Dwarf_Attribute type;
+  while (dwarf_formref_die(dwarf_attr_integrate(&entry, DW_AT_type, &type), &entry) != nullptr) {
+    const int tag = dwarf_tag(&entry);
+    if (tag == DW_TAG_subroutine_type) return true;
+    if (tag == DW_TAG_const_type) is_const = true;
+    if (tag == DW_TAG_pointer_type && !std::exchange(is_const, false)) return false;
+    if (tag == DW_TAG_reference_type) is_const = false;
+  }
+  const std::string_view name = dwarf_diename(&entry) != nullptr ? dwarf_diename(&entry) : "";
+  const bool is_pointer = name.starts_with("unique_ptr<") || name.starts_with("shared_ptr<");
+  return is_const && (!is_pointer || name.contains("_ptr<const "));
+}
+
+/// Indexes the functions and static variables of one compilation unit by address. dwarf_getscopes() would scan the unit
+/// for each address.
 class UnitIndex {
  public:
   explicit UnitIndex(const Dwarf_Die& unit) : unit_(unit) { add_children(unit_); }
@@ -39,14 +73,33 @@ class UnitIndex {
   std::vector<SourceFrame> frames(Dwarf_Addr address) {
     std::vector<SourceFrame> found;
     SourceFrame position = line_at(address);
+    if (!contains(address)) return {position};
     for (Dwarf_Die scope = function_at(address);; scope = parents_.at(scope.addr)) {
       const int tag = dwarf_tag(&scope);
       if (tag != DW_TAG_subprogram && tag != DW_TAG_inlined_subroutine) continue;
       position.function = name_of(scope);
+      position.definition = definition_of(scope);
       found.push_back(std::move(position));
       if (tag == DW_TAG_subprogram) return found;
       position = call_position(scope);
     }
+  }
+
+  [[nodiscard]] Dwarf_Addr next_boundary(Dwarf_Addr address) const {
+    const auto next = innermost_.upper_bound(address);
+    return next == innermost_.end() ? INT64_MAX : next->first;
+  }
+
+  std::optional<StaticVariable> variable(Dwarf_Addr address) {
+    const auto entry = variables_.find(address);
+    if (entry == variables_.end()) return std::nullopt;
+    StaticVariable found{definition_of(entry->second), has_const_type(entry->second)};
+    for (auto& [start, other] : variables_) {
+      const auto [file, line] = definition_of(other);
+      if (file == found.definition.file && line > found.definition.line)
+        found.next_line = std::min(found.next_line, line);
+    }
+    return found;
   }
 
  private:
@@ -54,6 +107,7 @@ class UnitIndex {
     Dwarf_Die child;
     for (int end = dwarf_child(&parent, &child); end == 0; end = dwarf_siblingof(&child, &child)) {
       const int tag = dwarf_tag(&child);
+      if (tag == DW_TAG_variable && dwarf_diename(&child) != nullptr) add_variable(child);
       if (tag == DW_TAG_subprogram || tag == DW_TAG_inlined_subroutine) {
         add_ranges(child);
       } else if (dwarf_haschildren(&child) != 1) {
@@ -62,6 +116,19 @@ class UnitIndex {
       parents_.emplace(child.addr, parent);
       add_children(child);
     }
+  }
+
+  void add_variable(Dwarf_Die& entry) {
+    Dwarf_Attribute location;
+    Dwarf_Op* steps = nullptr;
+    std::size_t count = 0;
+    if (dwarf_getlocation(dwarf_attr(&entry, DW_AT_location, &location), &steps, &count) != 0 || count == 0) return;
+    if (count > 1 && steps[1].atom == DW_OP_stack_value) return;  // A pointer to a static variable.
+    Dwarf_Attribute indexed;
+    Dwarf_Addr address = steps->atom == DW_OP_addr ? steps->number : 0;
+    if (steps->atom == DW_OP_addrx && dwarf_getlocation_attr(&location, steps, &indexed) == 0)
+      dwarf_formaddr(&indexed, &address);
+    if (address != 0) variables_.emplace(address, entry);
   }
 
   void add_ranges(Dwarf_Die& function) {
@@ -117,17 +184,31 @@ class UnitIndex {
             .column = static_cast<std::uint32_t>(column)};
   }
 
+  const std::string& file_attribute(Dwarf_Die& entry, unsigned name) {
+    Dwarf_Attribute attribute;
+    Dwarf_Die unit;  // After link-time optimisation, the attribute can belong to another unit.
+    Dwarf_Files* files = nullptr;
+    if (dwarf_attr_integrate(&entry, name, &attribute) != nullptr)
+      dwarf_getsrcfiles(dwarf_cu_die(attribute.cu, &unit, nullptr, nullptr, nullptr, nullptr, nullptr, nullptr), &files,
+                        nullptr);
+    return path_of(dwarf_filesrc(files, number_attribute(entry, name), nullptr, nullptr));
+  }
+
+  SourceLine definition_of(Dwarf_Die& entry) {
+    if (dwarf_hasattr_integrate(&entry, DW_AT_artificial) != 0) return {};
+    return {file_attribute(entry, DW_AT_decl_file), number_attribute(entry, DW_AT_decl_line)};
+  }
+
   /// Returns the position of the call that the compiler replaced with `inlined`.
   SourceFrame call_position(Dwarf_Die& inlined) {
-    Dwarf_Files* files = nullptr;
-    dwarf_getsrcfiles(&unit_, &files, nullptr);
-    return {.file = path_of(dwarf_filesrc(files, number_attribute(inlined, DW_AT_call_file), nullptr, nullptr)),
+    return {.file = file_attribute(inlined, DW_AT_call_file),
             .line = number_attribute(inlined, DW_AT_call_line),
             .column = number_attribute(inlined, DW_AT_call_column)};
   }
 
   Dwarf_Die unit_;
   std::map<Dwarf_Addr, Dwarf_Die> innermost_;  // The function from each address up to the next; zero in a gap.
+  std::map<Dwarf_Addr, Dwarf_Die> variables_;
   std::unordered_map<const void*, Dwarf_Die> parents_;
   std::unordered_map<const void*, std::string> names_;
   std::unordered_map<const void*, std::string> paths_;
@@ -152,6 +233,7 @@ std::string demangled(const char* symbol) {
 }
 
 std::string qualified_name(std::string_view function) {
+  if (function.starts_with("_Z") && !leading_names(function).empty()) return leading_names(function);
   std::string name;
   int depth = 0;
   for (std::size_t i = 0; i < function.size(); ++i) {
@@ -190,6 +272,21 @@ std::string SourceFrame::text() const {
 struct Symbolizer::Index {
   std::unique_ptr<Dwfl, void (*)(Dwfl*)> session{dwfl_begin(&process_callbacks), dwfl_end};
   std::map<Dwfl_Module*, std::map<const void*, UnitIndex>> units;
+
+  /// Returns the unit with the code at `address`, or null. Sets `bias` to the load address of the unit's object file.
+  UnitIndex* unit_at(Dwarf_Addr address, Dwarf_Addr& bias) {
+    Dwfl_Module* const object = dwfl_addrmodule(session.get(), address);
+    Dwarf_Die* unit = dwfl_module_nextcu(object, nullptr, &bias);
+    for (auto& [key, indexed] : units[object]) {
+      if (indexed.contains(address - bias)) return &indexed;
+    }
+    // Search all compilation units, because clang does not emit the address index that libdw would use.
+    while (unit != nullptr && dwarf_haspc(unit, address - bias) != 1) unit = dwfl_module_nextcu(object, unit, &bias);
+    return unit == nullptr ? nullptr : &index_of(object, *unit);
+  }
+  UnitIndex& index_of(Dwfl_Module* object, const Dwarf_Die& unit) {
+    return units[object].try_emplace(unit.addr, unit).first->second;
+  }
 };
 
 Symbolizer::Symbolizer() : index_(std::make_unique<Index>()) {
@@ -201,21 +298,29 @@ Symbolizer::Symbolizer() : index_(std::make_unique<Index>()) {
 Symbolizer::~Symbolizer() = default;
 
 std::vector<SourceFrame> Symbolizer::frames(std::uintptr_t address) {
-  Dwfl_Module* const object = dwfl_addrmodule(index_->session.get(), address);
-  if (object == nullptr) return {{"??"}};
   Dwarf_Addr bias = 0;
-  Dwarf_Die* unit = dwfl_module_nextcu(object, nullptr, &bias);
-  auto& indexed = index_->units[object];
-  for (auto& [key, functions] : indexed) {
-    if (functions.contains(address - bias)) return functions.frames(address - bias);
+  UnitIndex* const unit = index_->unit_at(address, bias);
+  std::vector<SourceFrame> found = unit != nullptr ? unit->frames(address - bias) : std::vector<SourceFrame>(1);
+  if (found.back().function.empty())
+    found.back().function = demangled(dwfl_module_addrname(dwfl_addrmodule(index_->session.get(), address), address));
+  return found;
+}
+
+std::vector<std::uintptr_t> Symbolizer::inline_boundaries(std::uintptr_t begin, std::uintptr_t end) {
+  std::vector<std::uintptr_t> found;
+  Dwarf_Addr bias = 0;
+  const UnitIndex* const unit = index_->unit_at(begin, bias);
+  for (auto at = begin; unit != nullptr && at < end; at = unit->next_boundary(at - bias) + bias) found.push_back(at);
+  return found;
+}
+
+std::optional<StaticVariable> Symbolizer::variable(std::uintptr_t address) {
+  Dwfl_Module* const executable = dwfl_addrmodule(index_->session.get(), reinterpret_cast<Dwarf_Addr>(&demangled));
+  Dwarf_Addr bias = 0;
+  for (Dwarf_Die* unit = nullptr; (unit = dwfl_module_nextcu(executable, unit, &bias)) != nullptr;) {
+    if (auto found = index_->index_of(executable, *unit).variable(address - bias)) return found;
   }
-  // Search all compilation units, because clang does not emit the address index that libdw would use.
-  for (; unit != nullptr; unit = dwfl_module_nextcu(object, unit, &bias)) {
-    if (indexed.contains(unit->addr) || dwarf_haspc(unit, address - bias) != 1) continue;
-    UnitIndex& functions = indexed.try_emplace(unit->addr, *unit).first->second;
-    if (functions.contains(address - bias)) return functions.frames(address - bias);
-  }
-  return {{demangled(dwfl_module_addrname(object, address))}};
+  return std::nullopt;
 }
 
 std::string Symbolizer::object_position(std::uintptr_t address) const {

@@ -6,11 +6,24 @@
 
 #include <cstdint>
 #include <memory>
+#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 namespace lockstep {
+
+struct SourceLine {
+  std::string file = {};
+  std::uint32_t line = 0;
+  friend auto operator<=>(const SourceLine&, const SourceLine&) = default;
+};
+
+struct StaticVariable {
+  SourceLine definition;
+  bool is_const = false;                 ///< For a pointer or reference, the target is also const.
+  std::uint32_t next_line = UINT32_MAX;  ///< Line of the next static variable in the same file.
+};
 
 /// A position in a function, which may be inlined.
 struct SourceFrame {
@@ -18,6 +31,7 @@ struct SourceFrame {
   std::string file = {};      ///< Empty without debug information.
   std::uint32_t line = 0;
   std::uint32_t column = 0;
+  SourceLine definition = {};  ///< Start of the function. Empty for a function that the compiler generated.
 
   /// Returns true for a function of the standard library, fmt, FlatBuffers or lockstep.
   [[nodiscard]] bool is_library() const;
@@ -38,6 +52,11 @@ class Symbolizer {
   /// Returns the functions that are inlined at `address`, innermost first, and then the function that contains them.
   /// The result is never empty. For a return address, pass the address minus one.
   [[nodiscard]] std::vector<SourceFrame> frames(std::uintptr_t address);
+  /// Returns `begin` and each address before `end` at which inlined code starts or ends. The range must be within one
+  /// function. The result is empty if the function has no debug information.
+  [[nodiscard]] std::vector<std::uintptr_t> inline_boundaries(std::uintptr_t begin, std::uintptr_t end);
+  /// Returns the variable of the executable that starts at `address`, if it has debug information.
+  [[nodiscard]] std::optional<StaticVariable> variable(std::uintptr_t address);
   /// Returns "FILE+OFFSET" for the executable or shared library that contains `address`.
   [[nodiscard]] std::string object_position(std::uintptr_t address) const;
 

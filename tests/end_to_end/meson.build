@@ -3,6 +3,7 @@
 subdir('bank_clients')
 subdir('cards')
 subdir('echo')
+subdir('inspected')
 subdir('poison')
 alias_target('demo', lockstep, bank, exactly_once_client, failover_probe)
 alias_target('divergence_demo', cards)
@@ -11,12 +12,14 @@ end_to_end = {
   'changed_program': [poison, get_option('cluster') ? 'cluster' : []],
   'checked_replay': [poison],
   'command_line': [bank, kv, lockstep],
-  'debugging_guide': [bank, corpus, corpus_second, lockstep, sample_journal, get_option('cluster') ? cards : []],
+  'debugging_guide': [bank, corpus, corpus_second, inspected, lockstep, sample_journal, get_option('cluster') ? cards : []],
   'full_disk': [poison],
+  'gdb': [poison, inspected],
   'journal_tools': [bank, lockstep],
   'kv_commands': [kv],
   'kv_crash': [kv],
   'limits': [echo, get_option('cluster') ? ['cluster'] : []],
+  'lint': [inspected, bank, kv, matching_engine],
   'output': [bank, kv, lockstep],
   'poison': [poison, lockstep],
   'matching_engine': [matching_engine, matching_sample],

@@ -46,6 +46,10 @@ def check_pkg_config():
                          "how many: 3 in stock"], lines
         node.stop()
     run(shelf, "replay", "verify", "--data", data, "--executors", "4")
+    if os.uname().machine == "x86_64":
+        run(shelf, "lint")
+    stop = run(shelf, "replay", "gdb", "--data", data, "--", "-nx", "-batch")
+    assert "Shelf::on" in stop, stop
     dump = run(shelf, "journal", "dump", data, "1..end")
     assert "shelf.Take" in dump and "HowMany" not in dump, dump
 

@@ -13,6 +13,7 @@
 #include "tools/cli/doctor_command.hpp"
 #include "tools/cli/hash_command.hpp"
 #include "tools/cli/journal_command.hpp"
+#include "tools/cli/lint_command.hpp"
 #include "tools/cli/manifest_command.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/parser.hpp"
@@ -35,7 +36,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   for (const ProgramCommand& own : program.commands) {
     if (argc > 1 && std::string_view(argv[1]) == own.name) return own.run(argc - 1, argv + 1);
   }
-  for (const std::string_view name : {"serve", "replay", "query", "bench"}) {
+  for (const std::string_view name : {"serve", "replay", "lint", "query", "bench"}) {
     if (application != nullptr || argc < 2 || argv[1] != name) continue;
     return static_cast<int>(report(
         {ErrorCode::usage, fmt::format("'{}' needs actor code; run it with your application's executable", name)}));
@@ -48,6 +49,7 @@ int parse_and_run(const Application* application, const Program& program, int ar
   if (application != nullptr) {
     add_serve(root, *application, program);
     add_replay(root, *application);
+    add_lint(root, *application);
     add_query(root, *application);
     if (program.load != nullptr) add_bench(root, program);
     for (const ProgramCommand& own : program.commands) root.add(own.name, own.description);

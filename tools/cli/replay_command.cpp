@@ -13,6 +13,7 @@
 #include "runtime/executor/crash_handler.hpp"
 #include "tools/cli/bisect_command.hpp"
 #include "tools/cli/blame_command.hpp"
+#include "tools/cli/gdb_command.hpp"
 #include "tools/cli/history_output.hpp"
 #include "tools/cli/output.hpp"
 #include "tools/cli/progress.hpp"
@@ -184,6 +185,7 @@ void add_replay(cli::Command parent, const Application& application) {
   add_blame(group, application);
   add_replay_diff(group, application);
   add_bisect(group, application);
+  add_replay_gdb(group, application);
 }
 
 }  // namespace lockstep

@@ -2,7 +2,8 @@
 # The SDK: one library and the headers under lockstep/. Applications find it as a Meson subproject, with pkg-config or
 # with CMake's find_package. examples/standalone shows all three.
 public_include_directories = ['../../actors', '../../base/include', '../../clients/cpp/include']
-public_args = ['-ffp-contract=off']
+# `lint`, `replay gdb` and crash reports need debug information for the application, in release builds too.
+public_args = ['-ffp-contract=off', '-g']
 flatc_options = ' '.join(flatc_args)
 
 if meson.is_subproject()

@@ -1,0 +1,26 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The functions through which the runtime calls the user code that can change an actor.
+
+#include <cstdint>
+#include <string>
+#include <vector>
+
+#include "base/error.hpp"
+#include "lockstep/application.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+struct EntryPoint {
+  std::string name;  ///< Such as "bank.Branch on bank.Deposit".
+  std::uintptr_t address;
+};
+
+[[nodiscard]] std::vector<EntryPoint> entry_points(const Application& application);
+
+/// Fails with `incomplete` if the handlers were compiled without debug information.
+[[nodiscard]] Result<void> require_debug_info(const Application& application, Symbolizer& symbolizer);
+
+}  // namespace lockstep

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The replay that runs under gdb. debuggee.py controls it through one variable, lockstep_gdb_control, and a breakpoint
+/// on lockstep_gdb_pause(). The library needs no debug information, and gdb calls no function in this process.
+
+#include "lockstep/application.hpp"
+#include "replay/history/data_directory.hpp"
+
+namespace lockstep::gdb {
+
+/// Receives the sequence number that a replay has reached, and nullopt when gdb is about to print.
+using OnProgress = std::function<void(std::optional<std::uint64_t> seq)>;
+
+extern "C" void lockstep_gdb_pause();
+
+/// Replays the journal on the calling thread. Call at most once in a process.
+[[nodiscard]] Result<void> run_debuggee(const DataDirectory& directory, const Application& application,
+                                        const OnProgress& on_progress);
+
+}  // namespace lockstep::gdb

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Answers the requests of gdb's Python modules, so that they need not know any byte layout. It runs in a second
+/// process of the debugged executable, and so also works after the debugged process has crashed. Not thread-safe.
+///
+/// A request is a line of JSON, followed by `bytes` bytes. Its "method" selects the function that answer() calls. The
+/// reply is a line of JSON with "result" or "error".
+
+#include <cstdio>
+#include <nlohmann/json_fwd.hpp>
+#include <vector>
+
+#include "lockstep/application.hpp"
+#include "replay/gdb/debuggee.hpp"
+#include "replay/history/data_directory.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep::gdb {
+
+class Inspector {
+ public:
+  Inspector(const DataDirectory& directory, const Application& application, OnProgress on_progress)
+      : directory_(directory), application_(application), on_progress_(std::move(on_progress)) {}
+
+  /// Reads requests from stdin until it ends, and writes the replies to `replies`.
+  void serve(std::FILE* replies);
+
+ private:
+  using Json = nlohmann::json;
+
+  Result<Json> answer(const Json& request);
+  void reply(const Result<Json>& result);
+
+  /// Resolves a position.
+  Result<Json> position(const Json& request) const;
+  /// Describes an invocation. The bytes are its payload.
+  Result<Json> invocation(const Json& request) const;
+  /// Stores the bytes as the arena that container() and state() read.
+  Result<Json> image();
+  /// Returns the size and the element offsets of a container, or the text of a scalar. The bytes are the C++ object.
+  Result<Json> container(const Json& request);
+  /// Returns the text of the value at a path.
+  Result<Json> state(const Json& request) const;
+  /// Returns the innermost user code in a call stack, given as offsets from lockstep_gdb_pause().
+  Result<Json> user_frame(const Json& request);
+  /// Replays to the next invocation that changes a path. Must be the last request.
+  Result<Json> next_change(const Json& request);
+
+  [[nodiscard]] Result<ActorPath> path_of(const Json& request) const;
+
+  const DataDirectory& directory_;
+  const Application& application_;
+  OnProgress on_progress_;
+  Symbolizer symbolizer_;
+  std::FILE* replies_ = nullptr;
+  std::vector<std::byte> bytes_;  // Of the current request.
+  std::vector<std::byte> image_;  // The arena, followed by the object of the last container() request.
+  std::size_t arena_bytes_ = 0;
+};
+
+}  // namespace lockstep::gdb

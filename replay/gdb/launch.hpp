@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <string>
+#include <vector>
+
+#include "base/error.hpp"
+
+namespace lockstep::gdb {
+
+struct LaunchOptions {
+  std::string debugger = "gdb";
+  std::string data;
+  std::string position = "start";
+  std::string watch;                   ///< An actor path, or empty.
+  std::vector<std::string> arguments;  ///< Passed to gdb. Their commands run after the replay has stopped.
+};
+
+/// Replaces this process with gdb, which loads the Python modules of this folder and debugs this executable. The
+/// modules are embedded in the library. Returns only on failure.
+[[nodiscard]] Result<void> launch(const LaunchOptions& options);
+
+}  // namespace lockstep::gdb

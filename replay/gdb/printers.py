@@ -1,0 +1,132 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Pretty-printers for the SDK containers and for messages. The inspector locates the elements, and gdb prints them."""
+
+import re
+import struct
+
+import gdb
+import gdb.printing
+
+from .debuggee import read, read_control
+
+ELEMENT_TYPES = {"String": 0, "Fixed": 0, "Optional": 1, "Vector": 1, "Ring": 1, "Pool": 1, "Map": 2, "HashMap": 2}
+REFERENCES = (gdb.TYPE_CODE_REF, gdb.TYPE_CODE_RVALUE_REF)
+
+
+def element_limit():
+    return gdb.parameter("print elements") or 2 ** 62
+
+
+def sdk_class(value_type):
+    """Returns "Map" for lockstep::Map<K, V>, and None for a nested or unrelated type."""
+    name, replaced = value_type.strip_typedefs().tag or "", True
+    while replaced:
+        name, replaced = re.subn("<[^<>]*>", "", name)
+    match = re.fullmatch(r"lockstep::(\w+)", name)
+    return match and match[1]
+
+
+def describe_element(element):
+    """The inspector needs the kind of an element only to sort the keys of a HashMap."""
+    kind = "String" if sdk_class(element) == "String" else "struct"
+    if element.strip_typedefs().code in (gdb.TYPE_CODE_INT, gdb.TYPE_CODE_ENUM):
+        kind = "int" if element.strip_typedefs().is_signed else "uint"
+    return kind, element.sizeof, element.alignof
+
+
+def bytes_of(value):
+    if value.address is not None:
+        return read(value.address, value.type.sizeof)
+    array = value.cast(gdb.lookup_type("unsigned char").array(value.type.sizeof - 1))
+    return bytes(int(array[i]) for i in range(value.type.sizeof))
+
+
+class Text:
+    def __init__(self, value):
+        self._value = value
+
+    def to_string(self):
+        return self._value
+
+
+class Container:
+    def __init__(self, name, elements, layout):
+        self._name, self._elements, self._layout = name, elements, layout
+        self._control = read_control()
+
+    def to_string(self):
+        return f"lockstep::{self._name} of size {self._layout['size']}"
+
+    def display_hint(self):
+        return "array" if self._name in ("Vector", "Ring") else "map"
+
+    def children(self):
+        for number, (key, offset) in enumerate(self._layout["entries"]):
+            if self.display_hint() == "map":
+                yield f"key {number}", key if self._name == "Pool" else self._value_at(key, self._elements[0])
+            yield f"[{number}]", self._value_at(offset, self._elements[-1])
+
+    def _value_at(self, offset, element):
+        address = self._control.address_of(offset)
+        if address is None:  # The handler has not written to this new block yet.
+            return gdb.Value(bytes(element.sizeof), element)
+        return gdb.Value(address).cast(element.pointer()).dereference()
+
+
+def mapping_of(address):
+    with open(f"/proc/{gdb.selected_inferior().pid}/maps") as mappings:
+        for line in mappings:
+            begin, end = (int(bound, 16) for bound in line.split()[0].split("-"))
+            if begin <= address < end:
+                return begin, end
+    raise gdb.GdbError(f"invalid address {address:#x}")
+
+
+class Printers(gdb.printing.PrettyPrinter):
+    def __init__(self, inspector):
+        super().__init__("lockstep")
+        self._inspector = inspector
+        self._messages = {name.replace(".", "::"): name for name in inspector.ask("message_names")}
+
+    def __call__(self, value):
+        value_type = (value.type.target() if value.type.code in REFERENCES else value.type).strip_typedefs()
+        name = sdk_class(value_type)
+        if name not in (*ELEMENT_TYPES, "Array") and value_type.tag not in self._messages:
+            return None
+        try:
+            if value.type.code in REFERENCES:
+                value = value.referenced_value()
+            if value_type.tag in self._messages:
+                return value.address and Text(self._message(self._messages[value_type.tag], int(value.address)))
+            return Text(value["items"]) if name == "Array" else self._container(name, value_type, bytes_of(value))
+        except gdb.GdbError as error:  # For example, the variable is not initialised yet.
+            return Text(f"<{error}>")
+        except gdb.error:  # Parts of the value are optimised out.
+            return None
+
+    def _container(self, name, value_type, data):
+        elements = [value_type.template_argument(i) for i in range(ELEMENT_TYPES[name])]
+        layout = self._inspector.ask_about_arena(
+            "container", data, type=(name, len(data), value_type.alignof), limit=element_limit() + 1,
+            elements=[describe_element(element) for element in elements],
+            parameter=int(value_type.template_argument(0)) if name == "Fixed" else 0)
+        if not elements:
+            return Text(layout["text"])
+        if name != "Optional":
+            return Container(name, elements, layout)
+        for _, offset in layout["entries"]:
+            return Text(gdb.Value(data[offset - layout["object_offset"]:], elements[0]))
+        return Text("none")
+
+    def _message(self, name, address):
+        """A table does not know the bounds of its buffer, so the memory around it is decoded as a new buffer."""
+        first, last = mapping_of(address)
+        for radius in (1 << 12, 1 << 18, 1 << 24):
+            begin = max(first, (address - radius) & ~15)
+            root_offset = struct.pack("<I12x", address - begin + 16)
+            try:
+                data = root_offset + read(begin, min(last, address + radius) - begin)
+                return f"{name} {self._inspector.ask('message', data, type=name)}"
+            except gdb.GdbError:
+                continue
+        return f"<invalid {name}>"

@@ -1,0 +1,40 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The symbols, sections and imports of the running executable, read with libelf. Addresses are those of this process.
+/// The address of a thread-local variable is its negative offset from the thread pointer. Immutable.
+
+#include <cstdint>
+#include <map>
+#include <string>
+
+#include "base/error.hpp"
+
+namespace lockstep::lint {
+
+enum class SectionKind { code, import_stubs, constant, writable };
+
+/// A symbol or a section.
+struct Extent {
+  std::string name;
+  std::uintptr_t begin = 0;
+  std::uint64_t bytes = 0;
+  SectionKind kind = SectionKind::constant;
+};
+
+/// Extents by their first address.
+using Extents = std::map<std::uintptr_t, Extent>;
+
+/// Returns the extent that contains `address`, or null.
+[[nodiscard]] const Extent* extent_at(const Extents& extents, std::uintptr_t address);
+
+struct Executable {
+  std::uintptr_t bias = 0;  ///< Difference between an address in the process and in the file.
+  Extents sections;
+  Extents symbols;
+  std::map<std::uintptr_t, std::string> imports;  ///< The pointers that the dynamic linker sets, with their symbols.
+};
+
+[[nodiscard]] Result<Executable> read_executable();
+
+}  // namespace lockstep::lint

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// The functions and data of this executable that a set of entry points can reach. Any reference counts as a call, so
+/// the graph includes callbacks, vtables and tables of function pointers. Not thread-safe.
+
+#include <cstdint>
+#include <map>
+#include <set>
+#include <span>
+#include <string>
+#include <unordered_map>
+#include <vector>
+
+#include "replay/lint/disassembly.hpp"
+#include "replay/lint/source_file.hpp"
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep::lint {
+
+/// Nested calls, outermost first.
+using CallChain = std::vector<SourceFrame>;
+
+/// A place that breaks a rule.
+struct Hazard {
+  const Rule* rule;
+  std::string subject;
+  CallChain position = {};     ///< Within the node. Empty if any use of the node breaks the rule.
+  SourceLine definition = {};  ///< Set for a variable.
+};
+
+struct Reference {
+  std::uintptr_t instruction;  ///< 0 for a pointer in data.
+  std::uintptr_t node;
+};
+
+/// A function, a variable or an import.
+struct GraphNode {
+  std::vector<Reference> references;
+  std::vector<Hazard> hazards;
+  std::vector<std::uintptr_t> referrers;
+  bool reaches_hazard = false;
+};
+
+class ReferenceGraph {
+ public:
+  /// The first three arguments must outlive the graph.
+  ReferenceGraph(const Executable& program, const Instructions& code, Symbolizer& symbolizer,
+                 std::span<const std::uintptr_t> entry_points);
+
+  [[nodiscard]] const GraphNode& node(std::uintptr_t address) const { return nodes_.at(address); }
+  /// Returns the function that contains an instruction, followed by the functions that are inlined there.
+  [[nodiscard]] CallChain position_of(std::uintptr_t instruction);
+  /// Returns an empty file if `path` is unreadable.
+  [[nodiscard]] const SourceFile& source(const std::string& path);
+
+ private:
+  struct FunctionTraits {
+    const Rule* rule = nullptr;
+    bool is_library = false;
+  };
+
+  [[nodiscard]] std::uintptr_t node_address(std::uintptr_t target) const;
+  void add_reference(std::uintptr_t from, std::uintptr_t instruction, std::uintptr_t target);
+  void scan(std::uintptr_t address);
+  void scan_import(std::uintptr_t address, const std::string& name);
+  void scan_function(const Extent& function, const std::string& name);
+  void scan_inlined(std::uintptr_t address, std::uintptr_t instruction);
+  void scan_instruction(std::uintptr_t address, const Instructions::value_type& entry);
+  void scan_variable(const Extent& symbol, const std::string& name);
+  void scan_initialiser(std::uintptr_t address, const StaticVariable& variable);
+  void scan_pointers(std::uintptr_t begin, std::uintptr_t end);
+  void scan_sources();
+  void mark_reaching(GraphNode& marked);
+
+  const Executable& program_;
+  const Instructions& code_;
+  Symbolizer& symbolizer_;
+  std::set<std::uintptr_t> boundaries_;  // Data without a symbol extends to the next of these addresses.
+  std::map<std::uintptr_t, GraphNode> nodes_;
+  std::vector<std::uintptr_t> unscanned_;
+  std::unordered_map<std::string, FunctionTraits> traits_;
+  std::map<SourceLine, std::map<std::uintptr_t, CallChain>> user_functions_;  // By definition, then by node.
+  std::map<std::string, SourceFile> sources_;
+};
+
+}  // namespace lockstep::lint

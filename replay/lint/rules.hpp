@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+/// Decides which imports, library functions and instructions can make a handler nondeterministic. Each function
+/// returns the rule that its argument breaks, or null. Names are demangled. Thread-safe.
+
+#include <string>
+#include <string_view>
+
+namespace lockstep::lint {
+
+struct Rule {
+  std::string_view name;
+  std::string_view advice;
+  bool only_in_user_code = false;  ///< Libraries use the construct in ways that do not affect their results.
+  bool is_gap = false;             ///< Marks code that lint cannot follow, which is not a finding.
+};
+
+namespace rules {
+inline constexpr Rule clock{"clock", "Replicas run a handler at different times. Use cx.now() or a timer."};
+inline constexpr Rule entropy{"entropy", "The generator's state is not replicated. Use cx.random()."};
+inline constexpr Rule environment{"environment",
+                                  "The result depends on the host or process. Send the value in a message."};
+inline constexpr Rule threads{"threads", "Thread scheduling differs on each run. Divide the work among actors."};
+inline constexpr Rule io{"io", "I/O is not journaled, and every replay repeats it. Use cx.log() or a client."};
+inline constexpr Rule libm{"libm", "The result depends on the CPU and the libm version. Use lockstep::Fixed."};
+inline constexpr Rule unknown_import{
+    "import", "The symbol is not known to be deterministic. Avoid it, or link its library statically."};
+inline constexpr Rule instruction{"instruction", "The result of the instruction depends on the host."};
+inline constexpr Rule fused{"instruction", "A fused multiply-add changes rounding. Compile with -ffp-contract=off."};
+inline constexpr Rule x87{"instruction", "Other architectures have no x87 arithmetic. Avoid long double.", true};
+inline constexpr Rule writable_static{
+    "static", "The variable is not replicated, restored or rolled back. Make it const or a field of the actor."};
+inline constexpr Rule hash_order{
+    "hash-order", "The iteration order depends on the standard library. Use lockstep::HashMap or std::map."};
+inline constexpr Rule hash_iterator{hash_order.name, hash_order.advice, true};  // A lookup in a small table iterates.
+inline constexpr Rule hash_value{"hash-order", "The hash value depends on the standard library. Use a fixed algorithm.",
+                                 true};
+inline constexpr Rule address_order{"address-order", "Addresses differ between processes. Use an ID or an index.",
+                                    true};
+inline constexpr Rule unstable_sort{
+    "unstable-sort",
+    "The order of ties depends on the standard library. Use a stable algorithm, such as std::stable_sort.", true};
+inline constexpr Rule distribution{"distribution",
+                                   "The algorithm depends on the standard library. Use cx.random_below().", true};
+inline constexpr Rule compiler_text{"compiler-text", "The value depends on the compiler or build. Use a literal.",
+                                    true};
+inline constexpr Rule argument_order{
+    "argument-order", "The compiler chooses which operand it evaluates first. Draw each number in its own statement."};
+
+inline constexpr Rule indirect_call{"indirect-call",
+                                    "Only the functions and vtables that handlers refer to were checked.", true, true};
+inline constexpr Rule no_debug_info{
+    "no-debug-info", "Only calls, variables and instructions were checked. Compile the function with -g.", true, true};
+inline constexpr Rule no_source{"no-source", "The source file is unreadable. Run lint where the program was built.",
+                                false, true};
+}  // namespace rules
+
+/// Classifies a symbol of a shared library. A symbol breaks a rule unless it is listed as deterministic.
+[[nodiscard]] const Rule* import_rule(std::string_view symbol);
+/// Classifies a template or inline function of the standard library.
+[[nodiscard]] const Rule* function_rule(std::string_view function);
+[[nodiscard]] const Rule* instruction_rule(std::string_view mnemonic);
+/// Returns true for a writable variable that belongs to the compiler or to a deterministic library.
+[[nodiscard]] bool is_library_variable(std::string_view symbol);
+
+/// Returns true if `name` matches one of the space-separated shell `patterns`.
+[[nodiscard]] bool matches(const std::string& name, std::string_view patterns);
+
+}  // namespace lockstep::lint

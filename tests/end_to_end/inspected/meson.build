@@ -1,0 +1,7 @@
+# SPDX-License-Identifier: Apache-2.0
+inspected_messages = custom_target(input: 'inspected.fbs', kwargs: compile_schema)
+inspected = []
+foreach level : ['0', '3']
+  inspected += executable('inspected_O' + level, 'inspected.cpp', inspected_messages,
+    dependencies: [tools_dep, debug_info_dep], override_options: 'optimization=' + level)
+endforeach

@@ -23,10 +23,11 @@ Builds and runs the named benchmarks. The default is all of them:
   $(known | paste -sd' ')
 
 Options after -- are passed to each benchmark:
-  --seconds N  Time limit
-  --mib N      Journal size (recovery and replay only)
-  --actors N   Number of actors whose memory use is measured (actors only)
-  --help       Describe the benchmark
+  --seconds N   Time limit
+  --mib N       Journal size (recovery and replay only)
+  --messages N  Number of messages for the debugging commands (replay only)
+  --actors N    Number of actors whose memory use is measured (actors only)
+  --help        Describe the benchmark
 
 A successful run replaces build/bench-results/NAME with its results (.csv), histograms (.hgrm) and plots (.svg).
 On a shared machine, run "chrt -f 50 ./dev bench NAME" as root. Do not use chrt for node or cluster, because it

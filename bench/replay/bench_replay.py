@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+# builds: bench/replay/replay_rates examples/bank/bank tests/end_to_end/cards/cards
+"""Measures replay in three parts:
+
+  rates     Replay throughput by number of executors, checkpoint cost and snapshot throughput (replay_rates.cpp).
+  commands  Time and peak memory of the debugging commands on a bank node's journal, and on its first quarter.
+  bisect    `replay bisect` on the bundles of a three-node cluster, against a replay from their last common snapshot.
+
+Commands run with their default options. The tables show the median time and the highest memory use of the rounds.
+"""
+
+import argparse
+import collections
+import csv
+import os
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tests" / "end_to_end"))
+import node
+from cluster import Cluster, write_config
+from divergence_demo import diverge
+from support import load
+
+node.timeout_s = 3600
+Case = collections.namedtuple("Case", "name arguments status goal", defaults=(0, None))
+Row = collections.namedtuple("Row", "series command seconds ratio peak_mib")
+
+
+def sample(program, case):
+    """Runs one command, and returns its seconds and its peak resident memory in MiB."""
+    started = time.monotonic()
+    # A direct child would inherit the peak memory of Python.
+    done = node.capture("/usr/bin/time", "--format=%M", program, *case.arguments, status=case.status)
+    return time.monotonic() - started, int(done.stderr.split()[-1]) / 1024
+
+
+def measure(series, program, cases, rounds):
+    """Runs the cases in turn, prints a table and returns its rows. Ratios are relative to the first case."""
+    samples = zip(*([sample(program, case) for case in cases] for _ in range(rounds)))
+    rows = []
+    print(f"\n{series:<48}{'seconds':>8}{'x replay':>10}{'peak MiB':>10}")
+    for case, taken in zip(cases, samples):
+        times, peaks = zip(*taken)
+        seconds = statistics.median(times)
+        row = Row(series, case.name, seconds, seconds / rows[0].seconds if rows else 1, max(peaks))
+        goal = f"  goal {case.goal}: {'met' if row.ratio <= case.goal else 'MISSED'}" if case.goal else ""
+        print(f"  {case.name:<46}{seconds:8.2f}{row.ratio:10.2f}{row.peak_mib:10.1f}{goal}", flush=True)
+        rows.append(row)
+    return rows
+
+
+def command_cases(data, messages):
+    commands = [Case("replay run", ["replay", "run"]),
+                Case("replay blame of one account", ["replay", "blame", "bank.Branch/0.accounts[0]"], goal=1.5),
+                Case("state show, from the nearest snapshot", ["state", "show", "--at", str(messages)]),
+                *(Case(f"replay verify --jobs {jobs}", ["replay", "verify", "--jobs", str(jobs)]) for jobs in (1, 2, 4))]
+    return [case._replace(arguments=[*case.arguments, "--data", data]) for case in commands]
+
+
+def commands(options, work):
+    bank, data, parts = f"{options.build}/examples/bank/bank", f"{work}/bank", 8
+    config = write_config(f"{work}/bank.toml", {"snapshots.every_bytes": 0, "snapshots.keep": parts, "snapshots.journal_bytes": 1 << 50})
+    rows, messages = [], 0
+    for new_parts in (parts // 4, parts - parts // 4):
+        with node.Node(bank, data, "--config", config, "--durability", "write") as server:
+            for _ in range(new_parts):
+                if messages != 0:
+                    node.run(bank, "snapshot", "take", server.addresses["admin"])
+                messages += load(server, options.messages // parts)["replied"]
+            server.stop()
+        rows += measure(f"bank, {messages:,} messages", bank, command_cases(data, messages), options.rounds)
+    return rows
+
+
+def bisect(options, work):
+    cards = f"{options.build}/tests/end_to_end/cards/cards"
+    with Cluster(cards, work, {"cluster.election_ms": 5000}, start=False) as cluster:
+        good, bad = diverge(cluster, options.messages)
+    os.environ["TZ"] = "UTC"  # The time zone of the correct member.
+    print("\n" + node.run(cards, "journal", "info", good), end="")
+    cases = [Case("replay run of one bundle", ["replay", "run", "--data", good]),
+             Case("replay bisect", ["replay", "bisect", good, bad], status=1, goal=3)]
+    return measure(f"cards, diverged after {options.messages:,} messages", cards, cases, options.rounds)
+
+
+def rates(options, _work):
+    passed = [f"--{name}={value}" for name in ("seconds", "mib", "actors", "out") if (value := getattr(options, name))]
+    subprocess.run([f"{options.build}/bench/replay/replay_rates", *passed], check=True)
+    return []
+
+
+def main():
+    parts = {part.__name__: part for part in (rates, commands, bisect)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("build")
+    parser.add_argument("--only", nargs="+", choices=parts, default=list(parts), help="parts to run")
+    parser.add_argument("--messages", type=int, default=10_000_000, help="journal length for commands and bisect")
+    parser.add_argument("--rounds", type=int, default=3, help="runs of each command")
+    parser.add_argument("--seconds", help="time limit for rates")
+    parser.add_argument("--mib", help="journal size for rates")
+    parser.add_argument("--actors", help=argparse.SUPPRESS)  # ./dev bench passes its options to every benchmark.
+    parser.add_argument("--out", help="directory for the results")
+    options = parser.parse_args()
+    if options.messages < 1000 or options.rounds < 1:
+        parser.error("--messages must be at least 1000, and --rounds at least 1")
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    rows = []
+    for name in options.only:
+        with tempfile.TemporaryDirectory(prefix="bench-", dir=options.build) as work:
+            rows += parts[name](options, work)
+    if options.out and rows:
+        os.makedirs(options.out, exist_ok=True)
+        with open(f"{options.out}/replay-commands.csv", "w", newline="") as file:
+            csv.writer(file).writerows([Row._fields, *rows])
+
+
+if __name__ == "__main__":
+    main()

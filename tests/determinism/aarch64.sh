@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# SPDX-License-Identifier: Apache-2.0
+# Cross-compiles replay_probe for aarch64, runs it under qemu-user and compares its hashes with those of a native node.
+# The probe needs only the cross compiler's libraries: fmt, xxHash and FlatBuffers are used as headers only.
+# usage: aarch64.sh BUILD
+set -euo pipefail
+build=$(readlink -f "${1:?usage: aarch64.sh BUILD}")
+cd "$(dirname "$(readlink -f "$0")")/../.."
+[[ $(uname -m) == x86_64 ]] || { echo "skipped: the host is not x86-64"; exit 77; }
+cross=$build/aarch64
+probe=$cross/tests/determinism/replay_probe
+mkdir -p "$(dirname "$probe")"
+
+# unit NAME SOURCE...: compiles the sources as one translation unit, except tests and the code that needs libdw.
+unit() {
+  echo "compiling $1 for aarch64"
+  printf '#include "%s"\n' "${@:2}" | grep -v -e _test.cpp -e /symbolizer.cpp |
+    aarch64-linux-gnu-g++ -x c++ -std=c++23 -O2 -ffp-contract=off -ffunction-sections -fdata-sections \
+      -Wno-psabi -Wno-subobject-linkage -DFMT_HEADER_ONLY -DFLATBUFFERS_LOCALE_INDEPENDENT=0 \
+      -I. -Ibase/include -Iactors -Iexamples/bank -I"$build/schemas" -I"$build/examples/bank" -idirafter /usr/include \
+      -c - -o "$cross/$1.o"
+}
+
+unit actors actors/lockstep/{application,context,manifest,state_descriptor}.cpp actors/lockstep/detail/*.cpp
+unit journal base/{assert,clock,digest,log,state_digest,system_error}.cpp journal/{disk,format,read}/*.cpp \
+  journal/snapshot/snapshots.cpp
+unit runtime runtime/{core,executor,memory}/*.cpp replay/replay.cpp tests/determinism/{no_symbolizer,replay_probe}.cpp
+# Unused functions refer to sources that were not compiled, so the linker must discard them.
+aarch64-linux-gnu-g++ -pthread -Wl,--gc-sections "$cross"/{actors,journal,runtime}.o -o "$probe.aarch64"
+
+printf '#!/bin/sh\nexec qemu-aarch64 -L /usr/aarch64-linux-gnu "$0.aarch64" "$@"\n' >"$probe"
+chmod +x "$probe"
+exec tests/determinism/compilers.sh "$build" "$build" "$cross"

@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+
+/// Replaces the Symbolizer in the cross-compiled replay_probe, which has no libdw. Backtraces then show only addresses.
+
+#include <fmt/format.h>
+
+#include "runtime/executor/symbolizer.hpp"
+
+namespace lockstep {
+
+std::string SourceFrame::text() const {
+  return function;
+}
+
+struct Symbolizer::Index {};
+
+Symbolizer::Symbolizer() = default;
+Symbolizer::~Symbolizer() = default;
+
+std::vector<SourceFrame> Symbolizer::frames(std::uintptr_t) {
+  return {{.function = "??"}};
+}
+
+std::string Symbolizer::object_position(std::uintptr_t address) const {
+  return fmt::format("{:#x}", address);
+}
+
+}  // namespace lockstep

@@ -10,6 +10,7 @@ with_messages = ['-I' + meson.project_build_root() / 'actors']
 compile_fail_cases = [
   ['padding', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],
   ['padding_in_element', 'padding bytes, which make the state hash nondeterministic; reorder or widen its fields', []],
+  ['padding_in_map', 'padding_after.*Seat.*"held".* 7', []],
   ['float', 'float or double, whose results differ .* use lockstep::Fixed', []],
   ['float_in_container', 'float or double, whose results differ .* use lockstep::Fixed', []],
   ['long_double', 'long double, .* use lockstep::Fixed', []],

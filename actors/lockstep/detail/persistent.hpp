@@ -13,6 +13,7 @@
 #include <cstdint>
 #include <string_view>
 #include <type_traits>
+#include <utility>
 
 #include "lockstep/detail/fields.hpp"
 
@@ -215,7 +216,42 @@ concept PersistentElement = detail::fault_of<T, true>() == StateFault::none;
 
 namespace detail {
 
-template <StateFault Fault>
+/// A string that compilers print when it is a template argument.
+template <std::size_t Size>
+struct FieldName {
+  char text[Size + 1] = {};
+};
+
+template <class T, std::size_t Index>
+consteval auto printable_field_name() {
+  FieldName<field_name<T, Index>.size()> name;
+  for (std::size_t i = 0; i < field_name<T, Index>.size(); ++i) name.text[i] = field_name<T, Index>[i];
+  return name;
+}
+
+/// Returns the index of the first field that padding follows, and the size of that padding.
+template <class T, class... Fields>
+consteval std::pair<std::size_t, std::size_t> find_padding(TypeList<Fields...>) {
+  constexpr std::size_t sizes[] = {sizeof(Fields)...};
+  constexpr std::size_t alignments[] = {alignof(Fields)...};
+  std::size_t end = sizes[0];
+  for (std::size_t next = 1; next < sizeof...(Fields); end += sizes[next++]) {
+    if (end % alignments[next] != 0) return {next - 1, alignments[next] - end % alignments[next]};
+  }
+  return {sizeof...(Fields) - 1, sizeof(T) - end};
+}
+
+template <class Struct, auto AfterField, std::size_t PaddingBytes>
+consteval bool padding_after() {
+  static_assert(PaddingBytes == 0,
+                "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its "
+                "fields, or fill the gap with a field. The adjacent padding_after note shows the struct, the field "
+                "before the gap and the size of the gap");
+  return false;
+}
+
+/// `T` makes the compiler report each faulty type, instead of only the first type with each fault.
+template <class T, StateFault Fault>
 consteval bool explain() {
   static_assert(Fault != StateFault::floating_point,
                 "lockstep: state contains a float or double, whose results differ between CPUs and compilers; use "
@@ -248,9 +284,6 @@ consteval bool explain() {
   static_assert(Fault != StateFault::too_many_fields,
                 "lockstep: state has more than 32 fields in one struct (or long C arrays); group them into nested "
                 "structs and use lockstep::Array for fixed arrays");
-  static_assert(
-      Fault != StateFault::padding,
-      "lockstep: state has padding bytes, which make the state hash nondeterministic; reorder or widen its fields");
   static_assert(Fault != StateFault::alignment,
                 "lockstep: state requires more than the arena's 16-byte alignment; remove the alignas");
   return Fault == StateFault::none;
@@ -270,8 +303,11 @@ consteval bool check_part() {
   constexpr StateFault own = own_fault<T>();
   if constexpr (is_one_of<T, Seen...> || (own == StateFault::floating_point && Floats)) {
     return true;
+  } else if constexpr (own == StateFault::padding) {
+    constexpr auto gap = find_padding<T>(FieldTypes<T>{});
+    return padding_after<T, printable_field_name<T, gap.first>(), gap.second>();
   } else if constexpr (own != StateFault::none) {
-    return explain<own>();
+    return explain<T, own>();
   } else {
     constexpr auto parts = parts_of<T>();
     return check_parts<T, (Floats || allow_floating_point<T>), T, Seen...>(parts,
@@ -291,7 +327,8 @@ consteval bool check_state() {
 /// allow_floating_point is checked on the enclosing type.
 template <class T>
 consteval bool check_element() {
-  return detail::check_part<T, 0, T, true>();
+  detail::check_part<T, 0, T, true>();
+  return true;  // check_part() has reported any fault. A failure of the caller's assertion would add no information.
 }
 
 }  // namespace lockstep

@@ -39,6 +39,13 @@ void free_sized_block(const void* copy) {
   Arena::current().free(link, bytes);
 }
 
+[[gnu::cold]] bool note_corrupt_free_list() {
+  detail::note_trap(TrapKind::misuse,
+                    "this or an earlier handler wrote to freed memory, as through a reference to an erased element; "
+                    "run `replay verify --checked` to find the write");
+  return false;
+}
+
 }  // namespace
 
 void Arena::format(std::byte* memory, std::uint64_t capacity_bytes) {
@@ -86,6 +93,34 @@ void Arena::inspect_free_list(std::uint32_t list) const {
   }
 }
 
+inline bool Arena::is_block(Link link, std::uint64_t bytes) const {
+  return offset_of(link) >= sizeof(ArenaHeader) && offset_of(link) + bytes <= header().high_water_bytes;
+}
+
+/// Checks each FreeBlock that the allocator may read for a size class. Records a trap and returns false if one is
+/// corrupt. Does not throw, because destructors and the executor also use the allocator.
+inline bool Arena::check_free_list(std::uint32_t list) const {
+  std::uint32_t least_class = 0;  // The classes in a chain increase, which rules out a cycle.
+  for (Link link = header().anchors[list % std::size(header().anchors)]; !link.is_null();) {
+    if (!is_block(link, sizeof(FreeBlock))) return note_corrupt_free_list();
+    const FreeBlock& anchor = free_block(link);
+    if (anchor.zero != 0 || anchor.size_class < least_class ||
+        (anchor.size_class - list) % std::size(header().anchors) != 0)
+      return note_corrupt_free_list();
+    if (anchor.size_class > list) break;
+    if (anchor.size_class == list) {
+      if (anchor.next == link || !is_block(anchor.next.is_null() ? link : anchor.next, class_bytes(list)))
+        return note_corrupt_free_list();
+      if (anchor.next.is_null()) break;
+      const FreeBlock& top = free_block(anchor.next);
+      return (top.next_anchor.units | top.size_class | top.zero) == 0 || note_corrupt_free_list();
+    }
+    least_class = anchor.size_class + 1;
+    link = anchor.next_anchor;
+  }
+  return true;
+}
+
 /// Returns the link that refers to the anchor of a size class, or the link at which that anchor would be inserted.
 inline Link& Arena::anchor_position(std::uint32_t list) const {
   Link* position = &header_->anchors[list % std::size(header_->anchors)];
@@ -108,7 +143,7 @@ Link Arena::allocate(std::uint32_t bytes) {
     release_outgrown_for(list);
   if (barrier_->observer_ != nullptr) [[unlikely]]
     inspect_free_list(list);
-  const Link reused = top_free_block(list);
+  const Link reused = check_free_list(list) ? top_free_block(list) : Link{};
   const Link link = reused.is_null() ? take_fresh_block(size) : take_free_block(reused, list, bytes);
   mutable_header().allocated_bytes += size;
   mutable_header().blocks += 1;
@@ -183,9 +218,7 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
   if (link.is_null()) return;
   if (!join()) return barrier_->record_trap(TrapKind::write_budget);
   const std::uint32_t list = size_class(bytes);
-  LOCKSTEP_ASSERT(
-      offset_of(link) >= sizeof(ArenaHeader) && offset_of(link) + class_bytes(list) <= header().high_water_bytes,
-      "a freed block must belong to the current arena");
+  LOCKSTEP_ASSERT(is_block(link, class_bytes(list)), "a freed block must belong to the current arena");
   const bool fresh = offset_of(link) >= undo_limit_;
   if (!fresh && in_query_) return detail::note_trap(TrapKind::misuse, query_wrote);
   if (barrier_->observer_ != nullptr) [[unlikely]] {
@@ -200,7 +233,7 @@ void Arena::free(Link link, std::uint32_t bytes) noexcept {
     return dispose_at_commit(std::as_bytes(std::span(&block, 1)), free_sized_block);
   }
   if (!fresh) barrier_->discarded_bytes_ += bytes + free_overhead_bytes;
-  if (!push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
+  if (check_free_list(list) && !push_free_block(link, list, bytes)) barrier_->record_trap(TrapKind::write_budget);
 }
 
 void Arena::free_outgrown(Link link, std::uint32_t bytes) noexcept {

@@ -275,6 +275,8 @@ class Arena {
   [[nodiscard]] FreeBlock& free_block(Link link) const {
     return *reinterpret_cast<FreeBlock*>(at_offset(offset_of(link)));
   }
+  [[nodiscard]] bool is_block(Link link, std::uint64_t bytes) const;
+  [[nodiscard]] bool check_free_list(std::uint32_t list) const;
   [[nodiscard]] Link& anchor_position(std::uint32_t list) const;
   [[nodiscard]] Link top_free_block(std::uint32_t list) const;
 

@@ -397,4 +397,26 @@ TEST_CASE("a fixed workload produces arena contents with a known hash") {
   CHECK(lockstep::xxh3_128(fixture.arena().image()).hex() == "1da0f180a41daa0e343e77d66940049e");
 }
 
+TEST_CASE("a write to any word of a free block's header causes a trap when the allocator reaches that word") {
+  for (std::size_t word = 0; word < 8; ++word) {
+    for (const std::uint32_t value : {2U, 0x7fff'fff7U}) {
+      CAPTURE(word);
+      StandaloneArena fixture;
+      Arena& arena = fixture.arena();
+      const Link blocks[] = {arena.allocate(32), arena.allocate(32), arena.allocate(32)};
+      arena.free(blocks[0], 32);
+      arena.free(blocks[1], 32);
+      std::memcpy(arena.at(blocks[word / 4]) + word % 4 * sizeof value, &value, sizeof value);
+      fixture.commit();
+      const auto before = fixture.copy_image();
+      for (int i = 0; i < 3; ++i) static_cast<void>(arena.allocate(32));
+      arena.free(blocks[2], 32);
+      REQUIRE(fixture.barrier().raised() == TrapKind::misuse);
+      CHECK(std::string_view(detail::first_trap.what).contains("replay verify --checked"));
+      fixture.undo();
+      CHECK(fixture.copy_image() == before);
+    }
+  }
+}
+
 }  // namespace lockstep::arena_test

@@ -83,6 +83,7 @@ class LocalLog final : public CommitLog {
   bool lacks_space() const override { return agent_ && agent_->lacks_space(); }
   bool failed() const override { return agent_ && agent_->failed(); }
   const Error& failure() const override { return agent_->failure(); }
+  void begin_drain() override { sequencer_->stop_timers(); }
   bool is_drained() const override {
     const std::uint64_t sealed = pool_.sealed();
     return pool_.executed_by_all() == sealed && pool_.written().read() == sealed;

@@ -53,6 +53,7 @@ class Node {
   /// of start(). Requires the single-threaded layout (`threads` = "one").
   virtual int poll_once() = 0;
 
+  /// Starts the threads. A standalone node fires its overdue timers before it returns or answers a query.
   virtual void start() = 0;
   /// Stops accepting, completes in-flight requests, closes connections and syncs the journal. Work left after
   /// shutdown_timeout_ms is logged and abandoned. Returns an error if a write failed.

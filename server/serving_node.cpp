@@ -54,7 +54,10 @@ class ServingNode final : public Node {
     }
     trap_log_.start();
     if (state_->records_evidence()) start_bundle_saver();
+    const bool is_overdue = mode_ == NodeMode::standalone && has_overdue_work();
+    hold_queries(is_overdue);
     for (auto& runner : runners_) runner->start();
+    if (is_overdue) await_overdue_work();
   }
   Result<void> stop() override;
 
@@ -78,6 +81,9 @@ class ServingNode final : public Node {
   Result<void> listen(Perimeter& perimeter, const std::string& wanted, CodecKind codec, io::Endpoint& bound);
   void make_runners();
   void start_bundle_saver();
+  bool has_overdue_work() const;
+  void hold_queries(bool hold);
+  void await_overdue_work();
   void drain();
   void log_unfinished_work(std::uint64_t unwritten) const;
 
@@ -183,6 +189,28 @@ void ServingNode::start_bundle_saver() {
     for (auto& runner : runners_) runner->notify();
   });
   member_->replicator()->on_divergence([this](const cluster::DivergenceAlarm& alarm) { bundles_->request(alarm); });
+}
+
+/// Returns true if a timer or a deferred message is already due. Call before the threads start.
+bool ServingNode::has_overdue_work() const {
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i)
+    if (state_->execution().due(i).time_ns.load(std::memory_order_relaxed) <= env_.clock.real_ns()) return true;
+  return false;
+}
+
+void ServingNode::hold_queries(bool hold) {
+  for (std::uint32_t i = 0; i < env_.layout.executors(); ++i) state_->execution().executor(i).hold_queries(hold);
+}
+
+/// Releases the queries once the first new batch has fired the overdue timers. That batch is slow, because the journal
+/// must first create a segment. If the disk is full or stalled, queries read the recovered state instead.
+void ServingNode::await_overdue_work() {
+  constexpr int max_wait_ms = 10'000;
+  const auto has_executed = [&] { return state_->execution().pool().executed_by_all() > state_->replay_end().index; };
+  for (int ms = 0; ms < max_wait_ms && !has_executed() && !failed() && !log_->lacks_space(); ++ms)
+    std::this_thread::sleep_for(std::chrono::milliseconds(1));
+  hold_queries(false);
+  for (auto& runner : runners_) runner->notify();
 }
 
 Result<void> ServingNode::stop() {

@@ -301,7 +301,7 @@ void Executor::publish_due() {
 }
 
 int Executor::serve_queries() {
-  if (phase_ != Phase::idle) return 0;
+  if (phase_ != Phase::idle || holds_queries_.load(std::memory_order_relaxed)) return 0;
   int replied = 0;
   for (ByteRing* ring : options_.queries) {
     while (router_.flush()) {

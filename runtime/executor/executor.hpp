@@ -14,6 +14,7 @@
 ///
 /// Results are independent of the number of executors (docs/reference/determinism.md, "Order"). Not thread-safe.
 
+#include <atomic>
 #include <cstddef>
 #include <cstdint>
 #include <optional>
@@ -82,6 +83,9 @@ class Executor {
 
   /// Runs pending queries and returns their count. Does nothing during a batch.
   int serve_queries();
+  /// Leaves queries in their rings while `hold` is true. Thread-safe. The flag is relaxed, because it publishes no
+  /// data.
+  void hold_queries(bool hold) { holds_queries_.store(hold, std::memory_order_relaxed); }
 
   /// Advances the current snapshot capture and returns the amount of work done. Does nothing during a batch.
   int capture() { return phase_ == Phase::idle && options_.capture != nullptr ? options_.capture->capture() : 0; }
@@ -164,6 +168,7 @@ class Executor {
   std::uint32_t batch_round_ = 0;
   std::vector<TimerIndex::Entry> due_;
   std::size_t next_due_ = 0;
+  std::atomic<bool> holds_queries_ = false;
   std::size_t next_message_ = 0;
   std::vector<std::uint32_t> deferred_;  // Shards that hold messages deferred from one batch to the next.
 

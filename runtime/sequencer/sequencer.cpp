@@ -309,6 +309,7 @@ int Sequencer::stamp_tick(const Now& now) {
   if (due_.empty() || pool_.executed_by_all() != index_) return 0;
   const std::int64_t due_ns = earliest_due_ns();
   if (due_ns == NextDue::nothing_due) return 0;
+  if (due_ns != NextDue::messages_deferred && timers_stopped_.load(std::memory_order_relaxed)) return 0;
   const std::int64_t stamp_ns = std::max(time_ns_, now.real_ns);
   if (due_ns > stamp_ns) {
     schedule_wakeup(due_ns, now);

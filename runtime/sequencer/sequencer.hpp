@@ -55,6 +55,9 @@ class Sequencer final : public Agent {
   void add_inbound(ByteRing& ring) { inbound_.push_back(&ring); }
   /// Registers the variable in which an executor publishes its next timer deadline. Call before do_work().
   void add_due(const NextDue& due) { due_.push_back(&due); }
+  /// Stops creating batches for timers, so that a shutdown can execute and hash every batch. Thread-safe. The flag is
+  /// relaxed, because it publishes no data.
+  void stop_timers() { timers_stopped_.store(true, std::memory_order_relaxed); }
 
   /// Registers a recovered session. Call before do_work().
   void add_session(std::uint64_t session, std::int64_t last_activity_ns) { sessions_.touch(session, last_activity_ns); }
@@ -136,6 +139,7 @@ class Sequencer final : public Agent {
 
   std::vector<ByteRing*> inbound_;
   std::vector<const NextDue*> due_;
+  std::atomic<bool> timers_stopped_ = false;
   SessionDirectory sessions_;
   struct Closed {
     std::uint64_t session = 0;

@@ -368,4 +368,18 @@ TEST_CASE("an idle sequencer adds empty records after one second so that a reque
   }
 }
 
+TEST_CASE("after stop_timers(), deferred messages cause a batch but a due timer does not") {
+  BatchPool pool({.slabs = 4, .max_batch_bytes = 16'384, .executors = 1});
+  Sequencer sequencer(pool, {}, {});
+  NextDue due;
+  sequencer.add_due(due);
+  sequencer.stop_timers();
+  due.time_ns = 5;
+  sequencer.do_work({10, 10});
+  CHECK(pool.sealed() == 0);
+  due.time_ns = NextDue::messages_deferred;
+  sequencer.do_work({10, 10});
+  CHECK(pool.sealed() == 1);
+}
+
 }  // namespace lockstep::sequencer_test

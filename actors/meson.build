@@ -5,6 +5,7 @@ actors_sources = files(
   'lockstep/detail/arena.cpp',
   'lockstep/detail/calls.cpp',
   'lockstep/detail/canonical_schema.cpp',
+  'lockstep/detail/elements.cpp',
   'lockstep/detail/flat_writer.cpp',
   'lockstep/detail/hash_buckets.cpp',
   'lockstep/detail/log_sink.cpp',

@@ -60,7 +60,8 @@ struct Relay {
 };
 
 struct Kit : TestKit<Relay> {
-  explicit Kit(const Limits& limits, std::uint64_t seed = 1) : TestKit({.seed = seed, .limits = limits}) {
+  explicit Kit(const Limits& limits, std::uint64_t seed = 1)
+      : TestKit({.seed = seed, .limits = limits, .run_deferred = false}) {
     in_flight = most_in_flight = 0;
   }
   void request(std::uint64_t relay, std::uint32_t op, std::uint64_t a, std::uint64_t b = 0) {
@@ -126,6 +127,19 @@ TEST_CASE("a cascade that grows without end is stopped, and other cascades compl
   }
 }
 
+TEST_CASE("TestKit delivers the messages that exceed max_rounds, and reports a chain that never ends") {
+  TestKit<Relay> kit({.limits = {.shards = 1, .max_rounds = 1}});
+  const auto forward = [&](std::uint32_t hops) {
+    kit.send<Do>(ref<Relay>(0), std::uint32_t{Relay::forward}, 1U, hops, "");
+  };
+  in_flight = 0;
+  forward(100);
+  CHECK(in_flight == 0);
+  kit.together([&] { forward(100); });
+  CHECK(in_flight == 0);
+  CHECK_THROWS_WITH(forward(UINT32_MAX), doctest::Contains("still sending messages after 10000 batches"));
+}
+
 TEST_CASE("TestKit applies and validates limits") {
   constexpr std::uint32_t large = 8U << 20U;
   Kit kit({.shards = 1, .message_bytes = large + 128, .handler_effects = 2000});
@@ -133,6 +147,9 @@ TEST_CASE("TestKit applies and validates limits") {
   kit.batch(1, Relay::spread, 1999);
   kit.request(0, Relay::spread, 2000);
   kit.expect_trap(TrapKind::too_many_effects);
+  CHECK_THROWS_WITH(
+      kit.expect_no_traps(),
+      doctest::Contains("(limit 2000); spread the work over several messages, or raise [genesis] handler_effects"));
   kit.request(0, Relay::echo, large + 128);
   kit.expect_trap(TrapKind::effect_bytes);
   CHECK_THROWS_WITH(Kit({.shards = 0}), "lockstep test kit: [genesis] shards is 0, but must be 1 to 4096");

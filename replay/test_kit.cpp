@@ -22,6 +22,7 @@ namespace lockstep {
 namespace {
 
 constexpr std::size_t test_ring_bytes = std::size_t{2} << 20U;
+constexpr int max_deferred_batches = 10'000;
 constexpr std::uint64_t client_session = session_number(0, 0, 1);
 
 struct LinesToStderr final : LogSink {
@@ -77,6 +78,7 @@ std::string describe(const ReplyFrame& frame) {
 struct TestKitCore::Core {
   Core(const Application& app, const TestKitOptions& options)
       : application(app),
+        run_deferred(options.run_deferred),
         input(app, options),
         clock(journal.end().time_ns),
         replies(test_ring_bytes, effect_bytes(journal.genesis().message_bytes)),
@@ -139,6 +141,22 @@ struct TestKitCore::Core {
     had_finding = true;
     return "lockstep test kit: " + input.trace_write(*checker.take_finding()).text;
   }
+  /// Runs the open batch, and then further batches while messages are deferred. Returns false if the test failed.
+  bool run_until_delivered() {
+    for (int batches = 0; batches < max_deferred_batches; ++batches) {
+      run(journal.seal(clock.real_ns()));
+      if (live->next_due_ns() != NextDue::messages_deferred) return true;
+    }
+    fail(
+        fmt::format("lockstep test kit: the actors are still sending messages after {} batches; check for an endless "
+                    "chain of messages, or raise limits.max_rounds",
+                    max_deferred_batches));
+    return false;
+  }
+  void run_requests() {
+    if (!run_deferred) return run(journal.seal(clock.real_ns()));
+    run_until_delivered();
+  }
   void collect() {
     for (auto frame = replies.peek(); !frame.empty(); frame = replies.peek()) {
       // A client gets only the first result of a request.
@@ -195,6 +213,7 @@ struct TestKitCore::Core {
   }
 
   const Application& application;
+  bool run_deferred;
   TestInput input;
   MemoryJournal& journal = input.journal();
   LinesToStderr log;
@@ -228,7 +247,7 @@ void TestKitCore::send_bytes(const Address& to, std::uint32_t message_type, std:
   core_->journal.add(
       {.target = to, .message_type = message_type, .session = client_session, .request = core_->open_request()},
       payload, core_->clock.real_ns());
-  if (!core_->together) core_->run(core_->journal.seal(core_->clock.real_ns()));
+  if (!core_->together) core_->run_requests();
 }
 
 void TestKitCore::query_bytes(const Address& to, std::uint32_t message_type, std::span<const std::byte> payload) {
@@ -257,7 +276,7 @@ void TestKitCore::open_batch() {
 
 void TestKitCore::close_batch() {
   core_->together = false;
-  core_->run(core_->journal.seal(core_->clock.real_ns()));
+  core_->run_requests();
 }
 
 const std::byte* TestKitCore::take_reply(std::uint32_t message_type, const char* name) {
@@ -307,7 +326,7 @@ void TestKitCore::advance(Duration by) {
   // Like the sequencer, emit an empty batch whenever a timer is due or deferred messages are pending.
   for (std::int64_t due_ns = core_->live->next_due_ns(); due_ns <= until_ns; due_ns = core_->live->next_due_ns()) {
     if (due_ns > core_->clock.real_ns()) core_->clock.advance(due_ns - core_->clock.real_ns());
-    core_->run(core_->journal.seal(core_->clock.real_ns()));
+    if (!core_->run_until_delivered()) break;
   }
   core_->clock.advance(until_ns - core_->clock.real_ns());
 }

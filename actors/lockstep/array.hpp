@@ -34,7 +34,7 @@ struct Array {
 
  private:
   static constexpr std::size_t checked(std::size_t index) {
-    detail::require(index < N, "Array index is out of range");
+    detail::require_index("Array", index, N);
     return index;
   }
 };

@@ -106,7 +106,7 @@ class alignas(8) Ring : public detail::Sequence<Ring<T>, T> {
     return detail::block_at<T>(data_) + ((head_ + index) & (capacity() - 1));
   }
   [[nodiscard]] std::size_t checked(std::size_t index) const {
-    detail::require(index < size_, "Ring index or iterator is out of range");
+    detail::require_index("Ring", index, size_);
     return index;
   }
   void construct(T* element, T&& value) {

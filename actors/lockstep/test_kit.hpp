@@ -52,6 +52,9 @@ struct TestKitOptions {
   std::string journal = {};
   bool run_skipped = false;  ///< Also runs the invocations in `journal` that an operator skipped.
   bool check_calls = true;   ///< If false, handlers may make system calls, for example to time themselves.
+  /// If true, send() and together() also deliver the messages that exceed `max_rounds`, and fail the test after 10,000
+  /// batches. If false, they run one batch, so that a test can send requests during a long chain of messages.
+  bool run_deferred = true;
 };
 
 /// The non-template base of TestKit.

@@ -87,12 +87,14 @@ struct TrapReport {
   const char* message = "";   ///< Fully qualified name of the message type.
   std::string what;           ///< The start of the exception's what(), or TrapError::what.
   std::uint64_t limit = 0;    ///< Value of the exceeded limit, or 0.
+  /// "answered" or "failed" if that handler trapped, and otherwise empty. `message` is then the request of the call.
+  std::string_view outcome_handler = {};
 };
 
 /// Thrown by the SDK to abort a handler. A handler that catches it is still rolled back.
 struct TrapError {
   TrapKind kind;
-  const char* what = "";    ///< A string literal: the name of the exceeded limit, or the violated precondition.
+  const char* what = "";    ///< A static string: the name of the exceeded limit, or the violated precondition.
   std::uint64_t limit = 0;  ///< Value of the exceeded limit, or 0.
 };
 

@@ -56,7 +56,7 @@ class alignas(8) Vector : public detail::Sequence<Vector<T>, T> {
 
   /// Returns an element for reading, without saving it for undo.
   [[nodiscard]] const T& peek(std::size_t index) const {
-    detail::require(index < size_, "Vector index or iterator is out of range");
+    detail::require_index("Vector", index, size_);
     return *detail::readable(detail::block_at<T>(data_) + index);
   }
   /// Returns all elements for reading.

@@ -182,4 +182,15 @@ TEST_SUITE("vector") {
   }
 }
 
+TEST_CASE("the trap for an index out of range shows the first such index and the size") {
+  StandaloneArena fixture;
+  Vector<int> numbers;
+  numbers.resize(3);
+  detail::clear_trap();
+  CHECK_THROWS_AS(numbers[7] = 1, TrapError);
+  CHECK_THROWS_AS(numbers[8] = 1, TrapError);
+  CHECK(std::string_view(detail::first_trap.what) == "Vector index 7 is out of range for size 3");
+  detail::clear_trap();
+}
+
 }  // namespace lockstep::vector_test

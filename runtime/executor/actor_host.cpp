@@ -99,7 +99,9 @@ void ActorHost::remove_stopped() {
 /// Reports a trap. Replaces the handler's output with the failure, which goes to the caller or else to the client.
 void ActorHost::stage_failure(const Delivery& delivery, const Home& home, TrapKind trap) {
   const std::uint64_t request = delivery.session != 0 ? delivery.request : 0;
-  traps_.report({delivery.target, delivery.message_type, delivery.cause_seq, request}, trap, log_sink_);
+  TrapReporter::Source source{delivery.target, delivery.message_type, delivery.cause_seq, request};
+  if (delivery.is_outcome()) source.outcome_handler = delivery.failure == TrapKind::none ? "answered" : "failed";
+  traps_.report(source, trap, log_sink_);
   EffectHeader header = header_of(delivery);
   if (delivery.role == MessageRole::call) {
     header.send_to(delivery.sender, MessageRole::outcome);

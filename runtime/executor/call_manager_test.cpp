@@ -7,6 +7,7 @@
 #include <utility>
 
 #include "lockstep/test_kit.hpp"
+#include "runtime/executor/trap_reporter.hpp"
 #include "runtime/testing/purse.hpp"
 #include "runtime/testing/snapshot_fixture.hpp"
 
@@ -93,6 +94,10 @@ TEST_CASE_FIXTURE(TwoPurses, "an outcome whose handler traps is retried with bac
     pay(fault);
     kit.expect_incomplete(TrapKind::exception);
   }
+  CHECK(kit.traps().front().outcome_handler == "answered");
+  const std::string line(trap_line(kit.traps().back()).text());
+  CHECK(line.contains("trap exception in failed() for lockstep.testing."));
+  CHECK(line.ends_with("; the call is stuck, and this handler will be retried until it succeeds\n"));
   kit.advance(599s);
   expect_state(1, 200, 0, 800);
   CHECK(kit.traps().size() == 1 + 2 * (1 + 13 + 8));  // 13 doubling delays take 82 s, then 8 take a minute each.

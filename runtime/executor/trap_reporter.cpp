@@ -18,13 +18,47 @@ std::string_view bounded_what(const char* what) {
   return text.substr(0, size);
 }
 
+struct LimitRemedy {
+  std::string_view limit;  ///< The TrapError::what of the limit.
+  std::string_view action;
+  bool is_genesis_key = true;
+};
+
+constexpr LimitRemedy limit_remedies[] = {
+    {"handler_effects", "spread the work over several messages"},
+    {"handler_effect_bytes", "spread the output over several handlers"},
+    {"handler_write_bytes", "spread the writes over several messages with sweep()"},
+    {"message_bytes", "split the message"},
+    {"cascade_bytes", "check for actors that send to each other without end"},
+    {"shard_memory_bytes", "stop unused actors"},
+    {"arena_bytes", "erase unused state, or declare a larger arena_bytes in the actor", false},
+    {"temporary containers of a query", "query less data at a time, or declare a larger arena_bytes", false},
+    {"answer_bytes", "send a smaller answer, or raise the third argument of the caller's Call", false},
+    {"bytes in one container block", "split the container", false},
+    {"timers per actor", "spread the timers and calls over several actors", false},
+};
+
+void add_remedy(LogLine& line, std::string_view limit) {
+  const auto* const remedy = std::ranges::find(limit_remedies, limit, &LimitRemedy::limit);
+  if (remedy == std::end(limit_remedies)) return;
+  line.add("; {}", remedy->action);
+  if (remedy->is_genesis_key) line.add(", or raise [genesis] {} for a new data directory", limit);
+}
+
 }  // namespace
 
 LogLine trap_line(const TrapReport& report) {
   LogLine line(report.seq, report.actor, report.key);
-  line.add("trap {} in {}: {}", trap_name(report.kind), report.message, trap_text(report.kind));
+  const bool is_outcome = !report.outcome_handler.empty();
+  line.add("trap {} in ", trap_name(report.kind));
+  if (is_outcome) line.add("{}() for ", report.outcome_handler);
+  line.add("{}: {}", report.message, trap_text(report.kind));
   if (!report.what.empty()) line.add(": {}", report.what);
   if (report.limit != 0) line.add(" (limit {})", report.limit);
+  if (report.kind != TrapKind::exception) add_remedy(line, report.what);
+  if (is_outcome)
+    line.add("; the call is stuck, and this handler {}",
+             report.kind == TrapKind::skipped ? "will not be retried" : "will be retried until it succeeds");
   return line;
 }
 
@@ -70,6 +104,7 @@ void TrapReporter::report(const Source& source, TrapKind kind, LogSink* actor_lo
   report_.key = source.actor.key;
   report_.message = application_.message_name(source.message_type);
   report_.what = bounded_what(error.what);
+  report_.outcome_handler = source.outcome_handler;
   report_.limit = error.limit;
   if (sink_ != nullptr) sink_->on_trap(report_);
   if (actor_log != nullptr) actor_log->write(trap_line(report_).text());

@@ -36,6 +36,7 @@ class TrapReporter {
     std::uint32_t message_type = 0;
     std::uint64_t seq = 0;
     std::uint64_t request = 0;
+    std::string_view outcome_handler = {};  ///< See TrapReport.
   };
   enum class Code : bool { handler, query };
 

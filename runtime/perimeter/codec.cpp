@@ -47,7 +47,7 @@ std::string_view rejection_text(wire::WireError error) {
     case wire::WireError::unsupported:
       return "the node does not support this operation";
     case wire::WireError::trapped:
-      return "the handler failed and its writes were undone";
+      return "the operation failed and changed no state";
     case wire::WireError::incomplete:
       return "the request partly took effect: its first handler succeeded, but a later handler failed";
     case wire::WireError::stopping:

@@ -133,7 +133,7 @@ TEST_CASE_FIXTURE(Connected, "a failed handler returns an error and a handler th
   fixture.send_reply(records[1], {}, Outcome::no_reply);
   fixture.poll_times(2);
   CHECK(fixture.network.client_reads(client) ==
-        "-ERR the handler failed and its writes were undone (trap effect_bytes)\r\n+OK\r\n");
+        "-ERR the operation failed and changed no state (trap effect_bytes)\r\n+OK\r\n");
 }
 
 TEST_CASE("an exception in translate() or render() fails only that command") {

@@ -109,6 +109,7 @@ def poison_probe(node, how="none"):
     """Sends a stale query to the actor in poison/faulty.hpp. Returns its counters, or the text of the error."""
     done = capture(node.process.args[0], "query", "faulty/1", "poison.Probe", json.dumps({"how": how}), "--stale", "--json",
                    "--connect", node.addresses["listen"], "--timeout-ms", "100000")
+    assert "(trap " not in done.stderr or done.returncode == 5, done
     return {"beats": 0, "skipped_calls": 0} | json.loads(done.stdout)["body"] if done.returncode == 0 else done.stderr
 
 

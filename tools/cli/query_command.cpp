@@ -90,6 +90,9 @@ Error error_of(const ClientError& error, const QueryOptions& options) {
             fmt::format("{} does not exist: no message has created it, or it has stopped", options.actor)};
   if (error.code == wire::WireError::invalid_key)
     return {ErrorCode::usage, fmt::format("{}: {}", options.actor, error.message)};
+  if (error.trap != TrapKind::none)
+    return {ErrorCode::incomplete, fmt::format("{}: the query failed (trap {}: {}); see the node's log", options.actor,
+                                               trap_name(error.trap), trap_text(error.trap))};
   return {ErrorCode::io, fmt::format("{}: {}", options.connect, error.message)};
 }
 

@@ -29,6 +29,14 @@ constexpr void require(bool holds, const char* violation) {
     trap(TrapKind::misuse, violation);
 }
 
+[[noreturn, gnu::cold]] void trap_index(const char* container, std::size_t index, std::size_t size);
+
+/// Raises a misuse trap unless `index` is less than `size`.
+constexpr void require_index(const char* container, std::size_t index, std::size_t size) {
+  if (index >= size) [[unlikely]]
+    trap_index(container, index, size);
+}
+
 inline void require_sweep_limit(std::size_t limit) {
   require(limit != 0, "sweep() needs a limit of at least 1");
 }

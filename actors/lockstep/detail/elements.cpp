@@ -1,0 +1,18 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lockstep/detail/elements.hpp"
+
+#include <fmt/compile.h>
+
+namespace lockstep::detail {
+
+void trap_index(const char* container, std::size_t index, std::size_t size) {
+  static constinit thread_local char text[96] = {};
+  // An earlier trap of this handler may refer to `text`.
+  if (pending_trap() != TrapKind::none) trap(TrapKind::misuse, "index is out of range");
+  *fmt::format_to_n(text, sizeof text - 1, FMT_COMPILE("{} index {} is out of range for size {}"), container, index,
+                    size)
+       .out = '\0';
+  trap(TrapKind::misuse, text);
+}
+
+}  // namespace lockstep::detail

@@ -82,12 +82,14 @@ Result<void> RecordedRoots::compare_entry(const HashEntry& then, const Checkpoin
     last_equal_batch_ = now.batch;
     return {};
   }
+  std::string advice = explain_ ? explain_(now.batch) : "";
+  if (advice.empty()) advice = "`replay verify --checked` detects writes that bypass the write barrier";
   return fail(
       ErrorCode::diverged,
       fmt::format("batch {} (seq {}) differs: recorded root {} effects {} chain {}, now root {} effects {} chain "
-                  "{}; {}; `replay verify --checked` detects writes that bypass the write barrier",
+                  "{}; {}; {}",
                   now.batch, now.seq, then.state_root.short_hex(), then.effects.short_hex(), then.chain.short_hex(),
-                  now.root.short_hex(), now.effects.short_hex(), now.chain.short_hex(), last_equal()));
+                  now.root.short_hex(), now.effects.short_hex(), now.chain.short_hex(), last_equal(), advice));
 }
 
 std::string RecordedRoots::last_equal() const {

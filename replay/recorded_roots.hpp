@@ -7,6 +7,7 @@
 /// Call compare() for each checkpoint in order, then compare_end(). Single-threaded.
 
 #include <cstdint>
+#include <functional>
 #include <string>
 
 #include "base/error.hpp"
@@ -21,6 +22,9 @@ class RecordedRoots {
   /// Reads the hash log of a directory `window` entries at a time. A missing or corrupt log is not an error.
   [[nodiscard]] static Result<RecordedRoots> open(Disk& disk, const std::string& directory,
                                                   std::uint64_t window = 4096);
+
+  /// Sets a function that explains a mismatch at a batch. An empty result selects the advice to use checked mode.
+  void explain_with(std::function<std::string(std::uint64_t batch)> explain) { explain_ = std::move(explain); }
 
   /// Checks the state loaded from a snapshot against the hash log. Call first when replay starts from a snapshot.
   [[nodiscard]] Result<void> begin_at(const Checkpoint& restored);
@@ -52,6 +56,7 @@ class RecordedRoots {
   std::uint64_t window_ = 0;
   std::uint64_t window_start_ = 0;  ///< Number of entries before content_.
   std::string unreadable_;
+  std::function<std::string(std::uint64_t)> explain_;
   HashLogContent content_;
   std::size_t next_ = 0;  ///< Index of the next entry to compare.
   std::uint64_t compared_ = 0;

@@ -121,6 +121,16 @@ Result<void> check_new_build(const NodeEnvironment& env, const Genesis& genesis,
   return {};
 }
 
+/// Lets a new build try the invocation that halted the previous build.
+Result<void> forget_crashes(Disk& disk, const std::string& directory) {
+  const auto recorded = LOCKSTEP_TRY(CrashMarkers::inspect(disk, directory));
+  if (!recorded.poison()) return {};
+  auto markers = LOCKSTEP_TRY(CrashMarkers::open(disk, directory));
+  markers.forget();
+  log(LogLevel::info, "node", "{}: cleared the crash counts of the previous build", directory);
+  return {};
+}
+
 }  // namespace
 
 Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, const StateMachine::ReplayPlan& plan,
@@ -128,7 +138,11 @@ Result<void> admit_build(const NodeEnvironment& env, const Genesis& genesis, con
   HardState next = hard_state.value();
   const auto own = std::bit_cast<LastBuild::Id>(cluster::own_build());
   if (next.last_build.id == own || plan.fence) return {};  // A fenced member executes nothing.
-  if (next.last_build.id != LastBuild::Id{}) LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
+  if (next.last_build.id != LastBuild::Id{}) {
+    LOCKSTEP_TRY(check_new_build(env, genesis, plan, next.last_build));
+    LOCKSTEP_TRY(forget_crashes(env.disk(), env.config.data));
+    next.last_build.start_index = plan.start.position.index;
+  }
   next.last_build.id = own;
   return hard_state.store(next);
 }

@@ -62,14 +62,11 @@ void StateMachine::review_crashes(const ReplayPlan& plan) {
       "are rejected. {}",
       config_.data, poison->count, text_of(poison->invocation),
       env_.is_member()
-          ? fmt::format("This member still stores the log and votes. Either stop it, run `lockstep cluster unfence "
-                        "--data {}` and restart with a fixed program, or leave all members running and run: lockstep "
-                        "skip {} --admin {}",
-                        config_.data, id.text(),
-                        config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin)
-          : fmt::format("Stop the node, then either remove {0}/{1} and restart with a fixed program, or run: lockstep "
-                        "skip {2} --data {0}",
-                        config_.data, CrashMarkers::file_name, id.text()));
+          ? fmt::format("This member still stores the log and votes. Either restart it with a fixed program, or "
+                        "leave all members running and run: lockstep skip {} --admin {}",
+                        id.text(), config_.admin.empty() || config_.admin.ends_with(":0") ? "ADDRESS" : config_.admin)
+          : fmt::format("Stop the node, then either start a fixed program or run: lockstep skip {} --data {}",
+                        id.text(), config_.data));
   if (poison->invocation.kind == InvocationKind::timer)
     log(LogLevel::warning, "node", "skipping two consecutive firings of a periodic timer cancels that timer");
 }

@@ -56,8 +56,9 @@ struct LastBuild {
   using Id = std::array<std::uint8_t, 16>;
   Id id = {};                ///< Prefix of the GNU build ID, or zero if any build may execute the journal.
   std::uint64_t halted = 0;  ///< 1 if the node has halted before a batch that crashes it, and has not served since.
+  std::uint64_t start_index = 0;  ///< Batch of the snapshot that this build took over from another build, or 0.
 };
-static_assert(sizeof(LastBuild) == 24);
+static_assert(sizeof(LastBuild) == 32);
 
 struct HardState {
   Digest checksum;  ///< XXH3-128 of bytes [16, 4096), computed with copy = 0.
@@ -89,7 +90,7 @@ struct HardState {
   std::uint32_t zero1 = 0;
   std::uint8_t config[2048] = {};
   LastBuild last_build;
-  std::uint8_t zero2[disk_block_bytes - 2304] = {};
+  std::uint8_t zero2[disk_block_bytes - 2312] = {};
 };
 static_assert(sizeof(HardState) == 4096 && alignof(HardState) == 8);
 static_assert(offsetof(HardState, magic) == 16 && offsetof(HardState, version) == 24);

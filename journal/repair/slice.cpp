@@ -61,14 +61,14 @@ Result<void> SliceWriter::make_directory() {
   return {};
 }
 
-/// Selects the newest valid snapshot before the first requested sequence number.
+/// Selects the newest valid snapshot that the request allows.
 Result<void> SliceWriter::select_snapshot() {
   const auto found = LOCKSTEP_TRY(list_snapshots(disk_, request_.from));
   for (const std::uint64_t index : found) {
     const std::string path = request_.from + "/" + snapshot_name(index);
     auto snapshot = SnapshotReader::open(disk_, path);
-    if (!snapshot || snapshot->header().seq >= request_.first_seq || !verify_snapshot(disk_, path)) continue;
-    if (start_at(*snapshot)) return {};
+    if (!snapshot || (snapshot->header().seq >= request_.first_seq && !request_.from_newest_snapshot)) continue;
+    if (verify_snapshot(disk_, path) && start_at(*snapshot)) return {};
   }
   return {};
 }
@@ -151,6 +151,7 @@ Result<void> SliceWriter::write_batches() {
     return fail(ErrorCode::usage, fmt::format("{} has no batch at or after seq {}; the last seq is {}", request_.from,
                                               request_.first_seq, reader_->position().seq));
   slice_.last = position_;
+  if (segment_ == nullptr) LOCKSTEP_TRY(begin_segment(0));  // No batch follows the snapshot.
   return end_segment();
 }
 

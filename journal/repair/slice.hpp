@@ -21,6 +21,7 @@ struct SliceRequest {
   std::string to;               ///< Destination directory. Must be empty or not exist yet.
   std::uint64_t first_seq = 1;  ///< First sequence number to copy. Only whole batches are copied.
   std::uint64_t last_seq = UINT64_MAX;
+  bool from_newest_snapshot = false;  ///< Start at the newest valid snapshot, even if it includes `first_seq`.
   /// Optional. Writes the starting snapshot into `to`, which exists by then, and returns the snapshot's batch index.
   std::function<Result<std::uint64_t>()> write_snapshot = {};
 };

@@ -61,6 +61,7 @@ class ParallelReplay {
   Result<void> split() {
     parts_.push_back({directory_.first()});
     for (const Position& position : directory_.snapshots()) {
+      if (position.batch <= options_.from_batch) parts_.front().start = position;
       if (position.batch <= parts_.back().start.batch || position.batch > options_.last_batch) continue;
       const auto snapshot = LOCKSTEP_TRY(SnapshotReader::open(directory_.disk(), snapshot_path(position.batch)));
       parts_.back().end = checkpoint_of(snapshot.header());

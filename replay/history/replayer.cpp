@@ -4,11 +4,14 @@
 #include <fmt/format.h>
 
 #include <algorithm>
+#include <bit>
 
+#include "journal/format/hard_state.hpp"
 #include "journal/repair/skips.hpp"
 #include "replay/replay.hpp"
 #include "replay/replay_start.hpp"
 #include "replay/stored_manifest.hpp"
+#include "runtime/cluster/transport/build_id.hpp"
 #include "runtime/storage/checkpoint_agent.hpp"
 
 namespace lockstep {
@@ -18,6 +21,26 @@ std::unexpected<Error> journal_shortened(const DataDirectory& directory, std::ui
   return fail(ErrorCode::incomplete,
               fmt::format("{}: batch {} was removed from the journal during the replay; run the command again",
                           directory.path(), batch));
+}
+
+/// Explains a mismatch at a batch whose hashes another build recorded. Returns an empty string for any other batch.
+std::string explain_other_build(const DataDirectory& directory, std::uint64_t batch) {
+  const auto state = load_hard_state(directory.disk(), directory.path());
+  if (!state || state->last_build.id == LastBuild::Id{}) return "";
+  const auto last = std::bit_cast<cluster::BuildId>(state->last_build.id);
+  if (last != cluster::own_build())
+    return fmt::format(
+        "another build ({}) last ran this journal, so a changed handler can cause the difference; verify "
+        "with that build, or from the newest snapshot with `replay verify --from end`",
+        last.text());
+  const std::uint64_t start = state->last_build.start_index;
+  if (batch > start) return "";
+  const auto snapshot = std::ranges::lower_bound(directory.snapshots(), start, {}, &Position::batch);
+  const bool has_records = snapshot != directory.snapshots().end() && snapshot->seq < directory.last().seq;
+  return fmt::format(
+      "another build wrote the batches up to {}, so a changed handler can cause the difference; verify "
+      "those with that build, and the rest with `replay verify --from {}`",
+      start, has_records ? std::to_string(snapshot->seq + 1) : "end");
 }
 
 }  // namespace
@@ -48,6 +71,7 @@ Result<void> Replayer::load(std::uint64_t batch) {
                                             .skips = std::move(skips.all),
                                             .sparse_slabs = true}));
   recorded_ = LOCKSTEP_TRY(RecordedRoots::open(disk, path));
+  recorded_.explain_with([this](std::uint64_t differing) { return explain_other_build(directory_, differing); });
   if (!from.snapshot) return {};
   hashes_ = checkpoint_of(from.snapshot->header());
   return note_comparison(recorded_.begin_at(hashes_));

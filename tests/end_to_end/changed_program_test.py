@@ -9,11 +9,12 @@ import signal
 import struct
 import sys
 import tempfile
+import time
 
 from cluster import Cluster
 from node import Redis, run
-from support import (any_ports, cluster_settings, contents, fails, flip_bit, patched_build, poison_add, poison_total,
-                     run_cases, run_json, serve, with_resp)
+from support import (any_ports, cluster_settings, contents, fails, flip_bit, patched_build, poison_add, poison_probe,
+                     poison_total, run_cases, run_json, serve, with_resp)
 
 poison, *with_cluster = sys.argv[1:]
 host_value, crash_value = 664, 666
@@ -91,10 +92,43 @@ def hot_fix_after_a_halt():
     run(poison, "serve", "--data", data, *any_ports, status=-signal.SIGSEGV)
     with serve(poison, data) as node:
         assert "halted" in node.status()
-    os.unlink(data + "/breadcrumbs")
     refuses(changed, data, 1, "computes different results")
     with serve(fixed, data) as node:
         assert poison_total(node) == total + crash_value
+
+
+def backup_and_verify_after_a_change():
+    data = written("snapshot")
+    run(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
+    run(changed, "replay", "verify", "--data", data + "-backup")
+    assert served_total(changed, data + "-backup") == total
+
+    verify = (changed, "replay", "verify", "--data", data)
+    fails(1, [f"another build ({old_build}) last ran this journal"], *verify)
+    with serve(changed, data, *with_resp) as node:
+        assert Redis(node.port("resp")).ask("ADD", host_value) == total + host_value + 1
+        node.stop()
+    error = run_json(*verify, status=1)["error"]
+    assert "another build wrote the batches up to" in error and "--checked" not in error, error
+    for jobs in ("1", "2"):
+        assert run_json(*verify, "--from", re.search(r"--from (\d+)", error)[1], "--jobs", jobs)["handlers"] == 1
+
+
+def backup_with_a_periodic_timer():
+    data = tempfile.mkdtemp(dir=work)
+    with serve(poison, data, *with_resp) as node:
+        Redis(node.port("resp")).ask("FAULT", "beat", "none")
+        run(poison, "snapshot", "take", node.addresses["admin"])
+        beats = poison_probe(node)["beats"]
+        node.wait("the timer fires after the snapshot", lambda: poison_probe(node)["beats"] > beats)
+        node.stop()
+    batches = run_json(poison, "replay", "run", "--data", data)["batches"]
+    backup = run_json(poison, "journal", "cut", data, "--range=-1..end", "-o", data + "-backup")
+    assert backup["snapshot"] < backup["last_batch"] == batches
+    time.sleep(0.02)  # One period, so that the timer is overdue.
+    with serve(rebuilt, data + "-backup") as node:
+        assert node.status()["batch_executed"] > batches
+        assert poison_probe(node)["beats"] > beats + 1
 
 
 def changed_message():
@@ -151,6 +185,6 @@ with tempfile.TemporaryDirectory() as work:
     fixed = patched_build(poison, old_build, work + "/fixed", always_set(b"POISON_FIXED"))
     renamed = patched_build(poison, old_build, work + "/renamed", (b"\5\0\0\0value\0", b"\5\0\0\0worth\0"))
     run_cases(after_a_clean_shutdown, after_a_kill_while_idle, after_a_kill_without_hashes, hot_fix_after_a_halt,
-              changed_message)
+              backup_and_verify_after_a_change, backup_with_a_periodic_timer, changed_message)
     if with_cluster:
         run_cases(cluster_member, peer_with_a_changed_message)

@@ -52,6 +52,10 @@ Result<Slice> cut(const Application* application, const JournalCutOptions& optio
   PosixDisk disk;
   const SeqRange range = LOCKSTEP_TRY(range_to_cut(disk, options));
   SliceRequest request{.from = options.from, .to = options.to, .first_seq = range.first, .last_seq = range.last};
+  if (options.range.ends_with("..end") && options.until.empty()) {
+    request.last_seq = UINT64_MAX;  // Batches that only fire timers can follow the last record.
+    request.from_newest_snapshot = options.range == "-1..end";
+  }
   if (options.new_snapshot) request.write_snapshot = [&] { return write_new_snapshot(disk, application, request); };
   auto slice = cut_slice(disk, request);
   if (slice && !options.range.empty() && slice->last.seq < range.last)
@@ -75,6 +79,10 @@ ExitCode journal_cut_command(const Application* application, const JournalCutOpt
                        {"snapshot", nullptr}};
     if (slice->snapshot) out["snapshot"] = *slice->snapshot;
     print_json_line(out);
+  } else if (slice->last.seq == slice->before.seq) {
+    fmt::print("{}: the snapshot of batch {} (seq {}) and {} without records\n", options.to,
+               with_separators(slice->before.index), with_separators(slice->before.seq),
+               pluralize(slice->last.index - slice->before.index, "batch"));
   } else {
     fmt::print("{}: batches {}..{}   seq {}..{}   {}\n", options.to, with_separators(slice->before.index + 1),
                with_separators(slice->last.index), with_separators(slice->before.seq + 1),
@@ -93,7 +101,9 @@ void add_journal_cut(cli::Command parent, const Application* application) {
                                     [=] { return journal_cut_command(application, *options); });
   command.text("DIR", &options->from, "Source data directory; not modified").required();
   command.text("RANGE", &options->range, "Sequence numbers, rounded to whole batches: A..B (B excluded) or A..end");
-  command.text("--range", &options->range, "Same as RANGE, but also accepts -N..end (the last N records)");
+  command.text("--range", &options->range,
+               "Same as RANGE, but also accepts -N..end (the last N records); "
+               "-1..end makes a backup from the newest snapshot");
   command.text("-o,--out", &options->to, "Directory to create").required();
   command.text("--since", &options->since, "Copy the records from this time on, such as 2026-01-07T10:36:00Z");
   command.text("--until", &options->until, "Copy the records before this time");

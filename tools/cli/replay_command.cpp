@@ -26,6 +26,7 @@ namespace {
 struct ReplayCommandOptions {
   bool verify = false;
   std::string data;
+  std::string from;
   std::string to;
   std::string threads = "dedicated";
   FullReplayOptions replay;
@@ -37,8 +38,8 @@ struct ReplayCommandOptions {
 
 void print_text(const ReplayCommandOptions& options, const DataDirectory& directory, const FullReplay& run) {
   if (run.from.batch != 0)
-    fmt::print("starting from the snapshot of batch {}: the journal no longer starts at batch 1\n",
-               with_separators(run.from.batch));
+    fmt::print("starting from the snapshot of batch {}{}\n", with_separators(run.from.batch),
+               options.from.empty() ? ": the journal no longer starts at batch 1" : "");
   fmt::print("replayed {}, {} on {}{} in {:.2f} s ({:.2f} M/s), {}\n",
              pluralize(run.hashes.batch - run.from.batch, "batch"), pluralize(run.hashes.seq - run.from.seq, "message"),
              pluralize(options.replay.replayer.executors, "executor"),
@@ -115,6 +116,11 @@ Result<ExitCode> replay_and_print(const Application& application, const ReplayCo
     fmt::print(stderr, "note: the journal is corrupt after the replayed range: {}\n", directory.corruption()->message);
   Progress progress("replaying", "messages", last.seq);
   FullReplayOptions settings = options.replay;
+  if (!options.from.empty()) {
+    const Position first = LOCKSTEP_TRY(directory.resolve(options.from));
+    if (first.batch > last.batch) return fail(ErrorCode::usage, "--from must not be later than --to");
+    settings.from_batch = first.completed_batch();
+  }
   if (!options.to.empty()) settings.last_batch = last.batch;
   settings.replayer.own_threads = options.threads == "dedicated";
   settings.replayer.scan_for_skips = options.to.empty();
@@ -134,6 +140,7 @@ ExitCode verify_with_matrix(const ReplayCommandOptions& options) {
   if (options.replay.checked || !options.replay.log_file.empty() || options.replay.replayer.executors != 1)
     return report({ErrorCode::usage, "--matrix chooses its own settings; remove --checked, --executors and --log"});
   MatrixOptions matrix = options.matrix;
+  if (!options.from.empty()) matrix.from = options.from;
   if (!options.to.empty()) matrix.to = options.to;
   if (options.jobs != 0) matrix.jobs = options.jobs;
   return matrix_command(options.data, matrix, options.json);
@@ -145,13 +152,12 @@ void add_verify_options(cli::Command command, ReplayCommandOptions& options) {
   command.flag("--matrix", &options.use_matrix, "Replay under varied conditions, and name the handlers that differ");
   command.text("--with", &options.matrix.other_build, "With --matrix: also compare with this executable");
   command.list("--skip", &options.matrix.skipped, "With --matrix: variations to omit").comma_separated();
-  command.text("--from", &options.matrix.from, "With --matrix: start at the last snapshot before this position");
 }
 
 ExitCode replay_command(const Application& application, const ReplayCommandOptions& options) {
   if (options.use_matrix) return verify_with_matrix(options);
-  if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty() || options.matrix.from != "start")
-    return report({ErrorCode::usage, "--with, --skip and --from require --matrix"});
+  if (!options.matrix.other_build.empty() || !options.matrix.skipped.empty())
+    return report({ErrorCode::usage, "--with and --skip require --matrix"});
   CheckedFindings finding;
   const auto code = replay_and_print(application, options, finding);
   if (!code && options.json) print_json_failure(options, code.error(), finding);
@@ -168,6 +174,8 @@ void add_replay(cli::Command parent, const Application& application) {
         group.add(name, help, [options, &application] { return replay_command(application, *options); });
     options->verify = verify;
     command.text("--data", &options->data, "Data directory").required();
+    command.text("--from", &options->from,
+                 "Start at the newest snapshot up to this sequence number, timestamp or `end`");
     command.text("--to", &options->to, "Stop after the batch that contains this sequence number or timestamp");
     command.integer("--executors", &options->replay.replayer.executors,
                     "Number of executors; does not affect the result", 1, 64);
